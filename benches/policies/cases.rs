@@ -136,7 +136,8 @@ impl Bench<'_> {
 
     /// A policy in the stack, as the runtime calls it.
     fn stack(&mut self, who: &'static str, policy: &Policy) {
-        let (state, world) = (PolicyState::new(policy), Arc::clone(&self.world));
+        let state = PolicyState::new(policy);
+        let world = Arc::clone(&self.world);
         let stack = Stack::new(&*world, policy, &state);
         let context = CallContext::until(far()).idempotent(Idempotency::Method);
         self.ours(who, |n| {
@@ -280,7 +281,8 @@ fn breakers(bench: &mut Bench<'_>) {
 
 fn limits(bench: &mut Bench<'_>) {
     let free = Quota::new(MILLION, SECOND).with_burst(u32::MAX);
-    let (clock, world) = (Arc::clone(&bench.world), Arc::clone(&bench.world));
+    let clock = Arc::clone(&bench.world);
+    let world = Arc::clone(&bench.world);
     bench.group = "rate limit";
     let limiter = RateLimiter::new(Algorithm::Gcra, free);
     let decide = |_: &u64, now| limiter.decide(1, now);

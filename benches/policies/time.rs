@@ -39,7 +39,8 @@ impl Runner for Timer {
         if !case.group.contains(&self.only) {
             return;
         }
-        let (mut counter, mut per_batch) = (0_u64, 16_u64);
+        let mut counter = 0_u64;
+        let mut per_batch = 16_u64;
         let mut batch = |per_batch: u64| {
             let begun = Instant::now();
             for _ in 0..per_batch {
@@ -51,7 +52,8 @@ impl Runner for Timer {
         while batch(per_batch) < BATCH && per_batch < 1 << 20 {
             per_batch *= 2;
         }
-        let (begun, mut batches) = (Instant::now(), Vec::with_capacity(20_000));
+        let begun = Instant::now();
+        let mut batches = Vec::with_capacity(20_000);
         while begun.elapsed() < TURN && batches.len() < 20_000 {
             batches.push(batch(per_batch).as_nanos() as f64 / per_batch as f64);
         }
@@ -107,7 +109,8 @@ fn main() {
         if best.is_finite() {
             beside.push(format!("ratio {:.2}", nanoseconds / best));
         }
-        let (ours, beside) = (cost(index, nanoseconds), beside.join("; "));
+        let ours = cost(index, nanoseconds);
+        let beside = beside.join("; ");
         println!("| policies | {}: {} | {ours} | {beside} | | |", case.group, case.who);
     }
 }

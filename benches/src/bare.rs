@@ -54,7 +54,8 @@ impl BareLog {
 
     /// Batches per second, for `time`.
     pub(crate) fn rate(&self, bytes: usize, time: Duration) -> Result<f64> {
-        let (begun, mut count) = (Instant::now(), 0_u64);
+        let begun = Instant::now();
+        let mut count = 0_u64;
         while begun.elapsed() < time {
             self.write(bytes)?;
             count += 1;
@@ -75,7 +76,8 @@ impl BareLog {
         let server = thread::Builder::new()
             .name("bare".to_owned())
             .spawn(move || served.serve(&self, bytes))?;
-        let (begun, mut tasks) = (Instant::now(), JoinSet::new());
+        let begun = Instant::now();
+        let mut tasks = JoinSet::new();
         for _ in 0..callers {
             let queue = Arc::clone(&queue);
             tasks.spawn(async move {

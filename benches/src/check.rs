@@ -24,7 +24,8 @@ pub(crate) fn run() -> Result<()> {
         let bound = |end: &str| {
             ranges[name][end].as_u64().with_context(|| format!("{RANGES}: {name} has no {end}"))
         };
-        let (min, max) = (bound("min")?, bound("max")?);
+        let min = bound("min")?;
+        let max = bound("max")?;
         println!("    {name}: {value}, range {min} to {max}");
         if !(min..=max).contains(&value) {
             outside.push(name);
@@ -41,7 +42,8 @@ pub(crate) fn run() -> Result<()> {
 
 /// The flushes and bytes per commit, with one writer and with 64, for values of 256 bytes and keys of 22.
 fn engine() -> Result<Vec<(&'static str, u64)>> {
-    let (one, many) = (commits::counted(1, 1_000)?, commits::counted(64, 50_000)?);
+    let one = commits::counted(1, 1_000)?;
+    let many = commits::counted(64, 50_000)?;
     let home = Folder::new()?;
     let store = Store::open(&home.path().join("store"))?;
     let cleared = clear::log_bytes(&store)?;

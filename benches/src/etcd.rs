@@ -45,7 +45,8 @@ pub(crate) fn closed(
             let target = Channel::from_shared(format!("http://127.0.0.1:{port}"))?;
             channels.push(target.connect().await.context("etcd does not listen")?);
         }
-        let (begun, mut tasks) = (Instant::now(), JoinSet::new());
+        let begun = Instant::now();
+        let mut tasks = JoinSet::new();
         for client in 0..clients {
             let channel = channels[client % channels.len()].clone();
             let value = value.to_vec();

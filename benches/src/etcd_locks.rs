@@ -153,7 +153,8 @@ impl Client {
             return Ok(locked.key);
         }
         let key = format!("{name}/{:x}", self.lease).into_bytes();
-        let (start, end) = (format!("{name}/").into_bytes(), format!("{name}0").into_bytes());
+        let start = format!("{name}/").into_bytes();
+        let end = format!("{name}0").into_bytes();
         // The key created first under the name holds the lock.
         let first = Range { key: start, end, limit: 1, order: 1, target: 2 };
         let own = Range { key: key.clone(), ..Range::default() };
@@ -198,7 +199,8 @@ pub(crate) fn closed(
         for client in 0..clients {
             ready.push(Client::new(channels[client % channels.len()].clone()).await?);
         }
-        let (begun, mut tasks) = (Instant::now(), JoinSet::new());
+        let begun = Instant::now();
+        let mut tasks = JoinSet::new();
         for (number, mut client) in ready.into_iter().enumerate() {
             tasks.spawn(async move {
                 let mut latencies = Vec::with_capacity(1 << 14);

@@ -62,7 +62,8 @@ impl Inside {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let (input, output) = (child.stdin.take(), child.stdout.take());
+        let input = child.stdin.take();
+        let output = child.stdout.take();
         let mut inside = Self {
             child,
             input: input.context("no input")?,

@@ -36,10 +36,13 @@ pub(crate) fn closed(
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-    let (mut out, mut buffer, mut filled) = (Vec::new(), vec![0; 256 * 1024], 0);
+    let mut out = Vec::new();
+    let mut buffer = vec![0; 256 * 1024];
+    let mut filled = 0;
     dialect.open(&mut out);
     let begun = Instant::now();
-    let (mut sent, mut latencies) = (Vec::with_capacity(1 << 18), Vec::with_capacity(1 << 18));
+    let mut sent = Vec::with_capacity(1 << 18);
+    let mut latencies = Vec::with_capacity(1 << 18);
     for number in 0..at_once {
         dialect.write_request(number, &mut out);
         sent.push(begun);
@@ -50,7 +53,8 @@ pub(crate) fn closed(
         let read = stream.read(&mut buffer[filled..]).context("no answer")?;
         ensure!(read > 0, "the server closed the connection, or an answer is too long");
         filled += read;
-        let (now, mut taken) = (Instant::now(), 0);
+        let now = Instant::now();
+        let mut taken = 0;
         while let Some((length, answered)) =
             dialect.parse_frame(&buffer[taken..filled], &mut out)?
         {

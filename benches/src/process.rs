@@ -206,7 +206,8 @@ fn cpu(process: &str, field: usize) -> Result<f64> {
     let fields: Vec<&str> =
         text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |index: usize| fields.get(index).and_then(|text| text.parse::<f64>().ok());
-    let (user, system) = (ticks(field).context("user")?, ticks(field + 1).context("system")?);
+    let user = ticks(field).context("user")?;
+    let system = ticks(field + 1).context("system")?;
     Ok((user + system) / 100.0)
 }
 

@@ -30,8 +30,10 @@ pub(crate) struct SagaApp {
 impl SagaApp {
     pub(crate) fn start() -> Result<Self> {
         let home = Folder::new()?;
-        let (app, saga) = (bare(&home, "constant")?, home.write("saga.yaml", SAGA)?);
-        let (port, saga) = (app.port.to_string(), saga.to_string_lossy());
+        let app = bare(&home, "constant")?;
+        let saga = home.write("saga.yaml", SAGA)?;
+        let port = app.port.to_string();
+        let saga = saga.to_string_lossy();
         let server = outrigger(
             &home,
             &["--app-id", "shop", "--app-port", &port, "--resources-path", &saga],

@@ -69,10 +69,12 @@ impl Store {
         count: usize,
         next: impl Fn() -> Option<Transaction> + Send + Sync + 'static,
     ) -> Result<Sample> {
-        let (next, begun) = (Arc::new(next), Instant::now());
+        let next = Arc::new(next);
+        let begun = Instant::now();
         let mut tasks = Vec::new();
         for _ in 0..count {
-            let (engine, next) = (Arc::clone(&self.engine), Arc::clone(&next));
+            let engine = Arc::clone(&self.engine);
+            let next = Arc::clone(&next);
             tasks.push(self.start(async move {
                 let mut latencies = Vec::with_capacity(1 << 14);
                 while let Some(transaction) = next() {

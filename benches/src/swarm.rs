@@ -47,7 +47,8 @@ pub(crate) fn closed(
             filled: 0,
         });
     }
-    let (begun, mut latencies) = (Instant::now(), Vec::with_capacity(1 << 18));
+    let begun = Instant::now();
+    let mut latencies = Vec::with_capacity(1 << 18);
     for (connection, script) in connections.iter_mut().zip(scripts) {
         connection.send(script)?;
     }

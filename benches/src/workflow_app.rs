@@ -35,7 +35,8 @@ impl WorkflowApp {
     }
 
     pub(crate) fn start_from(binary: &Path) -> Result<Self> {
-        let (runtime, home) = (runtime()?, Folder::new()?);
+        let runtime = runtime()?;
+        let home = Folder::new()?;
         let grpc = port()?;
         let (server, _) = outrigger_on(grpc, binary, home.path(), &["--app-id", "flows"])?;
         let address = format!("http://127.0.0.1:{grpc}");
@@ -66,7 +67,8 @@ impl WorkflowApp {
     pub(crate) fn load(&self, at_once: usize, time: Duration) -> Result<Sample> {
         let begun = Instant::now();
         let client = async |_| {
-            let (mut client, mut took) = (self.client(), Vec::new());
+            let mut client = self.client();
+            let mut took = Vec::new();
             let running = async move {
                 while begun.elapsed() < time {
                     took.push(nanoseconds(complete(&mut client, "steps", 1, 4).await?));

@@ -133,7 +133,8 @@ fn spawn_child(folder: &Path) -> Child {
 #[test]
 fn a_killed_process_loses_nothing_it_acknowledged() {
     let folder = Folder::new("kill");
-    let (mut published, mut delivered) = (BTreeSet::new(), BTreeSet::new());
+    let mut published = BTreeSet::new();
+    let mut delivered = BTreeSet::new();
     for round in 0..4 {
         let mut child = spawn_child(&folder.0);
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();

@@ -35,7 +35,8 @@ fn get(node: &Node, path: &str) -> String {
 
 #[test]
 fn a_write_through_one_cache_evicts_the_key_in_all() -> Result<()> {
-    let (redis, data) = (Redis::start(&[])?, Folder::new("cached")?);
+    let redis = Redis::start(&[])?;
+    let data = Folder::new("cached")?;
     let [one, other] =
         [shop(&redis.address(), &data, "through")?, shop(&redis.address(), &data, "through")?];
     // A write past the cache shows that it is in use.
@@ -61,7 +62,8 @@ fn a_write_through_one_cache_evicts_the_key_in_all() -> Result<()> {
 
 #[test]
 fn writes_back_outlast_an_outage_a_kill_and_a_change_to_write_through() -> Result<()> {
-    let (mut redis, data) = (Redis::start(&[])?, Folder::new("cached")?);
+    let mut redis = Redis::start(&[])?;
+    let data = Folder::new("cached")?;
     let mut node = shop(&redis.address(), &data, "back")?;
     assert_eq!(set(&node, "cache", json!({"key": "k", "value": 1, "etag": "1"}))?, 400);
     set(&node, "cache", json!({"key": "k", "value": 1}))?;
@@ -120,7 +122,8 @@ fn a_full_cache_takes_writes_of_its_pending_keys_only() -> Result<()> {
 
 #[test]
 fn a_write_through_comes_after_the_write_back_of_another_runtime() -> Result<()> {
-    let (redis, data) = (Redis::start(&[])?, Folder::new("cached")?);
+    let redis = Redis::start(&[])?;
+    let data = Folder::new("cached")?;
     let [old, new] =
         [shop(&redis.address(), &data, "back")?, shop(&redis.address(), &data, "through")?];
     for key in (0..10).map(|number| format!("k{number}")) {
@@ -135,7 +138,8 @@ fn a_write_through_comes_after_the_write_back_of_another_runtime() -> Result<()>
 
 #[test]
 fn a_write_through_replaces_a_pending_write_that_the_store_refuses() -> Result<()> {
-    let (url, data) = (Postgres::shared()?.database()?.1, Folder::new("cached")?);
+    let url = Postgres::shared()?.database()?.1;
+    let data = Folder::new("cached")?;
     let start = |writes| {
         let store = component("db", "state.postgresql", "v1", &[("connectionString", &url)]);
         let cache =
@@ -180,7 +184,8 @@ fn a_delete_clears_a_pending_key_that_the_store_cannot_have() -> Result<()> {
 
 #[test]
 fn a_read_does_not_take_the_value_of_a_load_that_is_older_than_the_lifetime() -> Result<()> {
-    let (redis, tenth) = (Redis::start(&[])?, std::time::Duration::from_millis(100));
+    let redis = Redis::start(&[])?;
+    let tenth = std::time::Duration::from_millis(100);
     let distant = format!(
         "127.0.0.1:{}",
         outrigger_tests::proxy::start(&redis.address(), 6 * tenth, Default::default())?

@@ -5,7 +5,8 @@ use outrigger_tests::{Node, Start, components::component, servers::Cassandra, wa
 use serde_json::{Value, json};
 
 fn shop(server: &Cassandra, more: &[(&str, &str)]) -> Result<Node> {
-    let (host, port) = (Cassandra::address(0), server.port.to_string());
+    let host = Cassandra::address(0);
+    let port = server.port.to_string();
     let store = component(
         "db",
         "state.cassandra",
@@ -41,7 +42,8 @@ fn it_keeps_lists_and_expires_state_and_refuses_what_it_cannot_promise() -> Resu
     let query = json!({"filter": {"LT": {"n": 10}}, "sort": [{"key": "n", "order": "DESC"}], "page": {"limit": 2}});
     let results = &node.post("/v1.0-alpha1/state/db/query", &query)?.json()["results"];
     assert_eq!([&results[0]["key"], &results[1]["key"]], ["k-9", "k-6"]);
-    let (mut count, mut after) = (0, Some(String::new()));
+    let mut count = 0;
+    let mut after = Some(String::new());
     while let Some(token) = after {
         let page = node.get(&format!("/v1.0-alpha1/state/db?limit=60&after={token}"))?.json();
         (count, after) = (

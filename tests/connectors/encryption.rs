@@ -19,7 +19,8 @@ const THEIRS: &str = "8+bKc0aFjgBlC/jiffdAt4DbQ4UWVLplDr7QwePfKVGclii4Oe+zPas=||
 #[test]
 fn encrypted_values_are_shared_with_dapr() -> Result<()> {
     let redis = Redis::shared()?.address();
-    let (v1, v2) = (Postgres::shared()?.database()?.1, Postgres::shared()?.database()?.1);
+    let v1 = Postgres::shared()?.database()?.1;
+    let v2 = Postgres::shared()?.database()?.1;
     for (kind, setting, address, host) in [
         ("state.redis, version: v1", "redisHost", &redis, redis.clone()),
         ("state.postgresql, version: v1", "connectionString", &v1, format!("v1={v1}")),
@@ -90,7 +91,8 @@ fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()
 
 #[test]
 fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<()> {
-    let (server, key) = (Redis::start(&[])?, "sealed||Cart||counter||n");
+    let server = Redis::start(&[])?;
+    let key = "sealed||Cart||counter||n";
     let components = |keys: &str| {
         format!(
             "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: a}}\n\

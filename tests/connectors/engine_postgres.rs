@@ -125,9 +125,11 @@ async fn survives(engine: &Arc<Engine>, fault: impl FnOnce() -> Result<()>) -> R
     let stop = Arc::new(AtomicBool::new(false));
     let mut clients = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        let (engine, stop) = (Arc::clone(engine), Arc::clone(&stop));
+        let engine = Arc::clone(engine);
+        let stop = Arc::clone(&stop);
         clients.spawn(async move {
-            let (mut added, mut seen) = (0, 0);
+            let mut added = 0;
+            let mut seen = 0;
             while !stop.load(Ordering::Relaxed) {
                 add(&engine).await?;
                 let now = counter(&engine).await?;
@@ -263,7 +265,8 @@ async fn a_holder_whose_claim_expired_while_the_server_stalled_may_renew_it() ->
 async fn a_failover_to_a_synchronous_standby_loses_nothing() -> Result<()> {
     let mut primary = Postgres::start()?;
     let mut standby = primary.standby()?;
-    let (connect, world) = (at(&[standby.port, primary.port])?, TokioWorld::new());
+    let connect = at(&[standby.port, primary.port])?;
+    let world = TokioWorld::new();
     let state = async || Replication::read(&connect, &*world).await;
     let (_, other) = primary.database()?;
     primary.sql("postgres", "alter system set synchronous_standby_names = '*'")?;
@@ -321,7 +324,8 @@ async fn commits_lost_by_an_asynchronous_standby_are_counted() -> Result<()> {
     let engine = open(&connect, "one").await?;
     let lost = try_join_all((0..7).map(|_| add(&engine))).await?;
     let mut watch = engine.watch(KeyRange::prefix("n"));
-    let (read_revision, read_keys) = (engine.status().revision, vec!["n".into()]);
+    let read_revision = engine.status().revision;
+    let read_keys = vec!["n".into()];
     primary.kill();
     standby.restart()?;
     standby.sql("postgres", "select pg_promote()")?;
@@ -343,14 +347,15 @@ async fn commits_lost_by_an_asynchronous_standby_are_counted() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_whose_pause_was_lost_goes_on() -> Result<()> {
-    let (mut primary, world) = (Postgres::start()?, TokioWorld::new());
+    let mut primary = Postgres::start()?;
+    let world = TokioWorld::new();
     let mut standby = primary.standby()?;
     let space = Space::new(
         open(&at(&[primary.port, standby.port])?, "one").await?,
         Arc::clone(&world) as _,
     );
-    let (broker, recorder) =
-        (Broker::open(space, "b", BrokerSettings::default()), Recorder::new(0, |_| Verdict::Ack));
+    let broker = Broker::open(space, "b", BrokerSettings::default());
+    let recorder = Recorder::new(0, |_| Verdict::Ack);
     let subscribe =
         || broker.subscribe(SubscribeOptions::new("t", "g"), Arc::clone(&recorder) as _);
     let first = subscribe().await?;
@@ -371,7 +376,8 @@ async fn a_group_whose_pause_was_lost_goes_on() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_commits_are_counted_although_another_holder_comes_first() -> Result<()> {
-    let (mut primary, world) = (Postgres::start()?, TokioWorld::new());
+    let mut primary = Postgres::start()?;
+    let world = TokioWorld::new();
     let port = Arc::new(AtomicU16::new(primary.port));
     let leads_to = Arc::clone(&port);
     let connect: Connect = Arc::new(move || at(&[leads_to.load(Ordering::Relaxed)]).unwrap()());
@@ -398,9 +404,11 @@ async fn lost_commits_are_counted_although_another_holder_comes_first() -> Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
     let engine = open(&schema(Postgres::shared()?)?, "one").await?;
-    let (folder, held) = (outrigger_tests::Folder::new("shared")?, Arc::clone(&engine));
+    let folder = outrigger_tests::Folder::new("shared")?;
+    let held = Arc::clone(&engine);
     let opener = move || {
-        let (engine, failure) = (Arc::clone(&held) as _, std::future::pending().boxed());
+        let engine = Arc::clone(&held) as _;
+        let failure = std::future::pending().boxed();
         Ok(Opened { engine, failure, close: Box::new(|| async {}.boxed()) })
     };
     let _holder = Shared::open(folder.path(), TokioWorld::new(), opener).await?;
@@ -415,7 +423,8 @@ async fn another_process_reads_a_snapshot_while_commits_go_on() -> Result<()> {
 async fn a_silent_host_is_passed_over_and_not_tried_for_every_connection() -> Result<()> {
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     silent.set_nonblocking(true)?;
-    let (first, second) = (silent.local_addr()?, Postgres::shared()?.port);
+    let first = silent.local_addr()?;
+    let second = Postgres::shared()?.port;
     let connect = to(&format!(
         "postgres://postgres@{first},localhost:{second}/postgres?sslmode=disable&connect_timeout=2"
     ))?;
@@ -447,8 +456,10 @@ async fn readers_do_not_keep_the_last_connection_from_the_writer() -> Result<()>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_waits_at_a_replaced_primary_moves_to_its_successor() -> Result<()> {
     let primary = Postgres::start()?;
-    let (standby, is_promoted) = (primary.standby()?, Arc::new(AtomicBool::new(false)));
-    let (servers, which) = ([at(&[primary.port])?, at(&[standby.port])?], Arc::clone(&is_promoted));
+    let standby = primary.standby()?;
+    let is_promoted = Arc::new(AtomicBool::new(false));
+    let servers = [at(&[primary.port])?, at(&[standby.port])?];
+    let which = Arc::clone(&is_promoted);
     let connect: Connect = Arc::new(move || servers[usize::from(which.load(Ordering::Relaxed))]());
     let engine = open(&connect, "one").await?;
     until(&standby, "select epoch > 0 from outrigger_head");
@@ -465,7 +476,8 @@ async fn a_write_that_waits_at_a_replaced_primary_moves_to_its_successor() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closing_does_not_wait_for_a_server_that_is_away() -> Result<()> {
-    let (mut server, world) = (Postgres::start()?, TokioWorld::new());
+    let mut server = Postgres::start()?;
+    let world = TokioWorld::new();
     let engine = open(&at(&[server.port])?, "one").await?;
     server.kill();
     ensure!(add(&engine).now_or_never().is_none());

@@ -47,7 +47,8 @@ fn tls_with_a_password_and_a_warning_without_a_standby() -> Result<()> {
         "postgres",
         &format!("create user {name} password 'sesame'; alter database {name} owner to {name}"),
     )?;
-    let (port, root) = (server.port, server.certificate());
+    let port = server.port;
+    let root = server.certificate();
     let url = |host: &str| {
         format!(
             "postgres://{name}:sesame@{host}:{port}/{name}?sslmode=verify-full&sslrootcert={}",
@@ -111,8 +112,8 @@ fn a_paused_holder_is_replaced_and_writes_nothing_more() -> Result<()> {
 #[test]
 fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     let (_, url) = Postgres::shared()?.database()?;
-    let (folders, peer_ports) =
-        ([Folder::new("holder")?, Folder::new("standby")?], [ports::free(), ports::free()]);
+    let folders = [Folder::new("holder")?, Folder::new("standby")?];
+    let peer_ports = [ports::free(), ports::free()];
     let host = |at: usize| {
         let start = Start::sidecar("app").flag("--store", &url).data(folders[at].path());
         start.switch("--enable-mtls").flag("--peer-port", &peer_ports[at].to_string())
@@ -186,8 +187,8 @@ fn a_backup_is_restored_into_an_empty_database() -> Result<()> {
         let item = json!([{ "key": key, "value": "v".repeat(2_200_000), "metadata": { "ttlInSeconds": "3600" } }]);
         assert_eq!(source.post("/v1.0/state/statestore", &item)?.status, 204);
     }
-    let (backup, data) =
-        (source.home.join("backup").display().to_string(), source.data.display().to_string());
+    let backup = source.home.join("backup").display().to_string();
+    let data = source.data.display().to_string();
     for line in [["backup", &backup, "--data-dir", &data], ["restore", &backup, "--store", &url]] {
         let done = outrigger("", &line)?;
         ensure!(done.status.success(), "{done:?}");
@@ -196,7 +197,8 @@ fn a_backup_is_restored_into_an_empty_database() -> Result<()> {
     ensure!(report.contains("OUTR-0031") && report.contains("has data already"), "{report}");
     let node = start(&url)?;
     for key in ["a", "b", &long] {
-        let (was, is) = (get(&source, key)?, get(&node, key)?);
+        let was = get(&source, key)?;
+        let is = get(&node, key)?;
         ensure!(was.body == is.body);
         for header in ["etag", "metadata.ttlexpiretime"] {
             assert_eq!(was.header(header).unwrap(), is.header(header).unwrap());
@@ -210,8 +212,8 @@ fn a_backup_is_restored_into_an_empty_database() -> Result<()> {
 #[test]
 fn more_clients_wait_for_workflows_than_there_are_connections() -> Result<()> {
     let (_, url) = Postgres::shared()?.database()?;
-    let (python, app) =
-        (tools::python()?, tools::root().join("tests/apps/python/workflow_waiters.py"));
+    let python = tools::python()?;
+    let app = tools::root().join("tests/apps/python/workflow_waiters.py");
     let start = Start::run("app", &[python.as_os_str(), app.as_os_str()]).flag("--store", &url);
     let mut node = start.environment("PYTHONDONTWRITEBYTECODE", "1").launch()?;
     node.wait(Duration::from_secs(150))?;
@@ -221,7 +223,8 @@ fn more_clients_wait_for_workflows_than_there_are_connections() -> Result<()> {
 
 #[test]
 fn the_authority_outlasts_a_change_of_the_servers_address() -> Result<()> {
-    let ((_, url), data) = (Postgres::shared()?.database()?, Folder::new("readdressed")?);
+    let (_, url) = Postgres::shared()?.database()?;
+    let data = Folder::new("readdressed")?;
     for url in [url.clone(), url.replace("127.0.0.1", "localhost")] {
         let start = Start::sidecar("app").flag("--store", &url).data(data.path());
         let start = start.switch("--enable-mtls").flag("--peer-port", &ports::free().to_string());

@@ -145,7 +145,8 @@ async fn keys_and_headers_match_dapr() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
-    let (server, key) = (server(), 200_i64.to_be_bytes());
+    let server = server();
+    let key = 200_i64.to_be_bytes();
     let brokers = server.addresses(Listener::Open);
     let headers: [(&str, Option<&[u8]>); 6] = [
         ("none", None),
@@ -157,7 +158,8 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
     ];
     let cases = [("false", "\0\0\0\0\0\0\0\u{fffd}"), ("true", "%00%00%00%00%00%00%00%C8")];
     join_all(cases.map(async |(escapes, shown)| {
-        let (topic, dead) = (format!("bytes-{escapes}"), format!("bytes-{escapes}-dead"));
+        let topic = format!("bytes-{escapes}");
+        let dead = format!("bytes-{escapes}-dead");
         server.topic(&topic, 1).await.unwrap();
         server.topic(&dead, 1).await.unwrap();
         let add = |all: OwnedHeaders, (key, value)| all.insert(Header { key, value });
@@ -175,7 +177,8 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
         let options = SubscribeOptions::new(&topic, format!("{topic}:g"));
         let options = SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..options };
         let _handle = broker.subscribe(options, Arc::clone(&recorder) as _).await.unwrap();
-        let (all, pause) = (Filter::default(), Duration::ZERO);
+        let all = Filter::default();
+        let pause = Duration::ZERO;
         let redrive = DeadLetterAction::Redrive { delay: pause, pause, data: None };
         soon("a dead letter", async {
             while broker
@@ -208,7 +211,8 @@ async fn a_dead_letter_and_its_redrive_keep_the_bytes_of_key_and_headers() {
 #[tokio::test]
 async fn the_marks_of_a_redrive_and_of_a_schema_version_are_never_excluded() {
     server().topic("marked", 1).await.unwrap();
-    let (brokers, all) = (server().addresses(Listener::Open), ("excludeHeaderMetaRegex", ".*"));
+    let brokers = server().addresses(Listener::Open);
+    let all = ("excludeHeaderMetaRegex", ".*");
     let reader = reader_with("marked", &[all]).await.unwrap();
     let marked = message("x", &[(REDRIVE_GROUP, "g"), ("outriggerschema", "1"), ("color", "blue")]);
     let broker = broker(&[("brokers", &brokers), all]).unwrap();
@@ -281,7 +285,8 @@ async fn a_group_resumes_at_the_oldest_unacknowledged_message() {
 async fn a_partition_that_is_stuck_under_a_backlog_does_not_hold_up_another() {
     let server = server();
     server.topic("stuck", 2).await.unwrap();
-    let (broker, reader) = (open_broker(server), reader_with("stuck", &[]).await.unwrap());
+    let broker = open_broker(server);
+    let reader = reader_with("stuck", &[]).await.unwrap();
     let publish = async |text: Bytes, partition, count| {
         let messages = vec![message(text, &[("partitionNumber", partition)]); count];
         broker.publish("stuck", messages, due()).await.unwrap();
@@ -302,7 +307,8 @@ async fn a_partition_that_is_stuck_under_a_backlog_does_not_hold_up_another() {
 
 #[tokio::test]
 async fn a_recreated_topic_does_not_inherit_the_offsets_of_a_backlog() {
-    let (server, topic) = (server(), "inherited");
+    let server = server();
+    let topic = "inherited";
     let publish = async |text: &'static str| {
         server.topic(topic, 1).await.unwrap();
         open_broker(server).publish(topic, vec![message(text, &[]); 5], due()).await.unwrap();
@@ -344,7 +350,8 @@ async fn null_is_a_tombstone_and_an_empty_value_is_none() {
 
 #[tokio::test]
 async fn messages_are_stored_in_the_compression_that_is_asked_for() {
-    let (server, text) = (server(), "a".repeat(1_000));
+    let server = server();
+    let text = "a".repeat(1_000);
     let brokers = server.addresses(Listener::Open);
     // In the order of their numbers in the format of a record batch.
     let cases = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().enumerate();
@@ -432,7 +439,8 @@ async fn a_member_that_cannot_join_for_its_strategy_says_why() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_topic_loses_nothing_while_a_slow_handler_holds_up_the_rebalance() {
-    let (server, group) = (server(), "held-up");
+    let server = server();
+    let group = "held-up";
     server.topic("held-old", 1).await.unwrap();
     server.topic("held-new", 1).await.unwrap();
     let brokers = server.addresses(Listener::Open);
@@ -640,7 +648,8 @@ async fn a_binding_writes_and_reads() {
     let binding = component("bindings.kafka", &entries, |settings, means| {
         bindings::open("bindings.kafka", settings, means).unwrap().unwrap()
     });
-    let (output, input) = (binding.output.unwrap(), binding.input.unwrap());
+    let output = binding.output.unwrap();
+    let input = binding.input.unwrap();
     let redriven = message("for another group", &[(REDRIVE_GROUP, "g")]);
     open_broker(server).publish("bound", vec![redriven], due()).await.unwrap();
     let metadata = [("partitionKey".to_owned(), "a".to_owned())].into();

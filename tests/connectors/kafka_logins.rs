@@ -77,11 +77,9 @@ async fn every_login_and_tls_mode_works() {
 async fn errors_name_cause_and_remedy() {
     let server = server();
     let trusted = server.certificate().unwrap();
-    let (login, tls, open) = (
-        server.addresses(Listener::Login),
-        server.addresses(Listener::Tls),
-        server.addresses(Listener::Open),
-    );
+    let login = server.addresses(Listener::Login);
+    let tls = server.addresses(Listener::Tls);
+    let open = server.addresses(Listener::Open);
     let other_name = tls.replace("localhost", "127.0.0.1");
     let password = |mechanism| {
         vec![
@@ -181,7 +179,8 @@ async fn a_login_by_oidc_sends_its_extensions_and_renews_its_token() {
         broker(&entries).unwrap()
     };
     let (relay, sent) = recording_relay(server.addresses(Listener::Login)).await;
-    let (right, wrong) = (with(&relay, "a:b"), with(&server.addresses(Listener::Login), "wrong"));
+    let right = with(&relay, "a:b");
+    let wrong = with(&server.addresses(Listener::Login), "wrong");
     let hello = || vec![message("hello", &[])];
     let reader = right.read("tokens", "tokens", "m").await.unwrap();
     right.publish("tokens", hello(), due()).await.unwrap();
@@ -201,15 +200,16 @@ async fn a_login_by_oidc_sends_its_extensions_and_renews_its_token() {
 /// An address that leads to `target`, and what clients send to it.
 async fn recording_relay(target: String) -> (String, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, sent) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Vec::new())));
+    let address = listener.local_addr().unwrap();
+    let sent = Arc::new(Mutex::new(Vec::new()));
     let record = Arc::clone(&sent);
     let relaying = async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let (mut broker, record) =
-                (TcpStream::connect(&target).await.unwrap(), Arc::clone(&record));
+            let mut broker = TcpStream::connect(&target).await.unwrap();
+            let record = Arc::clone(&record);
             let both_ways = async move {
-                let ((mut from_client, mut to_client), (mut from_broker, mut to_broker)) =
-                    (client.split(), broker.split());
+                let (mut from_client, mut to_client) = client.split();
+                let (mut from_broker, mut to_broker) = broker.split();
                 let forth = async {
                     let mut buffer = vec![0; 4_096];
                     while let Ok(count @ 1..) = from_client.read(&mut buffer).await {

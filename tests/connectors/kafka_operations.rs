@@ -49,7 +49,8 @@ struct App {
 impl App {
     fn note(&self, data: &[u8]) {
         let mut words = std::str::from_utf8(data).unwrap().split(' ');
-        let (partition, number) = (words.next().unwrap(), words.next().unwrap());
+        let partition = words.next().unwrap();
+        let number = words.next().unwrap();
         self.handled.lock().unwrap().push((partition.parse().unwrap(), number.parse().unwrap()));
     }
 }
@@ -131,7 +132,8 @@ impl Side {
                 let consumer: BaseConsumer =
                     config.clone().set("group.id", &self.topic).create().unwrap();
                 consumer.subscribe(&[&self.topic]).unwrap();
-                let ((running, stop), app) = (std::sync::mpsc::channel(), Arc::clone(&self.app));
+                let (running, stop) = std::sync::mpsc::channel();
+                let app = Arc::clone(&self.app);
                 let reading = tokio::task::spawn_blocking(move || {
                     while stop.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
                         if app.is_stuck.load(Relaxed) {
@@ -174,8 +176,10 @@ impl Side {
 
     /// How many events were lost, doubled, and handled for the first time after a later one of their partition.
     fn faults(&self) -> [usize; 3] {
-        let (mut seen, mut latest, mut doubled, mut reordered) =
-            (BTreeSet::new(), BTreeMap::new(), 0, 0);
+        let mut seen = BTreeSet::new();
+        let mut latest = BTreeMap::new();
+        let mut doubled = 0;
+        let mut reordered = 0;
         for &(partition, number) in &*self.app.handled.lock().unwrap() {
             let latest = latest.entry(partition).or_insert(number);
             if !seen.insert((partition, number)) {
@@ -191,7 +195,8 @@ impl Side {
 
 /// The connector and the plain client. They use TLS on [`Listener::Both`].
 fn clients(server: &Kafka, listener: Listener, password: &str) -> [Client; 2] {
-    let (brokers, trusted) = (server.addresses(listener), server.certificate().unwrap());
+    let brokers = server.addresses(listener);
+    let trusted = server.certificate().unwrap();
     let is_plain = matches!(listener, Listener::Login);
     let entries = [
         ("brokers", &*brokers),
@@ -269,8 +274,9 @@ async fn compare(sides: [Side; 2], partitions: i32) -> [usize; 3] {
         side.leave().await;
     })
     .await;
-    let (ours, plain, owed) =
-        (sides[0].faults(), sides[1].faults(), sides[0].owed.lock().unwrap().len());
+    let ours = sides[0].faults();
+    let plain = sides[1].faults();
+    let owed = sides[0].owed.lock().unwrap().len();
     let report = format!(
         "{}: of {owed}, lost, doubled, reordered {ours:?}; plain {plain:?}",
         sides[0].topic

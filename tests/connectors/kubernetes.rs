@@ -131,7 +131,8 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
     let spec = |path: &str| {
         anyhow::Ok(cluster.get(&format!("/apis/apps/v1/namespaces/shop/{path}"))?["spec"]["template"]["spec"].take())
     };
-    let (mut node, shop) = (spec("statefulsets/outrigger")?, spec("deployments/shop")?);
+    let mut node = spec("statefulsets/outrigger")?;
+    let shop = spec("deployments/shop")?;
     assert_eq!(shop["volumes"][0]["secret"]["defaultMode"], 0o440);
     let claim = json!({ "name": "data", "persistentVolumeClaim": { "claimName": "data" } });
     node["volumes"].as_array_mut().unwrap().push(claim);
@@ -160,7 +161,8 @@ fn annotations_configure_the_sidecar() -> Result<()> {
     let warning = "warning: Deployment shop: dapr.io/app-protocl has no effect; did you mean dapr.io/app-protocol?\n";
     assert_eq!(String::from_utf8_lossy(&output.stderr), warning);
     let spec = &objects(&stdout(output)?)[0]["spec"]["template"]["spec"];
-    let (app, sidecar) = (&spec["containers"][0], &spec["containers"][1]);
+    let app = &spec["containers"][0];
+    let sidecar = &spec["containers"][1];
     let secret = |name, from, key| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": from, "key": key } } });
     for (list, item) in [
         (&app["env"], json!({ "name": "DAPR_GRPC_PORT", "value": "50011" })),
@@ -191,8 +193,9 @@ fn annotations_configure_the_sidecar() -> Result<()> {
 
 #[test]
 fn the_injected_flags_start_a_sidecar_that_answers_its_probes() -> Result<()> {
-    let (app, resources, health) =
-        (App::start(|_| Reply::json(&json!([])))?, Folder::new("resources")?, ports::free());
+    let app = App::start(|_| Reply::json(&json!([])))?;
+    let resources = Folder::new("resources")?;
+    let health = ports::free();
     let annotations =
         format!("dapr.io/app-port: {}, dapr.io/enable-app-health-check: yes", app.port);
     let sidecar = &objects(&inject(&pod(&annotations, "{containers: [{name: a}]}"))?)[0]["spec"]["containers"]

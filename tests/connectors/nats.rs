@@ -53,7 +53,8 @@ async fn certificates_are_checked() {
     let folder = Folder::new("nats-tls").unwrap();
     make_certificate(folder.path()).unwrap();
     let path = |name: &str| folder.join(name).display().to_string();
-    let (key, certificate) = (path("server.key"), path("server.crt"));
+    let key = path("server.key");
+    let certificate = path("server.crt");
     let server = Nats::start(&["--tls", "--tlscert", &certificate, "--tlskey", &key]).unwrap();
     let url = format!("tls://localhost:{}", server.port);
     let strange = failure(&[("natsURL", &url)]).await;
@@ -130,7 +131,8 @@ async fn a_missing_permission_is_reported_without_a_timeout() {
 
     let error = user("api").read("shop.open", "api", "m").await.err().unwrap();
     denies(&error.to_string(), "publish to $JS.API.STREAM.NAMES");
-    let (pull, ack) = (user("pull"), user("ack"));
+    let pull = user("pull");
+    let ack = user("ack");
     let reader = pull.read("shop.open", "pull", "m").await.unwrap();
     denies(&reader.next(1).await.err().unwrap(), "publish to $JS.API.CONSUMER.MSG.NEXT.shop");
     let reader = ack.read("shop.open", "ack", "m").await.unwrap();
@@ -159,7 +161,8 @@ async fn a_storage_limit_is_reported_as_full() {
 async fn a_check_refuses_exactly_the_sizes_that_a_publish_does() {
     let server = configured("max_payload: 4096\njetstream {}");
     server.make_stream("sizes").unwrap();
-    let (broker, mut refused) = (connector(&server.address()), 0);
+    let broker = connector(&server.address());
+    let mut refused = 0;
     for bytes in 4_060..4_090 {
         let metadata = [("tenant".to_owned(), "a".to_owned())].into();
         let message = NewMessage { data: vec![0; bytes].into(), metadata, ..NewMessage::default() };

@@ -56,7 +56,8 @@ fn attempts_max(messages: &[Received]) -> Vec<Option<u32>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delivery_without_a_verdict_uses_up_no_attempt() {
-    let (url, server) = (address("spared"), Nats::shared().unwrap());
+    let url = address("spared");
+    let server = Nats::shared().unwrap();
     // The first consumer is created by the runtime, and the others exist with a limit.
     for (name, named) in [("a", "1"), ("b", "1"), ("c", "")] {
         let topic = format!("spared.{name}");
@@ -84,7 +85,8 @@ async fn a_delivery_without_a_verdict_uses_up_no_attempt() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backlog_of_a_push_consumer_is_not_delivered_twice() {
-    let (url, server) = (address("flood"), Nats::shared().unwrap());
+    let url = address("flood");
+    let server = Nats::shared().unwrap();
     let config = json!({
         "durable_name": "own", "filter_subject": "flood.a", "ack_policy": "explicit", "ack_wait": 3_000_000_000_u64,
         "deliver_subject": "inbox-of-flood",
@@ -105,7 +107,8 @@ async fn the_backlog_of_a_push_consumer_is_not_delivered_twice() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_consumer_keeps_its_limit_on_deliveries() {
-    let (url, server) = (address("pushed"), Nats::shared().unwrap());
+    let url = address("pushed");
+    let server = Nats::shared().unwrap();
     let config = json!({
         "durable_name": "own", "filter_subject": "pushed.a", "ack_policy": "explicit", "max_deliver": 1,
         "deliver_subject": "inbox-of-pushed",
@@ -120,7 +123,8 @@ async fn a_push_consumer_keeps_its_limit_on_deliveries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_consumer_resumes_at_its_oldest_unacknowledged_event() {
-    let (url, server) = (address("resumed"), Nats::shared().unwrap());
+    let url = address("resumed");
+    let server = Nats::shared().unwrap();
     let broker = connector_with(&[("natsURL", &url), ("deliverPolicy", "new")]);
     broker.publish("resumed.a", vec![message("older than the group")], due()).await.unwrap();
     let reader = broker.read("resumed.a", "g", "m").await.unwrap();
@@ -141,7 +145,8 @@ async fn an_event_in_flight_is_acknowledged_after_its_reader_was_replaced() {
     server.make_stream("held").unwrap();
     let entries =
         [("natsURL", &*server.address()), ("ackWait", "10m"), ("concurrency", "parallel")];
-    let (broker, is_held) = (open("pubsub.jetstream", &entries), Arc::new(AtomicBool::new(true)));
+    let broker = open("pubsub.jetstream", &entries);
+    let is_held = Arc::new(AtomicBool::new(true));
     let recorder = Recorder::holding(0, &is_held);
     let options = SubscribeOptions { max_in_flight: 2, ..SubscribeOptions::new("held.a", "g") };
     let _handle = broker.subscribe(options, Arc::clone(&recorder) as _).await.unwrap();
@@ -162,7 +167,8 @@ async fn an_event_in_flight_is_acknowledged_after_its_reader_was_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_receipt_settles_no_other_message_with_its_number() {
-    let (url, server) = (address("renewed"), Nats::shared().unwrap());
+    let url = address("renewed");
+    let server = Nats::shared().unwrap();
     let broker = connector_with(&[("natsURL", &url)]);
     let read = async || {
         broker.publish("renewed.a", vec![message("x")], due()).await.unwrap();
@@ -187,7 +193,8 @@ async fn a_rate_limit_paces_the_reader() {
     // 100 ms for each event.
     let broker = connector_with(&[("natsURL", &address("paced")), ("rateLimit", "80000")]);
     broker.publish("paced.a", vec![message(&"x".repeat(1_000)); 5], due()).await.unwrap();
-    let (reader, began) = (broker.read("paced.a", "g", "m").await.unwrap(), world().mono());
+    let reader = broker.read("paced.a", "g", "m").await.unwrap();
+    let began = world().mono();
     let mut count = 0;
     while count < 5 {
         count += reader.next(10).await.unwrap().len();
@@ -220,7 +227,8 @@ async fn a_stream_that_is_created_again_repeats_no_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_keeps_what_the_component_does_not_name() {
-    let (url, server) = (address("tuned"), Nats::shared().unwrap());
+    let url = address("tuned");
+    let server = Nats::shared().unwrap();
     let mut config = json!({
         "durable_name": "own", "filter_subject": "tuned.a", "ack_policy": "explicit", "deliver_policy": "new",
         "description": "by hand", "max_ack_pending": 1, "max_deliver": 7, "ack_wait": 120_000_000_000_u64,
@@ -244,7 +252,8 @@ async fn a_consumer_keeps_what_the_component_does_not_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_with_priority_groups_is_refused() {
-    let (url, server) = (address("ranked"), Nats::shared().unwrap());
+    let url = address("ranked");
+    let server = Nats::shared().unwrap();
     let config = json!({
         "durable_name": "own", "filter_subject": "ranked.a", "ack_policy": "explicit",
         "priority_groups": ["first"], "priority_policy": "overflow",
@@ -258,7 +267,8 @@ async fn a_consumer_with_priority_groups_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_follows_its_subject_to_another_stream() {
-    let (url, server) = (address("left"), Nats::shared().unwrap());
+    let url = address("left");
+    let server = Nats::shared().unwrap();
     let broker = open("pubsub.jetstream", &[("natsURL", &url), ("deliverPolicy", "new")]);
     let recorder = Recorder::new(0, |_| Verdict::Ack);
     let options = SubscribeOptions::new("left.a", "g");
@@ -274,7 +284,8 @@ async fn a_subscription_follows_its_subject_to_another_stream() {
 async fn a_group_that_has_waited_for_its_stream_skips_nothing() {
     let server = Nats::shared().unwrap();
     for policy in ["new", "last"] {
-        let (stream, topic) = (format!("late{policy}"), format!("late{policy}.a"));
+        let stream = format!("late{policy}");
+        let topic = format!("late{policy}.a");
         let broker = connector_with(&[("natsURL", &server.address()), ("deliverPolicy", policy)]);
         assert!(broker.read(&topic, "g", "m").await.is_err());
         server.make_stream(&stream).unwrap();
@@ -287,7 +298,8 @@ async fn a_group_that_has_waited_for_its_stream_skips_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_of_a_stream_that_is_created_again_is_new() {
-    let (url, server) = (address("anew"), Nats::shared().unwrap());
+    let url = address("anew");
+    let server = Nats::shared().unwrap();
     let broker = connector_with(&[("natsURL", &url), ("deliverPolicy", "new")]);
     let pending_after_read = async || {
         broker.publish("anew.a", vec![message("x")], due()).await.unwrap();
@@ -311,7 +323,8 @@ async fn headers_of_nats_are_passed_on_and_markers_are_not() {
     };
     let messages = vec![with("", "Nats-Marker-Reason"), with("x", "Nats-Msg-Id")];
     broker.publish("marked.a", messages, due()).await.unwrap();
-    let (reader, mut read) = (broker.read("marked.a", "app", "m").await.unwrap(), Vec::new());
+    let reader = broker.read("marked.a", "app", "m").await.unwrap();
+    let mut read = Vec::new();
     while read.is_empty() {
         read = reader.next(2).await.unwrap();
     }

@@ -16,7 +16,8 @@ const REDELIVERY: Duration = Duration::from_secs(15);
 
 /// Under a backlog, one instance joins and the first one leaves.
 fn instances_come_and_go(access: &Access) {
-    let (mut first, mut writers) = (Consumers::start(access, 5), Writers::publishing(access));
+    let mut first = Consumers::start(access, 5);
+    let mut writers = Writers::publishing(access);
     first.hold(true);
     writers.write(150);
     let second = Consumers::start(access, 5);
@@ -30,7 +31,8 @@ fn instances_come_and_go(access: &Access) {
 
 /// `remove` deletes or trims the topics while each consumer is in the middle of an event, with a backlog behind it.
 fn events_are_removed_behind_a_slow_consumer(access: &Access, remove: impl FnOnce()) {
-    let (consumers, mut writers) = (Consumers::start(access, 0), Writers::publishing(access));
+    let consumers = Consumers::start(access, 0);
+    let mut writers = Writers::publishing(access);
     consumers.hold(true);
     writers.write(50);
     consumers.wait_for(1);
@@ -50,7 +52,8 @@ fn events_flow_during(access: &Access, in_flight: usize, operation: impl FnOnce(
 
 /// The apps change from the login `old` to `new` under a backlog, and `revoke` ends the old one.
 fn the_login_is_rotated(old: &Access, new: &Access, revoke: impl FnOnce() + Send) {
-    let (mut first, mut writers) = (Consumers::start(old, 2), Writers::publishing(old));
+    let mut first = Consumers::start(old, 2);
+    let mut writers = Writers::publishing(old);
     first.hold(true);
     writers.write(100);
     writers.replace(Writers::publishing(new));

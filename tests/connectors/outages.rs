@@ -37,9 +37,11 @@ fn logs_once(node: &Node, what: &str) -> Result<()> {
 
 #[test]
 fn servers_that_stop_and_return_are_noticed_without_traffic() -> Result<()> {
-    let (mut redis, mut nats) = (Redis::start(&[])?, Nats::start(&[])?);
+    let mut redis = Redis::start(&[])?;
+    let mut nats = Nats::start(&[])?;
     let v1 = |name, kind, entry| component(name, kind, &[entry]).replace("\"v2\"", "\"v1\"");
-    let (redis_at, nats_at) = (redis.address(), nats.address());
+    let redis_at = redis.address();
+    let nats_at = nats.address();
     let node = Start::sidecar("shop")
         .resource("a.yaml", &v1("carts", "state.redis", ("redisHost", &redis_at)))
         .resource("b.yaml", &v1("events", "pubsub.jetstream", ("natsURL", &nats_at)))
@@ -58,8 +60,10 @@ fn servers_that_stop_and_return_are_noticed_without_traffic() -> Result<()> {
 
 #[test]
 fn a_read_only_server_is_an_outage_of_the_components_that_write() -> Result<()> {
-    let (redis, postgres) = (Redis::start(&[])?, Postgres::shared()?);
-    let (address, (database, url)) = (redis.address(), postgres.database()?);
+    let redis = Redis::start(&[])?;
+    let postgres = Postgres::shared()?;
+    let address = redis.address();
+    let (database, url) = postgres.database()?;
     let mut start = Start::sidecar("shop");
     for (name, kind, entry) in [
         ("carts", "state.redis", ("redisHost", &*address)),
@@ -101,7 +105,8 @@ fn a_read_only_server_is_an_outage_of_the_components_that_write() -> Result<()> 
 
 #[test]
 fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
-    let (redis, data) = (Redis::shared()?, Folder::new("outages")?);
+    let redis = Redis::shared()?;
+    let data = Folder::new("outages")?;
     let v1 = |name, kind, entries| component(name, kind, entries).replace("\"v2\"", "\"v1\"");
     let settings = v1("settings", "configuration.outrigger", &[]);
     let start = |id| Start::sidecar(id).resource("a.yaml", &settings).data(data.path());
@@ -129,7 +134,8 @@ fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
 #[test]
 fn kafka_and_bindings_are_pinged() -> Result<()> {
     let brokers = Kafka::shared()?.addresses(Listener::Open);
-    let (url, nobody) = (Postgres::shared()?.database()?.1, format!("127.0.0.1:{}", ports::free()));
+    let url = Postgres::shared()?.database()?.1;
+    let nobody = format!("127.0.0.1:{}", ports::free());
     let mut start = Start::sidecar("shop").flag("--components", "real");
     for (name, kind, entries) in [
         ("kafka", "pubsub.kafka", &[("brokers", &*brokers), ("authType", "none")][..]),

@@ -101,7 +101,8 @@ fn a_store_gets_the_metadata_of_requests() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
     let node = start(&sockets).resource("c.yaml", &component("state.mine", "store", "")).ready()?;
-    let (before, store) = (program.calls().len(), "/v1.0/state/store");
+    let before = program.calls().len();
+    let store = "/v1.0/state/store";
     let item = |key, ttl| json!({ "key": key, "value": 1, "metadata": { "TtlInSeconds": ttl } });
     node.post(&format!("{store}?metadata.p=1"), &json!([item("a", "60"), item("b", "-1")]))?;
     node.get(&format!("{store}/a?metadata.p=2&consistency=strong"))?;
@@ -207,7 +208,8 @@ fn a_query_fills_its_pages_with_the_keys_of_its_own_app() -> Result<()> {
 fn an_encrypted_store_gets_neither_keys_nor_plain_values() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
-    let (plain, key) = (component("state.mine", "plain", ""), "ab".repeat(16));
+    let plain = component("state.mine", "plain", "");
+    let key = "ab".repeat(16);
     let sealed = component("state.mine", "sealed", "");
     let sealed = format!("{sealed}  - name: primaryEncryptionKey\n    value: {key}\n");
     let node = start(&sockets).resource("a.yaml", &sealed).resource("b.yaml", &plain).ready()?;

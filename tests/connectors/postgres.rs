@@ -192,7 +192,8 @@ async fn errors_name_cause_and_remedy() {
 #[tokio::test]
 async fn a_certificate_of_version_1_serves_where_none_is_verified() {
     let server = Postgres::start().unwrap();
-    let (certificate, request) = (server.certificate(), server.certificate().with_extension("csr"));
+    let certificate = server.certificate();
+    let request = server.certificate().with_extension("csr");
     let key = certificate.with_extension("key");
     let openssl = |words: &[&str], file| {
         let mut command = std::process::Command::new("openssl");

@@ -20,7 +20,8 @@ async fn a_write_that_is_given_up_does_not_commit_later() {
     let (database, url) = server.database().unwrap();
     let sql = |text: &str| server.sql(&database, text).unwrap();
     let store = |timeout| open("state.postgresql/v2", &[("url", &url), ("timeout", timeout)]);
-    let (hasty, patient) = (store("1s"), store("20s"));
+    let hasty = store("1s");
+    let patient = store("20s");
     set(&patient, Set::new("k", "first")).await.unwrap();
     sql("create function slow() returns trigger language plpgsql as $$ begin
             if new.value = 'slow' then perform pg_sleep(60); end if; return new; end $$;

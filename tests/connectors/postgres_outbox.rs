@@ -120,7 +120,8 @@ impl Table {
 
 #[test]
 fn event_ids_differ_when_row_ids_recur() {
-    let (ours, theirs) = (Table::new(), Table::new());
+    let ours = Table::new();
+    let theirs = Table::new();
     theirs.sql("alter table outbox drop column written_at");
     let mut ids = BTreeSet::new();
     for table in [ours, theirs] {
@@ -272,8 +273,8 @@ fn a_backlog_for_a_missing_topic_holds_up_only_its_keys() {
 #[test]
 fn rows_that_cannot_be_deleted_are_not_published_again() {
     // A statement that fails is found out before anything is published, a row that stays only afterwards.
-    let (raise, mark) =
-        ("raise 'no'", "update outbox set topic = 't' where id = old.id; return null");
+    let raise = "raise 'no'";
+    let mark = "update outbox set topic = 't' where id = old.id; return null";
     for (each, action, early) in
         [("statement", raise, 0), ("row", raise, 2), ("row", "return null", 2), ("row", mark, 2)]
     {

@@ -256,7 +256,8 @@ async fn in_order(fixture: &Fixture) -> Result<()> {
 }
 
 async fn groups(fixture: &Fixture) -> Result<()> {
-    let (one, two) = (Recorder::acks(0), Recorder::acks(0));
+    let one = Recorder::acks(0);
+    let two = Recorder::acks(0);
     let _one = fixture.subscribe(fixture.options("one", 8), &one).await?;
     let _two = fixture.subscribe(fixture.options("two", 8), &two).await?;
     fixture.publish(numbers(0..40)).await?;
@@ -276,7 +277,8 @@ async fn sharing(fixture: &Fixture) -> Result<()> {
             Verdict::Ack
         })
     };
-    let (one, two) = (recorder(0), recorder(1));
+    let one = recorder(0);
+    let two = recorder(1);
     let _one = fixture.subscribe(fixture.options("g", 4), &one).await?;
     let _two = fixture.subscribe(fixture.options("g", 4), &two).await?;
     // Kafka moves partitions to a new member some time after it has joined.
@@ -400,7 +402,8 @@ async fn deduplication(fixture: &Fixture) -> Result<()> {
 }
 
 async fn redrive(fixture: &Fixture) -> Result<()> {
-    let (failing, other) = (Recorder::new(0, |_| Verdict::drop("no")), Recorder::acks(0));
+    let failing = Recorder::new(0, |_| Verdict::drop("no"));
+    let other = Recorder::acks(0);
     let dead = format!("{}.dead", fixture.topic);
     let options =
         SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..fixture.options("g", 1) };
@@ -529,7 +532,8 @@ async fn a_topic_without_a_stream_reports_the_missing_stream() {
 
 #[tokio::test]
 async fn the_smaller_of_two_named_limits_on_concurrency_applies() {
-    let (nats, redis) = (Nats::shared().unwrap().address(), Redis::shared().unwrap().address());
+    let nats = Nats::shared().unwrap().address();
+    let redis = Redis::shared().unwrap().address();
     let nats = ("pubsub.jetstream", ("natsURL", &*nats));
     let redis = ("pubsub.redis", ("redisHost", &*redis));
     for ((kind, address), concurrency, max_in_flight, expected) in [

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 const STORES: [&str; 4] = ["embedded", "redis", "pg1", "pg2"];
 
 fn start(app: &str) -> Result<(Redis, Node)> {
-    let (redis, server) = (Redis::start(&[])?, Postgres::shared()?);
+    let redis = Redis::start(&[])?;
+    let server = Postgres::shared()?;
     let files = [
         component("embedded", "state.outrigger", "v1", &[]),
         component("redis", "state.redis", "v1", &[("redisHost", &redis.address())]),
@@ -47,7 +48,8 @@ fn keys(items: &Value) -> Vec<String> {
 
 /// The keys of all pages of a query, whose members are given.
 fn query(node: &Node, store: &str, members: &str, limit: usize) -> Result<Vec<String>> {
-    let (mut all, mut token) = (Vec::new(), Value::Null);
+    let mut all = Vec::new();
+    let mut token = Value::Null;
     loop {
         let body = format!(r#"{{{members}, "page": {{"limit": {limit}, "token": {token}}}}}"#);
         let answer =
@@ -120,13 +122,15 @@ impl Draw {
 
 #[test]
 fn a_query_has_one_result_in_all_stores() -> Result<()> {
-    let ((_redis, node), mut draw, mut found) = (start("shop")?, Draw(1), 0);
+    let (_redis, node) = start("shop")?;
+    let mut draw = Draw(1);
+    let mut found = 0;
     let documents: Vec<_> =
         (0..120).map(|number| (format!("k{number}"), draw.document())).collect();
     STORES.iter().try_for_each(|store| save(&node, store, documents.iter().cloned()))?;
     for _ in 0..40 {
-        let (filter, limit) =
-            (format!(r#""filter": {}"#, draw.filter(0)), draw.pick(&[7, 50, 1_000]));
+        let filter = format!(r#""filter": {}"#, draw.filter(0));
+        let limit = draw.pick(&[7, 50, 1_000]);
         let sorted = format!(
             r#"{filter}, "sort": [{{"key": "{}", "order": "DESC"}}, {{"key": "a"}}]"#,
             draw.pick(&["d", "b.c"])
@@ -162,7 +166,8 @@ fn a_listing_has_each_key_of_the_app_once_while_its_keys_are_deleted() -> Result
             &format!("/v1.0-alpha1/counters/{store}/a*counted"),
             &json!({"add": 1, "inboxId": "x"}),
         )?;
-        let (mut listed, mut after) = (BTreeSet::new(), Some(String::new()));
+        let mut listed = BTreeSet::new();
+        let mut after = Some(String::new());
         while let Some(token) = after {
             let page = node
                 .get(&format!("/v1.0-alpha1/state/{store}?prefix=a*&limit=8&after={token}"))?
@@ -215,7 +220,8 @@ fn a_query_of_too_many_entries_is_refused_with_its_remedies() -> Result<()> {
 fn a_counter_has_every_addition_once_and_is_a_hot_key() -> Result<()> {
     let (_redis, node) = start("shop")?;
     for store in STORES {
-        let (path, port) = (&format!("/v1.0-alpha1/counters/{store}/likes"), node.ports.http);
+        let path = &format!("/v1.0-alpha1/counters/{store}/likes");
+        let port = node.ports.http;
         let add = |body: Value| {
             assert_eq!(
                 http::send(port, "POST", path, &[], body.to_string().as_bytes()).unwrap().status,

@@ -244,7 +244,8 @@ async fn certificates_are_checked() {
     let folder = Folder::new("redis-tls").unwrap();
     make_certificate(folder.path()).unwrap();
     let path = |name: &str| folder.join(name).display().to_string();
-    let (key, certificate) = (path("server.key"), path("server.crt"));
+    let key = path("server.key");
+    let certificate = path("server.crt");
     let port = ports::free().to_string();
     let options = ["--tls-port", &port, "--tls-cert-file", &certificate, "--tls-key-file", &key];
     let _server = Redis::start(&[&options[..], &["--tls-auth-clients", "no"]].concat()).unwrap();
@@ -332,7 +333,8 @@ async fn the_binding_reads_and_writes_plain_values() {
     let invoke = |operation: &str, data: &str, metadata: &[(&str, &str)]| {
         let metadata =
             metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let (operation, data) = (operation.to_owned(), data.to_owned().into());
+        let operation = operation.to_owned();
+        let data = data.to_owned().into();
         binding.invoke(Request { operation, data, metadata: metadata.collect() }, due())
     };
     let key = ("key", "bound");

@@ -68,13 +68,14 @@ async fn a_claim_does_not_bring_back_an_event_that_was_acknowledged_meanwhile() 
 async fn a_slot_is_served_while_it_migrates() {
     let servers = Redis::cluster().unwrap();
     let entries = [("redisHost", &*servers[0].address()), ("redisType", "cluster")];
-    let (store, broker) =
-        (state::open("state.redis", &entries), pubsub::open("pubsub.redis", &entries));
+    let store = state::open("state.redis", &entries);
+    let broker = pubsub::open("pubsub.redis", &entries);
     for key in ["{b}moved", "{b}stays"] {
         set(&store, Set::new(key, "1")).await.unwrap();
     }
     // The first server has the slot of `b`.
-    let (source, target) = (&servers[0], &servers[1]);
+    let source = &servers[0];
+    let target = &servers[1];
     let id = |server: &Redis| server.cli(&["CLUSTER", "MYID"]).unwrap();
     target.cli(&["CLUSTER", "SETSLOT", "3300", "IMPORTING", &id(source)]).unwrap();
     source.cli(&["CLUSTER", "SETSLOT", "3300", "MIGRATING", &id(target)]).unwrap();
@@ -106,7 +107,8 @@ async fn configuration_is_followed_without_notifications() {
     server.cli(&["CONFIG", "SET", "notify-keyspace-events", "Ex"]).unwrap();
     server.cli(&["FLUSHDB"]).unwrap();
     server.cli(&["SET", "set", "2"]).unwrap();
-    let (world, patience) = (world(), Duration::from_secs(30));
+    let world = world();
+    let patience = Duration::from_secs(30);
     let changed =
         within(&*world, Deadline::after(&*world, patience), follower.changed()).await.unwrap();
     assert_eq!(

@@ -112,8 +112,10 @@ async fn a_strong_write_waits_for_the_replica() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinels_that_are_gone_or_stale_are_passed_over() {
-    let (mut gone, primary) = (Redis::start(&[]).unwrap(), Redis::start(&[]).unwrap());
-    let (stale, sentinel) = (Sentinel::start(&gone).unwrap(), Sentinel::start(&primary).unwrap());
+    let mut gone = Redis::start(&[]).unwrap();
+    let primary = Redis::start(&[]).unwrap();
+    let stale = Sentinel::start(&gone).unwrap();
+    let sentinel = Sentinel::start(&primary).unwrap();
     gone.kill();
     let hosts =
         format!("127.0.0.1:{},127.0.0.1:{},127.0.0.1:{}", ports::free(), stale.port, sentinel.port);
@@ -151,7 +153,8 @@ async fn a_call_that_waits_for_a_silent_primary_moves_to_its_successor() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discovered_sentinel_is_asked_when_the_listed_one_is_gone() {
     let primary = Redis::start(&[]).unwrap();
-    let (listed, other) = (Sentinel::start(&primary).unwrap(), Sentinel::start(&primary).unwrap());
+    let listed = Sentinel::start(&primary).unwrap();
+    let other = Sentinel::start(&primary).unwrap();
     let others = || listed.cli(&["SENTINEL", "SENTINELS", "main"]).ok();
     eventually("they know each other", || others()?.find(&other.port.to_string()));
     let entries = listed.entries();
@@ -260,7 +263,8 @@ async fn the_keys_of_a_cluster_are_not_listed_without_one_of_its_primaries() {
         let store = open("state.redis", &[("redisHost", &*host), ("redisType", "cluster")]);
         // Its slot is at the first server.
         set(&store, Set::new("b", "1")).await.unwrap();
-        let (mut count, mut after) = (0, None);
+        let mut count = 0;
+        let mut after = None;
         loop {
             let page = store.list("", after.as_deref(), 100).await.ok()?;
             (count, after) = (count + page.entries.len(), page.next);

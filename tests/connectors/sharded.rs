@@ -76,7 +76,8 @@ fn two_postgres_shards_become_three_under_load_while_the_mover_is_killed() -> Re
     };
     fill(&shop(&[0, 1].map(store), &[("shards", "pg-0, pg-1")]).ready()?, "orders", 6_000)?;
     let start = || shop(&[0, 1, 2].map(store), &[("shards", "pg-0, pg-1, pg-2")]).ready();
-    let (mut mover, is_done) = (start()?, AtomicBool::new(false));
+    let mut mover = start()?;
+    let is_done = AtomicBool::new(false);
     let plan = mover
         .post(&format!("{SHARDS}?dryRun=true"), &json!({"action": "add", "shard": "pg-2"}))?
         .json();
@@ -93,7 +94,8 @@ fn two_postgres_shards_become_three_under_load_while_the_mover_is_killed() -> Re
     other.signal(nix::sys::signal::Signal::SIGCONT)?;
     let client = |number: usize| {
         for round in (0..).take_while(|_| !is_done.load(SeqCst)) {
-            let (key, at) = (format!("own-{number}-{}", round % 20), (round * 37 + number) % 6_000);
+            let key = format!("own-{number}-{}", round % 20);
+            let at = (round * 37 + number) % 6_000;
             assert_eq!(
                 other.get(&format!("/v1.0/state/orders/{key}"))?.json().as_u64(),
                 (round as u64).checked_sub(20)
@@ -126,8 +128,8 @@ fn two_postgres_shards_become_three_under_load_while_the_mover_is_killed() -> Re
 
 #[test]
 fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<()> {
-    let (redis, app) =
-        ([Redis::start(&[])?, Redis::start(&[])?], App::subscriber("pubsub", &["placed"])?);
+    let redis = [Redis::start(&[])?, Redis::start(&[])?];
+    let app = App::subscriber("pubsub", &["placed"])?;
     let store = |name, at: usize| {
         component(name, "state.redis", "v1", &[("redisHost", &redis[at].address())])
     };
@@ -211,7 +213,8 @@ fn a_store_becomes_the_first_shard_and_is_split_pinned_and_removed() -> Result<(
 
 #[test]
 fn a_key_that_its_new_shard_refuses_is_named_read_and_deleted() -> Result<()> {
-    let (redis, postgres) = (Redis::start(&[])?, Postgres::start()?);
+    let redis = Redis::start(&[])?;
+    let postgres = Postgres::start()?;
     let url = format!("{}?sslmode=disable", postgres.database()?.1);
     let stores = [
         component("a", "state.redis", "v1", &[("redisHost", &redis.address())]),
@@ -324,10 +327,8 @@ fn a_runtime_that_still_uses_the_store_directly_knows_the_inbox_ids_of_one_with_
 -> Result<()> {
     let redis = Redis::start(&[])?;
     let store = |name| component(name, "state.redis", "v1", &[("redisHost", &redis.address())]);
-    let (old, new) = (
-        Start::sidecar("shop").resource("store.yaml", &store("orders")).ready()?,
-        shop(&[store("a")], &[("shards", "a")]).ready()?,
-    );
+    let old = Start::sidecar("shop").resource("store.yaml", &store("orders")).ready()?;
+    let new = shop(&[store("a")], &[("shards", "a")]).ready()?;
     for (id, order) in [("1", [&old, &new]), ("2", [&new, &old])] {
         let is_repeat = |node| {
             transact(node, &["order"], id).unwrap().header("outrigger-already-done").is_some()

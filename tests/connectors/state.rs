@@ -216,7 +216,8 @@ async fn listing(store: &AnyStore) -> Result<()> {
     let sets = names.iter().map(|key| Change::Set(Set::new(key, "x")));
     store.apply(sets.collect(), Vec::new(), due()).await?;
     set(store, Set::new("list-other", "x")).await?;
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let page = store.list("list*", after.as_deref(), 20).await?;
         found.extend(page.entries.into_iter().map(|entry| entry.key));

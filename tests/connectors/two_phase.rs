@@ -80,7 +80,8 @@ fn participants_in_doubt_are_listed_and_then_settled() -> Result<()> {
         _ => Reply::status(404),
     })?;
     let begin = |node: &Node, id: &str, count: usize| -> Result<JoinHandle<Option<u16>>> {
-        let (port, mut request) = (node.ports.http, transfer(id));
+        let port = node.ports.http;
+        let mut request = transfer(id);
         request["participants"]
             .as_array_mut()
             .unwrap()
@@ -123,7 +124,8 @@ fn participants_in_doubt_are_listed_and_then_settled() -> Result<()> {
 #[test]
 fn transfers_are_in_both_databases_or_in_none_whoever_is_killed() -> Result<()> {
     let mut banks = Banks::start()?;
-    let (mut node, mut statuses) = (banks.coordinator().ready()?, Vec::new());
+    let mut node = banks.coordinator().ready()?;
+    let mut statuses = Vec::new();
     for round in 0..6 {
         let port = node.ports.http;
         // Each client goes on until a transfer fails after some have succeeded.
@@ -168,7 +170,8 @@ async fn a_branch_that_a_failover_has_lost_does_not_count_as_committed() -> Resu
     };
     let statement =
         |sql: &str| Statement { sql: sql.to_owned(), params: Vec::new(), rows_affected: None };
-    let (primary, other) = (Postgres::start()?, Postgres::shared()?);
+    let primary = Postgres::start()?;
+    let other = Postgres::shared()?;
     primary.sql("postgres", "create role tenant")?;
     let standby = primary.standby()?;
     standby.sql("postgres", "select pg_promote()")?;
@@ -191,13 +194,11 @@ async fn a_branch_that_a_failover_has_lost_does_not_count_as_committed() -> Resu
 
 #[test]
 fn a_participant_of_another_namespace_can_ask_for_the_outcome() -> Result<()> {
-    let (app, data) = (
-        App::start(|it| Reply::status(if it.method == "POST" { 200 } else { 404 }))?,
-        Folder::new("two-phase")?,
-    );
+    let app = App::start(|it| Reply::status(if it.method == "POST" { 200 } else { 404 }))?;
+    let data = Folder::new("two-phase")?;
     let ledger = Start::sidecar("ledger").environment("NAMESPACE", "books").app_port(app.port);
-    let (ledger, teller) =
-        (ledger.data(data.path()).ready()?, Start::sidecar("teller").data(data.path()).ready()?);
+    let ledger = ledger.data(data.path()).ready()?;
+    let teller = Start::sidecar("teller").data(data.path()).ready()?;
     let request = json!({"id": "t", "participants": [{"app": "ledger.books", "path": "/t"}]});
     assert_eq!(send(teller.ports.http, &request), Some(200));
     assert_eq!(app.bodies("/t/prepare")[0]["coordinator"], "teller.default");

@@ -126,7 +126,8 @@ impl App {
         let port = address.port();
         let listener = TcpListener::bind(address)
             .with_context(|| format!("the test's app cannot listen on {port}"))?;
-        let (seen, ended) = (Arc::default(), Arc::new(AtomicBool::new(false)));
+        let seen = Arc::default();
+        let ended = Arc::new(AtomicBool::new(false));
         let app = Self { port, seen: Arc::clone(&seen), ended: Arc::clone(&ended) };
         let handler: Arc<Handler> = Arc::new(handler);
         Builder::new().name("app".to_owned()).spawn(move || {
@@ -134,7 +135,8 @@ impl App {
                 if ended.load(Ordering::Acquire) {
                     return;
                 }
-                let (handler, seen) = (Arc::clone(&handler), Arc::clone(&seen));
+                let handler = Arc::clone(&handler);
+                let seen = Arc::clone(&seen);
                 let ended = Arc::clone(&ended);
                 let serve = move || drop(serve(stream, &*handler, &seen, &ended));
                 drop(Builder::new().name("app connection".to_owned()).spawn(serve));

@@ -170,7 +170,8 @@ impl Connection {
         loop {
             let line = self.line()?;
             let mut words = line.split(' ');
-            let (version, status) = (words.next().unwrap_or_default(), words.next());
+            let version = words.next().unwrap_or_default();
+            let status = words.next();
             if !version.starts_with("HTTP/1.") {
                 bail!("not an HTTP answer: {line:?}");
             }

@@ -45,7 +45,8 @@ impl<'a> Mutator<'a> {
             }
             6 => self.splice(input, at),
             7 => {
-                let (byte, count) = (self.byte(), self.below(200));
+                let byte = self.byte();
+                let count = self.below(200);
                 input.splice(at..at, vec![byte; count]);
             }
             _ => input.truncate(at),
@@ -62,7 +63,8 @@ impl<'a> Mutator<'a> {
     /// A piece of another corpus entry.
     fn splice(&mut self, input: &mut Vec<u8>, at: usize) {
         let other = self.below(self.corpus.len());
-        let (start, length) = (self.below(self.corpus[other].len() + 1), self.below(200));
+        let start = self.below(self.corpus[other].len() + 1);
+        let length = self.below(200);
         let end = (start + length).min(self.corpus[other].len());
         let piece = self.corpus[other][start..end].to_vec();
         input.splice(at..at, piece);

@@ -16,7 +16,8 @@ use std::{
 /// When it cannot listen.
 #[expect(clippy::disallowed_methods, reason = "it stands for a real network")]
 pub fn start(target: &str, delay: Duration, per_byte: Duration) -> Result<u16> {
-    let (port, target) = (crate::ports::free(), target.to_owned());
+    let port = crate::ports::free();
+    let target = target.to_owned();
     let listener = TcpListener::bind(("127.0.0.1", port))?;
     let carry = move |mut from: TcpStream, mut to: TcpStream, per_byte: Duration| {
         let (sender, queue) = mpsc::sync_channel::<(Instant, Vec<u8>)>(4_096);

@@ -59,7 +59,8 @@ pub fn parse(text: &str) -> Result<Vec<Exchange>> {
             let fresh = exchanges.last().is_none_or(|last| !last.status.is_empty());
             if fresh {
                 let (method, path) = rest.split_once(' ').with_context(|| at(number, "no path"))?;
-                let (method, path) = (method.to_owned(), path.to_owned());
+                let method = method.to_owned();
+                let path = path.to_owned();
                 exchanges.push(Exchange {
                     line: number,
                     cites: cites.clone(),

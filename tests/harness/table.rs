@@ -68,7 +68,8 @@ impl Table {
     /// When they differ.
     pub fn check(&self) {
         let written = self.compare().expect("the page of the connectors");
-        let (block, reasons) = (self.block, &self.reasons);
+        let block = self.block;
+        let reasons = &self.reasons;
         assert!(
             written,
             "{PAGE} has another table under {block}. If what was seen is right, run the test with WRITE_TABLES=1.\n\
@@ -84,7 +85,8 @@ impl Table {
         let _alone = PAGE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let path = tools::root().join(PAGE);
         let page = fs::read_to_string(&path).unwrap_or_else(|_| HEAD.to_owned());
-        let (heading, table) = (format!("\n## {}\n", self.block), self.render());
+        let heading = format!("\n## {}\n", self.block);
+        let table = self.render();
         let (before, after) = match page.split_once(&heading) {
             Some((before, rest)) => {
                 let end = rest.find("\n## ").unwrap_or(rest.len());

@@ -272,10 +272,8 @@ fn a_key_keeps_its_slashes() -> Result<()> {
 #[test]
 fn reminders_and_timers_fire_and_operators_see_them() -> Result<()> {
     let data = Folder::new("actors")?;
-    let ((shop, app), caller) = (
-        host(Start::sidecar("shop"), data.path())?,
-        Start::sidecar("caller").data(data.path()).ready()?,
-    );
+    let (shop, app) = host(Start::sidecar("shop"), data.path())?;
+    let caller = Start::sidecar("caller").data(data.path()).ready()?;
     add(&caller, "caf%C3%A9%201", 0)?;
 
     shop.post(
@@ -330,7 +328,8 @@ fn a_rolling_restart_fails_no_call_and_repeats_none() -> Result<()> {
     let caller = Start::sidecar("caller").data(data.path()).ready()?;
     let start =
         || host(Start::sidecar("shop").flag("--dapr-graceful-shutdown-seconds", "30"), data.path());
-    let (mut hosts, is_done) = (vec![start()?, start()?, start()?], AtomicBool::new(false));
+    let mut hosts = vec![start()?, start()?, start()?];
+    let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         // Some turns take longer than a handover waits.
         let load = |id: u64| {
@@ -364,11 +363,10 @@ fn a_rolling_restart_fails_no_call_and_repeats_none() -> Result<()> {
 
 #[test]
 fn a_frozen_host_in_javascript_loses_no_increment() -> Result<()> {
-    let (data, (node, modules)) = (Folder::new("actors")?, tools::node()?);
-    let (caller, app) = (
-        Start::sidecar("caller").data(data.path()).ready()?,
-        tools::root().join("tests/apps/javascript/actor_app.js"),
-    );
+    let data = Folder::new("actors")?;
+    let (node, modules) = tools::node()?;
+    let caller = Start::sidecar("caller").data(data.path()).ready()?;
+    let app = tools::root().join("tests/apps/javascript/actor_app.js");
     let start = || {
         Start::run("counters", &[node.as_os_str(), app.as_os_str()])
             .app_port(ports::free())
@@ -438,7 +436,8 @@ fn a_reload_keeps_the_store_resets_actors_and_costs_a_reminder_no_retries() -> R
 
 #[test]
 fn an_instance_hosts_nothing_until_it_has_a_store_and_warns_if_that_is_another() -> Result<()> {
-    let (data, component) = (Folder::new("actors")?, outrigger_tests::components::component);
+    let data = Folder::new("actors")?;
+    let component = outrigger_tests::components::component;
     let (mut first, _app) = host(Start::sidecar("shop"), data.path())?;
     add(&first, "7", 0)?;
     let bare =
@@ -459,12 +458,14 @@ fn an_instance_hosts_nothing_until_it_has_a_store_and_warns_if_that_is_another()
 
 #[test]
 fn commands_reach_the_actor_in_the_namespace_of_their_environment() -> Result<()> {
-    let (data, running) = (Folder::new("actors")?, Folder::new("running")?);
+    let data = Folder::new("actors")?;
+    let running = Folder::new("running")?;
     let start = |namespace| {
         let start = Start::sidecar("shop").environment("OUTRIGGER_RUN_DIR", running.path());
         host(start.environment("NAMESPACE", namespace), data.path())
     };
-    let ((default, _app), _other) = (start("default")?, start("shop-eu")?);
+    let (default, _app) = start("default")?;
+    let _other = start("shop-eu")?;
     add(&default, "7", 0)?;
     let named = &["--app-id", "shop"][..];
     for (namespace, flags, count, is_noted) in [

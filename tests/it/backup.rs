@@ -51,7 +51,8 @@ fn read(node: &Node, key: &str) -> Result<Option<u64>> {
 fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Result<()> {
     let folder = Folder::new("backup")?;
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
-    let (data, backup) = (path("data"), path("backup"));
+    let data = path("data");
+    let backup = path("backup");
     let mut node = start(data.as_ref())?;
     for i in 0..20 {
         save(&node, &format!("k{i}"), i)?;
@@ -72,7 +73,8 @@ fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Res
     node.kill()?;
 
     let revision = first["revision"].to_string();
-    let (whole, earlier) = (path("whole"), path("earlier"));
+    let whole = path("whole");
+    let earlier = path("earlier");
     json_output(&["restore", &backup, "--data-dir", &whole])?;
     json_output(&["restore", &backup, "--data-dir", &earlier, "--revision", &revision])?;
     json_output(&["verify", &whole])?;
@@ -151,7 +153,9 @@ fn a_generation_without_its_manifest_is_not_skipped_silently() -> Result<()> {
 fn failures_are_reported_and_leave_no_files() -> Result<()> {
     let folder = Folder::new("backup-refused")?;
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
-    let (data, backup, target) = (path("data"), path("backup"), path("target"));
+    let data = path("data");
+    let backup = path("backup");
+    let target = path("target");
     refused(&["backup", &backup, "--data-dir", &data], 3)?;
     ensure!(!folder.join("data").exists() && !folder.join("backup").exists());
     let node = start(data.as_ref())?;

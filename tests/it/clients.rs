@@ -249,7 +249,8 @@ fn languages_call_each_other() -> Result<()> {
 
 #[test]
 fn python_actors() -> Result<()> {
-    let (python, app) = (tools::python()?, tools::root().join("tests/apps/python/actor_app.py"));
+    let python = tools::python()?;
+    let app = tools::root().join("tests/apps/python/actor_app.py");
     let checks = [
         "actor.one_at_a_time",
         "actor.reentrant",
@@ -262,8 +263,8 @@ fn python_actors() -> Result<()> {
 
 #[test]
 fn python_actors_over_a_stream() -> Result<()> {
-    let (python, app) =
-        (tools::python()?, tools::root().join("tests/apps/python/actor_stream_app.py"));
+    let python = tools::python()?;
+    let app = tools::root().join("tests/apps/python/actor_stream_app.py");
     let checks = ["stream.state", "stream.reminder", "stream.large_messages"];
     run("python-actor-stream", "grpc", &[python.as_os_str(), app.as_os_str()], &checks)
 }

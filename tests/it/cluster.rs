@@ -82,7 +82,8 @@ fn a_single_node_grows_into_a_cluster_without_a_failed_request() -> Result<()> {
 
 #[test]
 fn apps_on_nodes_and_beside_them_are_one_system() -> Result<()> {
-    let (members, names) = (three()?, ["a", "b", "c", "beside"]);
+    let members = three()?;
+    let names = ["a", "b", "c", "beside"];
     let apps = names.into_iter().map(app).collect::<Result<Vec<_>>>()?;
     let start = |at: usize| sidecar(names[at]).app_port(apps[at].port);
     let mut nodes = form(&members, start)?;
@@ -213,8 +214,8 @@ fn wrong_settings_are_named() -> Result<()> {
 /// the log, with a change of members.
 #[test]
 fn a_node_of_layout_3_opens() -> Result<()> {
-    let (member, archive) =
-        (Member::new()?, tools::root().join("tests/it/cluster/layout-3.tar.gz"));
+    let member = Member::new()?;
+    let archive = tools::root().join("tests/it/cluster/layout-3.tar.gz");
     ensure!(
         Command::new("tar")
             .arg("-xzf")
@@ -232,7 +233,8 @@ fn a_node_of_layout_3_opens() -> Result<()> {
 
 #[test]
 fn a_sidecar_starts_without_its_store_and_joins_it_later() -> Result<()> {
-    let (member, own) = (Member::new()?, app("shop")?);
+    let member = Member::new()?;
+    let own = app("shop")?;
     let start = sidecar("shop").flag("--store", &format!("outrigger://{}", member.address));
     let shop = start.app_port(own.port).environment("OUTRIGGER_CLUSTER_SECRET", SECRET).ready()?;
     ensure!(shop.log().contains("starting without the store"), "{}", shop.log());
@@ -254,7 +256,8 @@ fn a_sidecar_starts_without_its_store_and_joins_it_later() -> Result<()> {
 
 #[test]
 fn calls_avoid_an_instance_that_dies_together_with_the_store() -> Result<()> {
-    let (member, apps) = (Member::new()?, [app("one")?, app("two")?]);
+    let member = Member::new()?;
+    let apps = [app("one")?, app("two")?];
     let start = |app_id| sidecar(app_id).environment("OUTRIGGER_CLUSTER_SECRET", SECRET);
     let mut node = member.place(start("node")).ready()?;
     let user = |app_id| start(app_id).flag("--store", &format!("outrigger://{}", member.address));

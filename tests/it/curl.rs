@@ -67,8 +67,8 @@ fn state_publish_subscribe_invoke() -> Result<()> {
 fn a_call_rejected_before_its_body_arrives_gets_a_response() -> Result<()> {
     let node = Start::sidecar("curl").components().ready()?;
     let message = node.home.write("message", "\0\0\0\0\0")?;
-    let (sent, url) =
-        (format!("@{}", message.display()), format!("http://127.0.0.1:{}", node.ports.grpc));
+    let sent = format!("@{}", message.display());
+    let url = format!("http://127.0.0.1:{}", node.ports.grpc);
     let url = format!("{url}/shop.Cart/Pay");
     let headers = ["content-type: application/grpc", "te: trailers", "dapr-app-id: absent"];
     let mut words = vec!["--http2-prior-knowledge", "--include", "--data-binary", &sent];

@@ -137,7 +137,8 @@ struct Shop {
 
 impl Shop {
     fn open(routes: &str, adjust: impl FnOnce(Start) -> Start) -> Result<Self> {
-        let (app, port) = (App::start(echo)?, ports::free());
+        let app = App::start(echo)?;
+        let port = ports::free();
         let tick = component("tick", "bindings.cron", "v1", &[("schedule", "@every 24h")]);
         let sidecar = Start::sidecar("shop")
             .app_port(app.port)
@@ -322,7 +323,8 @@ fn keys_rules_limits_and_caches_tell_clients_apart() -> Result<()> {
         stdout_of(&shop.sidecar, &[&["api-key", "create"], more].concat())
             .map(|it| it.trim().to_owned())
     };
-    let (ada, bob) = (create(&["ada", "--role", "write"])?, create(&["bob"])?);
+    let ada = create(&["ada", "--role", "write"])?;
+    let bob = create(&["bob"])?;
     let send = |method, key: &str| {
         http::send(shop.port, method, "/mine", &[("x-api-key", key)], b"").unwrap()
     };
@@ -428,7 +430,8 @@ fn a_reload_under_load_drops_nothing_and_a_wrong_file_changes_nothing() -> Resul
             )],
         )
     };
-    let (shop, is_over) = (Shop::open(&routes("0"), |it| it)?, AtomicBool::new(false));
+    let shop = Shop::open(&routes("0"), |it| it)?;
+    let is_over = AtomicBool::new(false);
     let replace = |text: &str| {
         anyhow::Ok(fs::rename(
             shop.gateway.home.write("new", text)?,
@@ -438,8 +441,8 @@ fn a_reload_under_load_drops_nothing_and_a_wrong_file_changes_nothing() -> Resul
     thread::scope(|scope| {
         let clients = [(); 2].map(|()| {
             scope.spawn(|| {
-                let (mut connection, limit) =
-                    (Connection::open(shop.port).unwrap(), wait::WaitLimit::of(wait::SOON * 4));
+                let mut connection = Connection::open(shop.port).unwrap();
+                let limit = wait::WaitLimit::of(wait::SOON * 4);
                 while !is_over.load(Ordering::Relaxed) && !limit.is_over() {
                     assert_eq!(connection.request("POST", "/a", &[], b"{}").unwrap().status, 200);
                 }
@@ -462,7 +465,8 @@ fn a_reload_under_load_drops_nothing_and_a_wrong_file_changes_nothing() -> Resul
 
 #[test]
 fn a_new_certificate_is_served_without_a_restart() -> Result<()> {
-    let (folder, port) = (Folder::new("tls")?, ports::free());
+    let folder = Folder::new("tls")?;
+    let port = ports::free();
     let renew = || {
         servers::make_certificate(folder.path())?;
         ["crt", "key"].iter().try_for_each(|it| {
@@ -559,7 +563,8 @@ fn a_contract_guards_a_route_and_finds_a_breaking_change() -> Result<()> {
     );
     assert_eq!(shop.get("/carts", &[]).header("allow"), Some("POST"));
     let diff = |old, new| run(&shop.gateway, &["openapi", "diff", old, new]).unwrap().status.code();
-    let (old, new) = ("resources/api/old.json", "resources/api/new.json");
+    let old = "resources/api/old.json";
+    let new = "resources/api/new.json";
     assert_eq!([diff(old, new), diff(new, old), diff(old, "none")], [Some(0), Some(4), Some(2)]);
     Ok(())
 }
@@ -610,7 +615,8 @@ fn real_clients_reach_plain_services() -> Result<()> {
 
 /// `adapt` gets the routes, and the backend's ports for HTTP and gRPC.
 fn run_real_clients(adapt: fn(String, u16, u16) -> String) -> Result<()> {
-    let (data, [port, web, grpc]) = (Folder::new("data")?, [(); 3].map(|()| ports::free()));
+    let data = Folder::new("data")?;
+    let [port, web, grpc] = [(); 3].map(|()| ports::free());
     let program = tools::root().join("tests/apps/python/gateway_app.py");
     let routes = [
         route("web", &[TO_SHOP]),
@@ -635,8 +641,8 @@ fn run_real_clients(adapt: fn(String, u16, u16) -> String) -> Result<()> {
         .flag("--app-protocol", "grpc")
         .data(data.path())
         .launch()?;
-    let (python, ports) =
-        (tools::python()?, [port.into(), grpc.into(), gateway.pid()].map(|it| it.to_string()));
+    let python = tools::python()?;
+    let ports = [port.into(), grpc.into(), gateway.pid()].map(|it| it.to_string());
     let command = [
         python.as_os_str(),
         program.as_os_str(),
@@ -692,7 +698,8 @@ fn a_session_keeps_its_place_under_each_rule() -> Result<()> {
 fn stalled_uploads_leave_an_endpoint_connections_for_others() -> Result<()> {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files.min(10_000), files)?;
-    let (app, port) = (App::start(echo)?, ports::free());
+    let app = App::start(echo)?;
+    let port = ports::free();
     let endpoint = json!({"apiVersion": "dapr.io/v1alpha1", "kind": "HTTPEndpoint", "metadata": {"name": "shop"},
         "spec": {"baseUrl": format!("http://127.0.0.1:{}", app.port)}});
     let _gateway =

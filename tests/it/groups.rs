@@ -109,7 +109,8 @@ fn cli(node: &Node, arguments: &[&str]) -> Result<String> {
 fn members_of_two_runtimes_share_and_hand_over() -> Result<()> {
     let data = Folder::new("groups")?;
     let [one, other] = [(); 2].map(|()| Start::sidecar("shop").data(data.path()).ready());
-    let (one, other) = (one?, other?);
+    let one = one?;
+    let other = other?;
     let join = |node: &Node, more: Value| {
         let mut asked = json!({ "slots": 2, "lifetimeInSeconds": 60, "waitInSeconds": 20 });
         if let (Some(asked), Value::Object(more)) = (asked.as_object_mut(), more) {

@@ -25,7 +25,9 @@ fn a_group_goes_on_while_its_dispatcher_drains_and_a_draining_member_outlasts_it
     let data = Folder::new("handover")?;
     let start =
         || Start::sidecar("worker").components().data(data.path()).flag(GRACE, "600").ready();
-    let (holder, mut dispatcher, mut member) = (start()?, start()?, start()?);
+    let holder = start()?;
+    let mut dispatcher = start()?;
+    let mut member = start()?;
     let drain = |node: &Node| {
         node.signal(Signal::SIGTERM)?;
         let is_draining = || node.get("/v1.0/healthz").is_ok_and(|answer| answer.status != 204);

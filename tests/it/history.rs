@@ -35,8 +35,10 @@ type Violations = Arc<Mutex<Vec<String>>>;
 
 impl Instance {
     fn start(data: &Folder, violations: &Violations) -> Result<Self> {
-        let (port, violations) = (Arc::new(AtomicU16::new(0)), Arc::clone(violations));
-        let (runtime, listed) = (Arc::clone(&port), subscriptions("pubsub", &["history"]));
+        let port = Arc::new(AtomicU16::new(0));
+        let violations = Arc::clone(violations);
+        let runtime = Arc::clone(&port);
+        let listed = subscriptions("pubsub", &["history"]);
         let app = App::start(move |incoming| match incoming.path.as_str() {
             "/dapr/subscribe" => Reply::json(&listed),
             "/on/history" => {
@@ -109,8 +111,9 @@ fn publish(key: &str, ports: [u16; 2], over: &AtomicBool) -> u64 {
 }
 
 fn kill_repeatedly(rounds: usize) -> Result<()> {
-    let (data, violations, over) =
-        (Folder::new("history")?, Violations::default(), AtomicBool::new(false));
+    let data = Folder::new("history")?;
+    let violations = Violations::default();
+    let over = AtomicBool::new(false);
     let mut instances =
         [Instance::start(&data, &violations)?, Instance::start(&data, &violations)?];
     for instance in &mut instances {

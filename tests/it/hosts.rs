@@ -131,7 +131,9 @@ fn gets_through(node: &Node) {
 
 #[test]
 fn apps_of_two_hosts_call_each_other_under_an_access_list() -> Result<()> {
-    let (north, south, east) = (Host::new("north")?, Host::new("south")?, Host::new("east")?);
+    let north = Host::new("north")?;
+    let south = Host::new("south")?;
+    let east = Host::new("east")?;
     let served = app("b")?;
     let b = north.configured("b", ACCESS)?.app_port(served.port).switch("--enable-mtls").ready()?;
     let join = |host: &Host, app: &str| -> Result<Node> {
@@ -139,7 +141,8 @@ fn apps_of_two_hosts_call_each_other_under_an_access_list() -> Result<()> {
         let start = host.start(app, &[("b", &north)])?;
         start.flag("--ca", &north.address()).flag("--join-token", &token).ready()
     };
-    let (a, c) = (join(&south, "a")?, join(&east, "c")?);
+    let a = join(&south, "a")?;
+    let c = join(&east, "c")?;
     let answer = call(&a, "/v1.0/invoke/b/method/open")?;
     ensure!(answer.status == 200, "{}\n{}\n{}", answer.text(), a.log(), b.log());
     ensure!(
@@ -173,8 +176,9 @@ fn apps_of_two_hosts_call_each_other_under_an_access_list() -> Result<()> {
 
 #[test]
 fn unauthenticated_hosts_are_rejected() -> Result<()> {
-    let (north, south, west) =
-        (Host::new("proof-n")?, Host::new("proof-s")?, Host::new("proof-w")?);
+    let north = Host::new("proof-n")?;
+    let south = Host::new("proof-s")?;
+    let west = Host::new("proof-w")?;
     let served = app("b")?;
     let b = north.start("b", &[])?.app_port(served.port).switch("--enable-mtls").ready()?;
     let token = north.ca_output(&["token", "--app-id", "a", "-o", "name"])?;
@@ -220,7 +224,8 @@ fn unauthenticated_hosts_are_rejected() -> Result<()> {
 
 #[test]
 fn certificate_files_of_an_external_authority_are_loaded_and_reloaded() -> Result<()> {
-    let (north, south) = (Host::new("files-n")?, Host::new("files-s")?);
+    let north = Host::new("files-n")?;
+    let south = Host::new("files-s")?;
     let served = app("b")?;
     north.ca_output(&["init", "--trust-domain", "prod.example.com"])?;
     let folders = [north.data.join("for-a"), north.data.join("for-b")];
@@ -254,18 +259,21 @@ fn certificate_files_of_an_external_authority_are_loaded_and_reloaded() -> Resul
 /// Certificates that live for ten seconds, and three new roots in between.
 #[test]
 fn nothing_fails_while_certificates_and_roots_change() -> Result<()> {
-    let (north, south) = (Host::new("rotate-n")?, Host::new("rotate-s")?);
+    let north = Host::new("rotate-n")?;
+    let south = Host::new("rotate-s")?;
     let served = app("b")?;
     let short = |start: Start| start.flag("--certificate-ttl", "10s").flag("--clock-skew", "1s");
     let b = short(north.start("b", &[])?.app_port(served.port)).switch("--enable-mtls").ready()?;
     let token = north.ca_output(&["token", "--app-id", "a", "-o", "name"])?;
     let a = south.start("a", &[("b", &north)])?.flag("--ca", &north.address());
     let a = a.flag("--join-token", &token).ready()?;
-    let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let done = Arc::new(AtomicUsize::new(0));
     let http = a.ports.http;
     let callers: Vec<_> = (0..4)
         .map(|_| {
-            let (stop, done) = (Arc::clone(&stop), Arc::clone(&done));
+            let stop = Arc::clone(&stop);
+            let done = Arc::clone(&done);
             thread::Builder::new().spawn(move || -> Result<()> {
                 let mut connection = outrigger_tests::http::Connection::open(http)?;
                 while !stop.load(Ordering::Relaxed) {
@@ -285,7 +293,8 @@ fn nothing_fails_while_certificates_and_roots_change() -> Result<()> {
     for round in 0..3 {
         north.ca_output(&["rotate"])?;
         eventually("the new root", || roots(round.min(1) + 1));
-        let (renewed, log) = (|log: &str| log.matches("has a new certificate").count(), || a.log());
+        let renewed = |log: &str| log.matches("has a new certificate").count();
+        let log = || a.log();
         let before = renewed(&log());
         eventually("another certificate of the caller", || {
             (renewed(&log()) > before).then_some(())
@@ -307,7 +316,8 @@ fn nothing_fails_while_certificates_and_roots_change() -> Result<()> {
 /// The procedure after a theft of keys, and for a host that was offline meanwhile.
 #[test]
 fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
-    let (north, south) = (Host::new("theft-n")?, Host::new("theft-s")?);
+    let north = Host::new("theft-n")?;
+    let south = Host::new("theft-s")?;
     let served = app("b")?;
     let b = north.start("b", &[])?.app_port(served.port).switch("--enable-mtls").ready()?;
     let start = |token: Option<&str>| -> Result<Node> {
@@ -361,7 +371,8 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
 /// The official client: invocation, proxied gRPC with metadata, trailers, streams both ways, and statuses.
 #[test]
 fn grpc_goes_from_host_to_host() -> Result<()> {
-    let (north, south) = (Host::new("grpc-n")?, Host::new("grpc-s")?);
+    let north = Host::new("grpc-n")?;
+    let south = Host::new("grpc-s")?;
     let python = tools::python()?;
     let app = tools::root().join("tests/apps/python/grpc_app.py");
     let command: [&OsStr; 2] = [python.as_os_str(), app.as_os_str()];
@@ -443,8 +454,8 @@ fn the_authority_is_managed_from_the_command_line() -> Result<()> {
 
 #[test]
 fn a_tenant_reaches_its_own_cell_and_never_another() -> Result<()> {
-    let (hosts, apps) =
-        ([Host::new("a")?, Host::new("b")?, Host::new("front")?], [app("a")?, app("b")?]);
+    let hosts = [Host::new("a")?, Host::new("b")?, Host::new("front")?];
+    let apps = [app("a")?, app("b")?];
     let _first = hosts[0]
         .start("shop", &[])?
         .environment("NAMESPACE", "a")

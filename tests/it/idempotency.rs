@@ -21,7 +21,8 @@ const SAVE: &[u8] = br#"[{"key": "k", "value": 1}]"#;
 
 /// An app that numbers its answers. `/held` takes until the flag is set.
 fn app() -> Result<(App, Arc<AtomicBool>)> {
-    let (count, released) = (AtomicU32::new(0), Arc::new(AtomicBool::new(false)));
+    let count = AtomicU32::new(0);
+    let released = Arc::new(AtomicBool::new(false));
     let is_released = Arc::clone(&released);
     let app = App::start(move |incoming| {
         match &*incoming.path {
@@ -64,7 +65,8 @@ fn begin(node: &Node, path: &str) -> Result<Connection> {
 
 #[test]
 fn of_a_thousand_equal_requests_over_three_runtimes_one_reaches_the_app() -> Result<()> {
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let nodes = [pay(&app, &data).ready()?, pay(&app, &data).ready()?, pay(&app, &data).ready()?];
     let sent =
         (0..1_000).map(|number| begin(&nodes[number % 3], CHARGE)).collect::<Result<Vec<_>>>()?;
@@ -84,7 +86,8 @@ fn of_a_thousand_equal_requests_over_three_runtimes_one_reaches_the_app() -> Res
 
 #[test]
 fn a_response_is_kept_for_its_caller_and_request_and_outlasts_a_crash() -> Result<()> {
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let mut node = pay(&app, &data).ready()?;
     let shop = Start::sidecar("shop").data(data.path()).ready()?;
     assert_eq!(keyed(&shop, CHARGE, "k", b"1")?.text(), "0");
@@ -130,7 +133,8 @@ fn without_the_flag_a_key_is_only_passed_on() -> Result<()> {
 
 #[test]
 fn a_caller_that_leaves_cancels_nothing() -> Result<()> {
-    let ((app, released), data) = (app()?, Folder::new("keys")?);
+    let (app, released) = app()?;
+    let data = Folder::new("keys")?;
     let node = pay(&app, &data).ready()?;
     let first = begin(&node, HELD)?;
     drop((app.wait_for("/held", 1), first));
@@ -145,7 +149,8 @@ fn a_caller_that_leaves_cancels_nothing() -> Result<()> {
 
 #[test]
 fn a_request_whose_runtime_is_killed_is_not_handled_again() -> Result<()> {
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let mut node = pay(&app, &data).ready()?;
     let _first = begin(&node, HELD)?;
     drop(app.wait_for("/held", 1));
@@ -160,7 +165,8 @@ fn a_request_whose_runtime_is_killed_is_not_handled_again() -> Result<()> {
 
 #[test]
 fn the_apps_own_requests_are_done_once() -> Result<()> {
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let node = pay(&app, &data).ready()?;
     let receive = || node.post("/v1.0-alpha1/topics/pubsub/t/receive", &json!({}));
     receive()?;
@@ -195,7 +201,8 @@ fn the_apps_own_requests_are_done_once() -> Result<()> {
 #[test]
 fn a_key_adds_two_flushes_to_a_call_and_none_to_a_commit() -> Result<()> {
     const REQUESTS: u32 = 100;
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let node = pay(&app, &data).ready()?;
     let flushes = || {
         let text = http::send(node.ports.metrics, "GET", "/metrics", &[], b"")?.text();
@@ -227,7 +234,8 @@ fn a_key_adds_two_flushes_to_a_call_and_none_to_a_commit() -> Result<()> {
 #[test]
 fn a_policy_retries_until_the_first_attempt_has_its_response() -> Result<()> {
     let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {timeouts: {t: 100ms}, retries: {r: {policy: constant, duration: 10ms, maxRetries: 500}}}, targets: {apps: {pay: {timeout: t, retry: r}}}}}";
-    let ((app, released), data) = (app()?, Folder::new("keys")?);
+    let (app, released) = app()?;
+    let data = Folder::new("keys")?;
     let node = pay(&app, &data).resource("policy.yaml", policy).ready()?;
     let mut first = begin(&node, HELD)?;
     eventually("a retry", || {
@@ -242,7 +250,8 @@ fn a_policy_retries_until_the_first_attempt_has_its_response() -> Result<()> {
 #[test]
 fn a_compensation_waits_for_its_step_whatever_its_path() -> Result<()> {
     let settings = "{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {name: pay}, spec: {idempotency: {paths: [/Held]}}}";
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let file = data.write("settings.yaml", settings)?;
     let node = Start::sidecar("pay")
         .app_port(app.port)
@@ -258,7 +267,8 @@ fn a_compensation_waits_for_its_step_whatever_its_path() -> Result<()> {
 
 #[test]
 fn a_call_that_is_still_queued_at_a_stop_leaves_its_key_free() -> Result<()> {
-    let ((app, _), data) = (app()?, Folder::new("keys")?);
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
     let start = pay(&app, &data).flag("--app-max-concurrency", "1");
     let mut node = start.flag("--dapr-graceful-shutdown-seconds", "1").ready()?;
     let mut first = Connection::open(node.ports.http)?;

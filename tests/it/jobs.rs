@@ -30,8 +30,8 @@ fn names_and_numbers_arrive_as_written_and_results_are_shown() -> Result<()> {
     let app =
         App::start(|incoming| Reply::status(if incoming.path == "/job/bad" { 500 } else { 200 }))?;
     let node = Start::sidecar("shop").app_port(app.port).ready()?;
-    let (name, data) =
-        ("nightly-report:eu", r#"{"id":1234567890123456789,"sum":0.1234567890123456789}"#);
+    let name = "nightly-report:eu";
+    let data = r#"{"id":1234567890123456789,"sum":0.1234567890123456789}"#;
     stdout_of(&node, &["job", "add", name, "--due", "0s", "--schedule", "@daily", "--data", data])?;
     ensure!(last_result(&node, name)["status"] == "succeeded");
     let call = app.seen().pop().expect("it has a result");
@@ -79,7 +79,8 @@ fn a_job_waits_while_its_app_is_down_or_unhealthy() -> Result<()> {
     let job = json!({ "dueTime": "0s", "schedule": "@every 1h", "failurePolicy": { "drop": {} } });
     // On a connection that it had kept, the ended app would still read the call.
     let app = App::start(|_| Reply::status(200).with("connection", "close"))?;
-    let (port, node) = (app.port, Start::sidecar("shop").app_port(app.port).ready()?);
+    let port = app.port;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
     drop(app);
     eventually("the app's end", || std::net::TcpStream::connect(("127.0.0.1", port)).err());
     add(&node, "a", &job)?;
@@ -104,7 +105,8 @@ fn a_job_waits_while_its_app_is_down_or_unhealthy() -> Result<()> {
 
 #[test]
 fn a_shutdown_lets_a_running_job_finish_and_starts_no_other() -> Result<()> {
-    let (gate, data) = (Arc::new(RwLock::new(())), Folder::new("jobs")?);
+    let gate = Arc::new(RwLock::new(()));
+    let data = Folder::new("jobs")?;
     let closed = gate.write().expect("it is new");
     let waiting = Arc::clone(&gate);
     let app = App::start(move |incoming| {
@@ -134,7 +136,8 @@ fn a_shutdown_lets_a_running_job_finish_and_starts_no_other() -> Result<()> {
 #[test]
 fn a_job_that_is_replaced_while_it_waits_for_the_concurrency_limit_is_not_called() -> Result<()> {
     let gate = Arc::new(RwLock::new(()));
-    let (closed, waiting) = (gate.write().expect("it is new"), Arc::clone(&gate));
+    let closed = gate.write().expect("it is new");
+    let waiting = Arc::clone(&gate);
     let app = App::start(move |incoming| {
         if incoming.path == "/work" {
             drop(waiting.read());

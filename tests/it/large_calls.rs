@@ -43,7 +43,8 @@ fn post(caller: &Node, path: &str, bytes: usize) -> Result<(u16, String)> {
 }
 
 fn large_calls(way: Way) -> Result<()> {
-    let (north, north_app) = (Host::new("large-n")?, app("north")?);
+    let north = Host::new("large-n")?;
+    let north_app = app("north")?;
     let _lender = lender(&north, &north_app)?;
     let instance = |start: Start, data: &Folder| -> Result<Start> {
         let of_another_host = |start: Start| -> Result<Start> {
@@ -60,7 +61,8 @@ fn large_calls(way: Way) -> Result<()> {
     };
     let folders = [Folder::new("large-1")?, Folder::new("large-2")?, Folder::new("large-3")?];
     // The store's own host has no direct routes.
-    let (caller, port) = (instance(Start::sidecar("shop"), &folders[2])?.ready()?, ports::free());
+    let caller = instance(Start::sidecar("shop"), &folders[2])?.ready()?;
+    let port = ports::free();
     let cart = Start::run("cart", &["python3", "-c", CART].map(OsStr::new));
     let cart = cart.environment("APP_PORT", port.to_string()).app_port(port);
     let _cart = instance(cart, &folders[0])?.ready()?;

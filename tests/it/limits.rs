@@ -29,7 +29,8 @@ fn sidecar(app_id: &str, data: &Folder) -> Start {
 
 /// Calls continuously for `time`; returns how many calls were admitted.
 fn call(node: &Node, time: Duration) -> Result<u32> {
-    let (begun, mut passed) = (Stopwatch::start(), 0);
+    let begun = Stopwatch::start();
+    let mut passed = 0;
     while begun.elapsed() < time {
         let answer = node.get("/v1.0/invoke/partner/method/x")?;
         match answer.status {
@@ -51,14 +52,16 @@ fn a_shared_limit_holds_for_all_runtimes_together() -> Result<()> {
         second.get("/v1.0/invoke/partner/method/x").ok().filter(|answer| answer.status == 200)
     });
 
-    let (begun, time) = (Stopwatch::start(), Duration::from_secs(3));
+    let begun = Stopwatch::start();
+    let time = Duration::from_secs(3);
     let (one, two) = thread::scope(|scope| {
         let one = scope.spawn(|| call(&first, time));
         let two = scope.spawn(|| call(&second, time));
         (one.join(), two.join())
     });
     let most = RATE * begun.elapsed().as_secs_f64() + BURST + 2.0;
-    let (one, two) = (one.expect("no panic")?, two.expect("no panic")?);
+    let one = one.expect("no panic")?;
+    let two = two.expect("no panic")?;
     let both = f64::from(one + two);
     ensure!(both <= most, "{one} + {two} calls, where {most} is the bound");
     ensure!(both >= RATE, "{one} + {two} calls: much less than the limit");

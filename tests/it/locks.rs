@@ -69,7 +69,8 @@ fn holder(node: &Node) -> Result<Value> {
 #[test]
 fn a_lock_passes_from_one_runtime_to_the_next_in_line() -> Result<()> {
     let data = Folder::new("locks-line")?;
-    let (one, other) = (sidecar("one", &data)?, sidecar("other", &data)?);
+    let one = sidecar("one", &data)?;
+    let other = sidecar("other", &data)?;
     let first = take(&one, "a", &json!({}))?;
     ensure!(first["success"] == true && first["fencingToken"].is_u64(), "{first}");
     ensure!(take(&other, "b", &json!({}))?["success"] == false);
@@ -147,7 +148,8 @@ fn a_former_holder_is_fenced() -> Result<()> {
 #[test]
 fn a_session_kept_by_heartbeats_holds_many_locks() -> Result<()> {
     let data = Folder::new("locks-sessions")?;
-    let (one, other) = (sidecar("one", &data)?, sidecar("other", &data)?);
+    let one = sidecar("one", &data)?;
+    let other = sidecar("other", &data)?;
     let sessions = "/v1.0-alpha1/sessions/locks";
     let opened = one.post(sessions, &json!({ "name": "worker", "expiryInSeconds": 4.5 }))?.json();
     let id = opened["session"].as_str().context("no session")?.to_owned();
@@ -202,7 +204,8 @@ fn a_session_kept_by_heartbeats_holds_many_locks() -> Result<()> {
 #[test]
 fn a_barrier_opens_for_all_at_once() -> Result<()> {
     let data = Folder::new("locks-barrier")?;
-    let (one, other) = (sidecar("one", &data)?, sidecar("other", &data)?);
+    let one = sidecar("one", &data)?;
+    let other = sidecar("other", &data)?;
     let arrive = |node: &Node, party: &str, wait: f64| -> Result<Value> {
         let asked =
             json!({ "barrierId": "b", "party": party, "parties": 3, "waitInSeconds": wait });
@@ -306,7 +309,8 @@ fn dead_processes_lose_their_locks_and_queue_positions() -> Result<()> {
     // The process that holds the folder, a lock holder and a waiter die; the rest continues.
     let dies = sidecar("dies", &data)?;
     ensure!(take(&dies, "a", &json!({ "expiryInSeconds": 2 }))?["success"] == true);
-    let (clock, port) = (Stopwatch::start(), dies.ports.http);
+    let clock = Stopwatch::start();
+    let port = dies.ports.http;
     thread::scope(|scope| -> Result<()> {
         let lost = scope.spawn(|| wait_at_dying_runtime(port));
         eventually("the first in line", || (waiting(&one) == ["lost"]).then_some(()));

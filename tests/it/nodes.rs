@@ -51,8 +51,10 @@ fn announce(node: &Node, entry: &str, value: &str) -> Result<u16> {
 fn a_stopped_process_gets_no_calls_and_comes_back_by_itself() -> Result<()> {
     let data = Folder::new("nodes-stopped")?;
     let caller = Start::sidecar("caller").data(data.path()).ready()?;
-    let (left, right) = (named("left")?, named("right")?);
-    let (one, other) = (twin(&data, &left, "")?, twin(&data, &right, "")?);
+    let left = named("left")?;
+    let right = named("right")?;
+    let one = twin(&data, &left, "")?;
+    let other = twin(&data, &right, "")?;
     eventually("both to be called", || (answers(&caller, 4).ok()?.len() == 2).then_some(()));
     // Wait for a heartbeat, so that the failure detector has an interval to compare with.
     eventually("the twin to be heard", || {
@@ -76,8 +78,10 @@ fn a_stopped_process_gets_no_calls_and_comes_back_by_itself() -> Result<()> {
 fn weights_zones_and_readiness_hold() -> Result<()> {
     let data = Folder::new("nodes-weights")?;
     let caller = Start::sidecar("caller").data(data.path()).flag("--app-zone", "west").ready()?;
-    let (near, far) = (named("near")?, named("far")?);
-    let (one, other) = (twin(&data, &near, "west")?, twin(&data, &far, "east")?);
+    let near = named("near")?;
+    let far = named("far")?;
+    let one = twin(&data, &near, "west")?;
+    let other = twin(&data, &far, "east")?;
     eventually("both to be registered", || {
         [&one, &other]
             .into_iter()

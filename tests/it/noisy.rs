@@ -82,9 +82,11 @@ fn a_hanging_tenant_blocks_only_its_own_shards() -> Result<()> {
         .resource("rules.yaml", FILE)
         .resource("outside.yaml", &outside(app.port))
         .ready()?;
-    let (dealt, common) = (lost(&node, &app, "sharded"), lost(&node, &app, "crowded"));
+    let dealt = lost(&node, &app, "sharded");
+    let common = lost(&node, &app, "crowded");
     gate.store(true, Ordering::Release);
-    let (dealt, common) = (dealt?, common?);
+    let dealt = dealt?;
+    let common = common?;
     ensure!(dealt < 0.01, "{dealt} of the others' calls failed");
     ensure!(common > 0.99, "the experiment proves nothing: without shards {common} failed");
     node.assert_no_panic();
@@ -97,7 +99,8 @@ fn an_app_limits_each_of_its_callers_whatever_process_they_are_in() -> Result<()
     let app = App::start(|_| Reply::status(200))?;
     let start = |id: &str| Start::sidecar(id).resource("rules.yaml", FILE).data(data.path());
     let shop = start("shop").app_port(app.port).ready()?;
-    let (noisy, quiet) = (start("noisy").ready()?, start("quiet").ready()?);
+    let noisy = start("noisy").ready()?;
+    let quiet = start("quiet").ready()?;
     let call = |node: &Node| node.get("/v1.0/invoke/shop/method/x");
     let first = eventually("the app", || call(&noisy).ok().filter(|answer| answer.status == 200));
     let left = first.header("ratelimit").context("no word of what is left")?;

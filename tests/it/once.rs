@@ -58,7 +58,8 @@ fn late(number: usize) -> String {
 
 /// The period that a time such as `2026-01-31 08:00:07.25 +0000 UTC` falls in.
 fn period(time: &str) -> Option<String> {
-    let (minute, second) = (time.get(..17)?, time.get(17..19)?.parse::<u32>().ok()?);
+    let minute = time.get(..17)?;
+    let second = time.get(17..19)?.parse::<u32>().ok()?;
     Some(format!("{minute}{:02}", second - second % TICK_SECONDS))
 }
 
@@ -70,7 +71,8 @@ impl Trial {
         let times = times.context("OUTRIGGER_TEST_SECONDS is a list such as 0,0.5,70")?;
         let mut slow: Vec<_> = times.iter().map(|time| format!("{}ms", time.as_millis())).collect();
         slow.push(HELD.to_owned());
-        let (longest, folder) = (times.into_iter().max().unwrap_or_default(), Folder::new("once")?);
+        let longest = times.into_iter().max().unwrap_or_default();
+        let folder = Folder::new("once")?;
         folder.write("journal", "")?;
         Ok(Self { language, slow, longest, begun: Vec::new(), instances: Vec::new(), folder })
     }
@@ -185,7 +187,8 @@ impl Trial {
             let (pieces, starts) = counts.entry(kind).or_default();
             (*pieces, *starts) = (*pieces + 1, *starts + record.starts.len());
         }
-        let (language, instances) = (self.language, self.instances.len());
+        let language = self.language;
+        let instances = self.instances.len();
         println!("{language:?} on {instances}, (pieces of work, starts): {counts:?}");
         let repeated: Vec<_> = journal.iter().filter(|(_, r)| r.starts.len() != 1).collect();
         ensure!(repeated.is_empty(), "started more than once: {repeated:?}\n{}", self.logs());

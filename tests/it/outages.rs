@@ -164,7 +164,8 @@ struct System<'a> {
 
 impl<'a> System<'a> {
     fn start(network: &'a Network, binary: &Path) -> Result<Self> {
-        let (ledger, mut hosts) = (Ledger::new(), Vec::new());
+        let ledger = Ledger::new();
+        let mut hosts = Vec::new();
         for number in 0..7 {
             let app = (number >= 3).then(|| APPS[usize::from(number % 2)]);
             let machine = network.add(&format!("{}{number}", app.unwrap_or("node")), number + 1)?;
@@ -209,7 +210,8 @@ impl<'a> System<'a> {
 
     /// Injects `fault`. Returns whether the host can still reach a majority.
     fn inject(&mut self, fault: Fault, at: usize) -> Result<bool> {
-        let (network, host) = (self.network, &self.hosts[at]);
+        let network = self.network;
+        let host = &self.hosts[at];
         let cut = |others: std::ops::Range<usize>| {
             others.filter(|other| *other != at).try_for_each(|other| {
                 network.drop_from(&host.machine, &self.hosts[other].machine)?;
@@ -240,12 +242,14 @@ impl<'a> System<'a> {
     fn wait_until_all_works(&self, after: &str, lost: Option<usize>, time: Duration) -> Result<()> {
         let hosts = self.hosts.iter().enumerate().skip(3).filter(|(at, _)| Some(*at) != lost);
         let names: Vec<&str> = hosts.map(|(_, host)| &*host.machine.name).collect();
-        let (begun, mut last) = (self.ledger.now(), (Duration::ZERO, Default::default()));
+        let begun = self.ledger.now();
+        let mut last = (Duration::ZERO, Default::default());
         thread::sleep(PATIENCE);
         loop {
             thread::sleep(Duration::from_millis(250));
             let since = self.ledger.now() - PATIENCE;
-            let (troubles, waited) = (self.ledger.troubles(&names, since), since - begun);
+            let troubles = self.ledger.troubles(&names, since);
+            let waited = since - begun;
             let violations = self.ledger.records().violations.clone();
             ensure!(violations.is_empty(), "after {after}: {violations:#?}");
             if !troubles.is_empty() {
@@ -304,7 +308,8 @@ impl System<'_> {
 
     /// A host that reaches only one follower must not remove the runtimes that it misses from the registry.
     fn leave_one_follower(&mut self) -> Result<()> {
-        let (follower, host) = (self.find(Role::Follower), &self.hosts[3]);
+        let follower = self.find(Role::Follower);
+        let host = &self.hosts[3];
         let removals =
             || host.runtime.as_ref().map(|it| it.log().matches("folder is gone").count());
         let before = removals();
@@ -340,7 +345,8 @@ impl System<'_> {
 
     /// No request may fail while the nodes, the leader last, and then the sidecars are replaced.
     fn restart_all(&mut self) -> Result<()> {
-        let (begun, leader) = (self.ledger.now(), self.find(Role::Leader));
+        let begun = self.ledger.now();
+        let leader = self.find(Role::Leader);
         for at in (1..=3).map(|step| (leader + step) % 3).chain(3..7) {
             let host = &mut self.hosts[at];
             // A deploy stops the app before its sidecar.

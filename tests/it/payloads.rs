@@ -69,7 +69,8 @@ fn large_payloads_are_kept_in_a_bucket() -> Result<()> {
     let stored = Arc::clone(&objects);
     let is_first = AtomicBool::new(true);
     let server = App::start(move |request| {
-        let (mut objects, path) = (stored.lock().unwrap(), request.path.clone());
+        let mut objects = stored.lock().unwrap();
+        let path = request.path.clone();
         let signed = request.header("authorization").is_some_and(|text| text.contains("=id/"));
         match &*request.method {
             _ if !signed || !path.starts_with("/bucket/events/") => return Reply::status(403),

@@ -156,8 +156,10 @@ fn retries_limits_and_breakers() -> Result<()> {
 
 #[test]
 fn the_cache_coalesces_calls_and_serves_while_the_target_is_down() -> Result<()> {
-    let (gate, status) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU16::new(200)));
-    let (opened, says) = (Arc::clone(&gate), Arc::clone(&status));
+    let gate = Arc::new(AtomicBool::new(false));
+    let status = Arc::new(AtomicU16::new(200));
+    let opened = Arc::clone(&gate);
+    let says = Arc::clone(&status);
     let app = App::start(move |incoming| {
         if incoming.path == "/x" {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
@@ -202,8 +204,10 @@ fn the_cache_coalesces_calls_and_serves_while_the_target_is_down() -> Result<()>
 
 #[test]
 fn fallbacks_fault_injection_and_load_shedding() -> Result<()> {
-    let (status, gate) = (Arc::new(AtomicU16::new(503)), Arc::new(AtomicBool::new(false)));
-    let (says, opened) = (Arc::clone(&status), Arc::clone(&gate));
+    let status = Arc::new(AtomicU16::new(503));
+    let gate = Arc::new(AtomicBool::new(false));
+    let says = Arc::clone(&status);
+    let opened = Arc::clone(&gate);
     let app = App::start(move |incoming| match incoming.path.as_str() {
         "/slow" => {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
@@ -288,8 +292,8 @@ fn a_flag_pauses_a_target_and_grpc_has_fallbacks_too() -> Result<()> {
 
     // A missing app, called as gRPC clients do: another target responds, or the constant.
     let message = node.home.write("message", "\0\0\0\0\0")?;
-    let (sent, url) =
-        (format!("@{}", message.display()), format!("http://127.0.0.1:{}", node.ports.grpc));
+    let sent = format!("@{}", message.display());
+    let url = format!("http://127.0.0.1:{}", node.ports.grpc);
     let grpc_call = |method: &str| {
         let headers = ["content-type: application/grpc", "te: trailers", "dapr-app-id: absent"];
         let mut words = vec!["--http2-prior-knowledge", "--include", "--data-binary", &sent];
@@ -316,9 +320,11 @@ fn a_flag_pauses_a_target_and_grpc_has_fallbacks_too() -> Result<()> {
 fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
     let app = App::start(|_| Reply::status(200).body("ok"))?;
     let node = start(&app)?;
-    let (over, port) = (Arc::new(AtomicBool::new(false)), node.ports.http);
+    let over = Arc::new(AtomicBool::new(false));
+    let port = node.ports.http;
     let made = Arc::new(AtomicUsize::new(0));
-    let (ended, count) = (Arc::clone(&over), Arc::clone(&made));
+    let ended = Arc::clone(&over);
+    let count = Arc::clone(&made);
     let steady = Builder::new().spawn(move || -> Result<()> {
         let mut connection = Connection::open(port)?;
         while !ended.load(Ordering::Acquire) {
@@ -376,7 +382,8 @@ fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
 
 #[test]
 fn a_command_reaches_every_instance_and_takes_names_with_their_namespace() -> Result<()> {
-    let (app, shared) = (App::start(|_| Reply::status(200))?, Folder::new("instances")?);
+    let app = App::start(|_| Reply::status(200))?;
+    let shared = Folder::new("instances")?;
     let start = |id: &str, namespace: &str| {
         Start::sidecar(id)
             .app_port(app.port)

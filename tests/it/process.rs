@@ -214,7 +214,8 @@ fn traces_are_exported_where_a_collector_is_named() -> Result<()> {
     stream.set_nonblocking(false)?;
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])?;
     stream.set_read_timeout(Some(std::time::Duration::from_millis(50)))?;
-    let (mut seen, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut seen = Vec::new();
+    let mut buffer = [0; 4096];
     eventually("a span of the app and its trace", || {
         if let Ok(read) = stream.read(&mut buffer) {
             seen.extend_from_slice(&buffer[..read]);

@@ -92,9 +92,11 @@ pub(super) fn is_evicted(node: &Node, code: &str) {
 
 #[test]
 fn a_host_is_evicted_when_it_is_revoked_or_its_root_is_retired() -> Result<()> {
-    let (north, south, east) =
-        (Host::new("evict-n")?, Host::new("evict-s")?, Host::new("evict-e")?);
-    let (north_app, south_app) = (app("north")?, app("south")?);
+    let north = Host::new("evict-n")?;
+    let south = Host::new("evict-s")?;
+    let east = Host::new("evict-e")?;
+    let north_app = app("north")?;
+    let south_app = app("south")?;
     let lends = lender(&north, &north_app)?;
     let token = || north.ca_output(&["token", "--store", "--host", "south", "-o", "name"]);
     let start = |host: &Host, token: &str| {
@@ -110,7 +112,8 @@ fn a_host_is_evicted_when_it_is_revoked_or_its_root_is_retired() -> Result<()> {
     ensure!(refusal(start(&south, &first))?.contains("ERR_IDENTITY_HOST_REVOKED"));
 
     // A new token replaces the stored certificate, and a restart gets one of the new root.
-    let (second, stolen) = (token()?, north.ca_output(&["show", "-o", "name"])?);
+    let second = token()?;
+    let stolen = north.ca_output(&["show", "-o", "name"])?;
     set(&start(&south, &second).ready()?, "k", &json!(1))?;
     let thief = start(&east, &north.ca_output(&["token", "--store", "-o", "name"])?).ready()?;
     north.ca_output(&["rotate"])?;
@@ -169,7 +172,8 @@ fn a_host_that_knows_both_ports_follows_a_takeover() -> Result<()> {
 
 #[test]
 fn calls_leave_the_instance_on_the_host_of_the_store_when_that_is_gone() -> Result<()> {
-    let (north, apps) = (Host::new("gone-n")?, [app("there")?, app("elsewhere")?, app("south")?]);
+    let north = Host::new("gone-n")?;
+    let apps = [app("there")?, app("elsewhere")?, app("south")?];
     let mut lender = lender(&north, &apps[0])?;
     let folders = [Folder::new("gone-1")?, Folder::new("gone-2")?];
     let joined = |id: &str, folder: &Folder, app: &App| {
@@ -197,12 +201,16 @@ fn calls_leave_the_instance_on_the_host_of_the_store_when_that_is_gone() -> Resu
 
 #[test]
 fn direct_calls_go_to_the_address_that_is_given_for_them() -> Result<()> {
-    let (north, south, apps) = (Host::new("nat-n")?, Folder::new("nat-s")?, app("either")?);
-    let (_lender, east) = (lender(&north, &apps)?, Folder::new("nat-e")?);
+    let north = Host::new("nat-n")?;
+    let south = Folder::new("nat-s")?;
+    let apps = app("either")?;
+    let _lender = lender(&north, &apps)?;
+    let east = Folder::new("nat-e")?;
     let token = || north.ca_output(&["token", "--store", "-o", "name"]);
     let store = format!("outrigger://127.0.0.1:{}", north.port);
     let caller = Start::sidecar("east").data(east.path()).flag("--store", &store);
-    let (caller, token) = (caller.flag("--join-token", &token()?).ready()?, token()?);
+    let caller = caller.flag("--join-token", &token()?).ready()?;
+    let token = token()?;
     let start = || user(south.path(), &north, &apps).flag("--join-token", &token);
     ensure!(refusal(start().flag("--direct-address", "localhost"))?.contains("and the port"));
     let outside = std::net::TcpListener::bind("127.0.0.1:0")?;
@@ -215,8 +223,10 @@ fn direct_calls_go_to_the_address_that_is_given_for_them() -> Result<()> {
 
 #[test]
 fn two_hosts_with_one_store_are_one_system() -> Result<()> {
-    let (north, south) = (Host::new("store-n")?, Host::new("store-s")?);
-    let (north_app, south_app) = (app("north")?, app("south")?);
+    let north = Host::new("store-n")?;
+    let south = Host::new("store-s")?;
+    let north_app = app("north")?;
+    let south_app = app("south")?;
     let mut lends = lender(&north, &north_app)?;
     let token = north.ca_output(&["token", "--store", "-o", "name"])?;
     let mut uses =

@@ -86,7 +86,8 @@ fn under_load(front: &Node, change: impl FnOnce(&Tally) -> Result<()>) -> Result
 #[test]
 fn a_rolling_restart_under_load_loses_no_call() -> Result<()> {
     let data = Folder::new("rolling")?;
-    let (one, two) = (slow("one")?, slow("two")?);
+    let one = slow("one")?;
+    let two = slow("two")?;
     let start = |app: &App| Start::sidecar("cart").data(data.path()).app_port(app.port).ready();
     let front = Start::sidecar("front").data(data.path()).ready()?;
     let mut first = start(&one)?;
@@ -183,8 +184,10 @@ const EACH: Duration = Duration::from_millis(500);
 
 /// Makes calls on schedule until `over`, each with a unique name. Returns their number, and the failed ones.
 fn order(port: u16, caller: u32, over: &AtomicBool) -> Result<(usize, Vec<String>)> {
-    let (began, mut connection) = (wait::Stopwatch::start(), Connection::open(port)?);
-    let (mut made, mut failed) = (0, Vec::new());
+    let began = wait::Stopwatch::start();
+    let mut connection = Connection::open(port)?;
+    let mut made = 0;
+    let mut failed = Vec::new();
     while !over.load(Ordering::Acquire) {
         let due = EACH * u32::try_from(made)? + EACH * caller / CALLERS;
         thread::sleep(due.saturating_sub(began.elapsed()));
@@ -217,7 +220,8 @@ fn the_only_instance_restarts_under_load_and_a_retry_policy_gets_every_call_thro
         let answer = front.get("/v1.0/invoke/cart/method/x").ok()?;
         (answer.status == 200).then_some(())
     });
-    let (over, port) = (AtomicBool::new(false), front.ports.http);
+    let over = AtomicBool::new(false);
+    let port = front.ports.http;
     let callers = thread::scope(|scope| {
         let call = |caller| {
             scope.spawn({

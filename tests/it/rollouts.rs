@@ -75,7 +75,8 @@ fn a_version_that_fails_calls_goes_back_and_stays_out_after_a_restart() -> Resul
 #[test]
 fn a_version_that_fails_events_goes_back_and_each_is_handled_once() -> Result<()> {
     let (caller, (_old, old)) = begin(&["30%:10m"])?;
-    let ((_new, new), mut sent) = (deploy(&caller, "v2", (200, 500))?, 0);
+    let (_new, new) = deploy(&caller, "v2", (200, 500))?;
+    let mut sent = 0;
     let mut publish = |count| {
         for _ in 0..count {
             sent += 1;
@@ -87,7 +88,8 @@ fn a_version_that_fails_events_goes_back_and_each_is_handled_once() -> Result<()
         (publish(2) > 0 && status(&caller)["phase"] == "rolledBack").then_some(())
     });
     drop(old.wait_for("/on/paid", publish(0)));
-    let (failed, all) = (new.bodies("/on/paid").len(), publish(50));
+    let failed = new.bodies("/on/paid").len();
+    let all = publish(50);
     let handled = old.wait_for("/on/paid", all);
     let distinct: BTreeSet<_> = handled.iter().map(|it| it["data"].as_u64()).collect();
     assert_eq!((handled.len(), distinct.len(), new.bodies("/on/paid").len()), (all, all, failed));

@@ -145,7 +145,8 @@ fn a_saga_completes_or_is_compensated_and_holds_its_locks_until_then() -> Result
 
 #[test]
 fn an_instance_keeps_its_document_through_edits_a_deletion_and_a_crash() -> Result<()> {
-    let (app, data) = (services()?, Folder::new("sagas")?);
+    let app = services()?;
+    let data = Folder::new("sagas")?;
     let mut node = shop(&app, PAID).data(data.path()).ready()?;
     let listed = |node: &Node| Some(node.get("/v1.0-alpha1/sagas").ok()?.json());
     let first = listed(&node);
@@ -304,7 +305,8 @@ fn events_of_several_streams_with_one_id_each_start_one_saga() -> Result<()> {
 
 #[test]
 fn a_schedule_starts_one_workflow_at_each_time_on_two_runtimes() -> Result<()> {
-    let (app, data) = (services()?, Folder::new("sagas")?);
+    let app = services()?;
+    let data = Folder::new("sagas")?;
     let spec = " {triggers: [{schedule: '@every 1s'}]}";
     let ticks = " {triggers: [{schedule: '* * * * * *', input: '${time}'}], steps: [{name: tick, call: {app: shop, path: /do/tick}}]}";
     // The two write their schedules differently, as during a deploy.
@@ -328,10 +330,8 @@ fn a_schedule_starts_one_workflow_at_each_time_on_two_runtimes() -> Result<()> {
 #[test]
 fn no_policy_hides_an_attempt_and_only_an_operator_gives_up_a_pivot() -> Result<()> {
     let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {timeouts: {t: 1m}, retries: {r: {policy: constant, duration: 10ms, maxRetries: 500}}}, targets: {apps: {shop: {timeout: t, retry: r}}}}}";
-    let (app, spec) = (
-        services()?,
-        PAID.replace("compensate: {call: {app: shop, path: /undo/charge}}", "pivot: true"),
-    );
+    let app = services()?;
+    let spec = PAID.replace("compensate: {call: {app: shop, path: /undo/charge}}", "pivot: true");
     let node = shop(&app, &spec.replace("app: shop", "app: shop.default"))
         .resource("policy.yaml", policy)
         .ready()?;
@@ -374,10 +374,12 @@ fn an_event_that_cannot_start_its_instance_is_a_dead_letter() -> Result<()> {
 #[test]
 fn a_reply_that_came_while_no_runtime_ran_is_in_time() -> Result<()> {
     let spec = " {steps: [{name: ask, timeout: 2s, publish: {pubsub: pubsub, topic: asked, replyTopic: answers}}]}";
-    let (app, data) = (services()?, Folder::new("sagas")?);
+    let app = services()?;
+    let data = Folder::new("sagas")?;
     let mut node = shop(&app, spec).data(data.path()).ready()?;
     start(&node, "late", "")?;
-    let (asked, outage) = (app.wait_for("/on/asked", 1).remove(0), Stopwatch::start());
+    let asked = app.wait_for("/on/asked", 1).remove(0);
+    let outage = Stopwatch::start();
     node.stop()?;
     let service = Start::sidecar("service").components().data(data.path()).ready()?;
     let cause = asked["id"].as_str().unwrap_or_default();
@@ -432,7 +434,8 @@ fn an_event_without_a_reply_is_delivered_again_and_binary_data_is_kept() -> Resu
 
 #[test]
 fn an_instance_announces_itself_as_the_runtime_that_started_it_says() -> Result<()> {
-    let (app, data) = (services()?, Folder::new("sagas")?);
+    let app = services()?;
+    let data = Folder::new("sagas")?;
     let plain = || Start::sidecar("shop").app_port(app.port).components().data(data.path());
     let announcing = document("Workflow", "code", " {announce: {pubsub: pubsub, topic: news}}");
     let mut first = plain().resource("code.yaml", &announcing).ready()?;

@@ -97,7 +97,8 @@ fn calls(node: &Node, app: &str) -> Value {
 #[test]
 fn apps_of_two_processes_are_one_system() -> Result<()> {
     let data = Folder::new("sharing-two")?;
-    let (left, right) = (named("left")?, App::subscriber("pubsub", &["news"])?);
+    let left = named("left")?;
+    let right = App::subscriber("pubsub", &["news"])?;
     let one = sidecar("left", &data).app_port(left.port).ready()?;
     let other = sidecar("right", &data).app_port(right.port).ready()?;
 
@@ -143,7 +144,9 @@ fn apps_of_two_processes_are_one_system() -> Result<()> {
 #[test]
 fn calls_are_balanced_across_processes_and_skip_dead_ones() -> Result<()> {
     let data = Folder::new("sharing-turns")?;
-    let (first, second, front) = (named("first")?, named("second")?, named("front")?);
+    let first = named("first")?;
+    let second = named("second")?;
+    let front = named("front")?;
     let caller = sidecar("front", &data).app_port(front.port).ready()?;
     let mut one = sidecar("twin", &data).app_port(first.port).ready()?;
     let _other = sidecar("twin", &data).app_port(second.port).ready()?;
@@ -176,7 +179,8 @@ fn socket_files(data: &Folder) -> BTreeSet<String> {
 #[test]
 fn a_removed_socket_is_recreated() -> Result<()> {
     let data = Folder::new("sharing-sockets")?;
-    let (app, front) = (named("app")?, named("front")?);
+    let app = named("app")?;
+    let front = named("front")?;
     let _owner = sidecar("app", &data).app_port(app.port).ready()?;
     let caller = sidecar("front", &data).app_port(front.port).ready()?;
     calls(&caller, "app");
@@ -216,7 +220,8 @@ fn a_killed_process_is_forgotten_without_any_call() -> Result<()> {
 #[test]
 fn the_hosting_process_applies_its_own_rules() -> Result<()> {
     let data = Folder::new("sharing-rules")?;
-    let (guarded, front) = (named("guarded")?, named("front")?);
+    let guarded = named("guarded")?;
+    let front = named("front")?;
     let configuration = "\
 apiVersion: dapr.io/v1alpha1
 kind: Configuration
@@ -300,23 +305,19 @@ fn events_of_a_group_go_to_one_process_and_fail_over() -> Result<()> {
 #[test]
 fn events_that_a_killed_process_held_are_delivered_again() -> Result<()> {
     let data = Folder::new("sharing-held")?;
-    let (hangs, works) = (
-        App::start(|incoming| match incoming.path.as_str() {
-            "/dapr/subscribe" => {
-                Reply::json(&outrigger_tests::app::subscriptions("pubsub", &["held"]))
+    let hangs = App::start(|incoming| match incoming.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&outrigger_tests::app::subscriptions("pubsub", &["held"])),
+        // Longer than the test.
+        path if path.starts_with("/on/") => {
+            let limit = wait::WaitLimit::of(Duration::from_secs(120));
+            while !limit.is_over() {
+                limit.pause();
             }
-            // Longer than the test.
-            path if path.starts_with("/on/") => {
-                let limit = wait::WaitLimit::of(Duration::from_secs(120));
-                while !limit.is_over() {
-                    limit.pause();
-                }
-                Reply::status(500)
-            }
-            _ => Reply::status(404),
-        })?,
-        App::subscriber("pubsub", &["held"])?,
-    );
+            Reply::status(500)
+        }
+        _ => Reply::status(404),
+    })?;
+    let works = App::subscriber("pubsub", &["held"])?;
     let mut holder = sidecar("worker", &data).app_port(hangs.port).ready()?;
     let publisher = sidecar("front", &data).ready()?;
     for id in 0..5 {
@@ -352,7 +353,8 @@ fn the_dispatcher_stops_and_the_handlers_of_others_run_once() -> Result<()> {
         let start = sidecar("worker", &data).app_port(app.port);
         start.flag("--dapr-graceful-shutdown-seconds", "60").ready()
     };
-    let (mut nodes, mut count) = (apps.iter().map(start).collect::<Result<Vec<_>>>()?, 0);
+    let mut nodes = apps.iter().map(start).collect::<Result<Vec<_>>>()?;
+    let mut count = 0;
     let taken = || apps.each_ref().map(|app| app.bodies("/on/t").len());
     eventually("all work", || {
         nodes[2].post("/v1.0/publish/pubsub/t", &json!(1)).ok()?;
@@ -373,10 +375,12 @@ fn the_dispatcher_stops_and_the_handlers_of_others_run_once() -> Result<()> {
 #[test]
 fn the_events_of_an_app_that_is_away_go_to_its_other_instance_until_it_returns() -> Result<()> {
     let data = Folder::new("sharing-away")?;
-    let (dies, works) = (App::subscriber("pubsub", &["t"])?, App::subscriber("pubsub", &["t"])?);
-    let (port, start) =
-        (dies.port, |app: &App| sidecar("worker", &data).app_port(app.port).ready());
-    let (first, mut second) = (start(&dies)?, start(&works)?);
+    let dies = App::subscriber("pubsub", &["t"])?;
+    let works = App::subscriber("pubsub", &["t"])?;
+    let port = dies.port;
+    let start = |app: &App| sidecar("worker", &data).app_port(app.port).ready();
+    let first = start(&dies)?;
+    let mut second = start(&works)?;
     let publish = |id: u64| first.post("/v1.0/publish/pubsub/t", &json!(id)).map(drop);
     eventually("both work", || publish(0).ok().filter(|()| !dies.bodies("/on/t").is_empty()));
     drop(dies);
@@ -459,7 +463,8 @@ fn service_continues_when_the_holder_dies_under_load() -> Result<()> {
     thread::scope(|scope| -> Result<()> {
         let writers: Vec<_> = (0..4)
             .map(|writer| {
-                let (ledger, port) = (&ledger, ports[writer % 2]);
+                let ledger = &ledger;
+                let port = ports[writer % 2];
                 scope.spawn(move || ledger.write(writer, port))
             })
             .collect();
@@ -719,7 +724,8 @@ fn grpc_goes_from_process_to_process() -> Result<()> {
 #[test]
 fn a_run_file_and_daprd_share_the_folder_too() -> Result<()> {
     let data = Folder::new("sharing-kinds")?;
-    let (of_file, of_daprd) = (named("of-file")?, named("of-daprd")?);
+    let of_file = named("of-file")?;
+    let of_daprd = named("of-daprd")?;
     let http = ports::free();
     let file = data.write(
         "dapr.yaml",

@@ -82,11 +82,9 @@ fn three_distant_sites_write_while_one_is_cut_off_and_converge() -> Result<()> {
         let read = |at: usize, path: &str, after: &Response| {
             machines[at].run(|| Ok(read(&nodes[at], path, after)))
         };
-        let (set, counter, cart) = (
-            "/v1.0-alpha1/sets/carts/tags",
-            "/v1.0-alpha1/counters/carts/visits",
-            "/v1.0/state/carts/cart",
-        );
+        let set = "/v1.0-alpha1/sets/carts/tags";
+        let counter = "/v1.0-alpha1/counters/carts/visits";
+        let cart = "/v1.0/state/carts/cart";
         send(0, "PUT", &format!("{set}/kept"), "")?;
         let before = send(0, "PUT", &format!("{set}/gone"), "")?;
         assert_eq!(read(2, set, &before)?.json()["members"], json!(["gone", "kept"]));
@@ -167,7 +165,8 @@ fn two_names_for_the_site_of_one_store_are_a_problem() -> Result<()> {
 
 #[test]
 fn siblings_are_announced_and_resolved_by_their_etag() -> Result<()> {
-    let (pair, app) = (Pair::new()?, App::subscriber("pubsub", &["conflicts"])?);
+    let pair = Pair::new()?;
+    let app = App::subscriber("pubsub", &["conflicts"])?;
     let settings = [("conflicts", "siblings"), ("conflictTopic", "pubsub/conflicts")];
     let alone = pair.us(&settings).ready()?;
     // A value that its own site has replaced is no conflict of its own.
@@ -203,8 +202,10 @@ fn siblings_are_announced_and_resolved_by_their_etag() -> Result<()> {
 
 #[test]
 fn a_promotion_waits_for_the_old_writer_unless_it_is_forced() -> Result<()> {
-    let (pair, settings) = (Pair::new()?, [("writer", "eu")]);
-    let (eu, mut us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    let pair = Pair::new()?;
+    let settings = [("writer", "eu")];
+    let eu = pair.eu(&settings).ready()?;
+    let mut us = pair.us(&settings).ready()?;
     assert_eq!(save(&us, "k", json!(0))?.code(), "ERR_SITE_PASSIVE");
     save(&eu, "k", json!(1))?;
     stdout_of(&us, &["site", "promote", "carts"])?;
@@ -214,7 +215,8 @@ fn a_promotion_waits_for_the_old_writer_unless_it_is_forced() -> Result<()> {
     );
     us.kill()?;
     stdout_of(&eu, &["site", "promote", "carts", "--force"])?;
-    let (written, us) = (save(&eu, "k", json!(3))?, pair.us(&settings).ready()?);
+    let written = save(&eu, "k", json!(3))?;
+    let us = pair.us(&settings).ready()?;
     assert_eq!(read(&us, "/v1.0/state/carts/k", &written).json(), 3);
     assert_eq!(save(&us, "k", json!(4))?.code(), "ERR_SITE_PASSIVE");
     Ok(())
@@ -222,8 +224,10 @@ fn a_promotion_waits_for_the_old_writer_unless_it_is_forced() -> Result<()> {
 
 #[test]
 fn a_site_that_the_log_has_left_behind_copies_and_brings_nothing_back() -> Result<()> {
-    let (pair, settings) = (Pair::new()?, [("keepLog", "1s")]);
-    let (mut eu, mut us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    let pair = Pair::new()?;
+    let settings = [("keepLog", "1s")];
+    let mut eu = pair.eu(&settings).ready()?;
+    let mut us = pair.us(&settings).ready()?;
     let items = |from: usize| {
         json!(
             (from..from + 700)
@@ -267,12 +271,10 @@ fn a_site_with_another_secret_is_told_so() -> Result<()> {
         ("peers", &format!("eu=127.0.0.1:{}", pair.0)),
         ("secret", "another long secret"),
     ];
-    let (_eu, us) = (
-        pair.eu(&[]).ready()?,
-        Start::sidecar("shop")
-            .resource("a.yaml", &component("carts", "state.replicated", "v1", &entries))
-            .ready()?,
-    );
+    let _eu = pair.eu(&[]).ready()?;
+    let us = Start::sidecar("shop")
+        .resource("a.yaml", &component("carts", "state.replicated", "v1", &entries))
+        .ready()?;
     eventually("the cause", || {
         stdout_of(&us, &["site", "status", "carts"]).ok().filter(|it| it.contains("another secret"))
     });
@@ -281,7 +283,8 @@ fn a_site_with_another_secret_is_told_so() -> Result<()> {
 
 #[test]
 fn a_new_encryption_key_is_no_write() -> Result<()> {
-    let (pair, keys) = (Pair::new()?, [("OLD", "1".repeat(32)), ("NEW", "2".repeat(32))]);
+    let pair = Pair::new()?;
+    let keys = [("OLD", "1".repeat(32)), ("NEW", "2".repeat(32))];
     let start = |start: Start, name: &str, peers: &str, (primary, secondary): (&str, &str)| {
         let file = format!(
             "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: carts}}\nspec: {{type: state.replicated, version: v1, metadata: [\
@@ -299,7 +302,8 @@ fn a_new_encryption_key_is_no_write() -> Result<()> {
     let connecting = format!("{{name: peers, value: 'eu=127.0.0.1:{}'}}", pair.0);
     let us = |keys| start(Start::sidecar("shop").data(pair.1[1].path()), "us", &connecting, keys);
     {
-        let (eu, us) = (eu(("OLD", "NEW"))?, us(("OLD", "NEW"))?);
+        let eu = eu(("OLD", "NEW"))?;
+        let us = us(("OLD", "NEW"))?;
         read(&us, "/v1.0/state/carts/gone", &save(&eu, "gone", json!(1))?);
     }
     let deleted = us(("NEW", "OLD"))?.send("DELETE", "/v1.0/state/carts/gone", &[], b"")?;
@@ -358,7 +362,9 @@ fn writes_at_one_moment_are_a_conflict_at_both_sites_or_at_none() -> Result<()> 
 
 #[test]
 fn a_site_whose_files_are_put_back_says_so_and_a_restored_writer_waits_for_a_peer() -> Result<()> {
-    let (pair, settings, kept) = (Pair::new()?, [("writer", "eu")], Folder::new("kept")?);
+    let pair = Pair::new()?;
+    let settings = [("writer", "eu")];
+    let kept = Folder::new("kept")?;
     let [data, copy, backup, restored] = [
         pair.1[0].path().to_owned(),
         kept.path().join("copy"),
@@ -371,7 +377,8 @@ fn a_site_whose_files_are_put_back_says_so_and_a_restored_writer_waits_for_a_pee
     json_output(&["backup", &backup, "--data-dir", &data])?;
     eu.stop()?;
     assert!(std::process::Command::new("cp").args(["-r", &data, &copy]).status()?.success());
-    let (mut eu, mut us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    let mut eu = pair.eu(&settings).ready()?;
+    let mut us = pair.us(&settings).ready()?;
     read(&us, "/v1.0/state/carts/k", &save(&eu, "k", json!(2))?);
     eu.stop()?;
 
@@ -407,7 +414,8 @@ fn a_site_whose_files_are_put_back_says_so_and_a_restored_writer_waits_for_a_pee
 
 #[test]
 fn large_writes_sets_and_conflicts_have_limits() -> Result<()> {
-    let (pair, large) = (Pair::new()?, |size| json!("x".repeat(size)));
+    let pair = Pair::new()?;
+    let large = |size| json!("x".repeat(size));
     let here = save(&pair.us(&[]).ready()?, "k", large(65 << 10))?;
     let eu = pair.eu(&[]).flag("--max-body-size", "20Mi").ready()?;
     save(&eu, "k", json!("small"))?;
@@ -437,8 +445,10 @@ fn large_writes_sets_and_conflicts_have_limits() -> Result<()> {
 
 #[test]
 fn a_former_writer_that_is_reset_takes_no_writes() -> Result<()> {
-    let (pair, settings) = (Pair::new()?, [("writer", "eu")]);
-    let (eu, us) = (pair.eu(&settings).ready()?, pair.us(&settings).ready()?);
+    let pair = Pair::new()?;
+    let settings = [("writer", "eu")];
+    let eu = pair.eu(&settings).ready()?;
+    let us = pair.us(&settings).ready()?;
     stdout_of(&us, &["site", "promote", "carts"])?;
     let written = save(&us, "k", json!(1))?;
     stdout_of(&eu, &["site", "reset", "carts", "eu"])?;
@@ -449,7 +459,8 @@ fn a_former_writer_that_is_reset_takes_no_writes() -> Result<()> {
 
 #[test]
 fn a_new_site_says_that_it_catches_up_with_a_log() -> Result<()> {
-    let (pair, slow) = (Pair::new()?, Duration::from_micros(10));
+    let pair = Pair::new()?;
+    let slow = Duration::from_micros(10);
     let eu = pair.eu(&[]).ready()?;
     let written = save(&eu, "k", json!("x".repeat(400_000)))?;
     let back = ports::free();

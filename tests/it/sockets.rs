@@ -12,7 +12,8 @@ use tonic::transport::Endpoint;
 async fn over_grpc(socket: &Path) -> Result<(Vec<u8>, String)> {
     let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display()))?;
     let mut client = DaprClient::new(endpoint.connect().await?);
-    let (store_name, key) = ("statestore".to_owned(), "k".to_owned());
+    let store_name = "statestore".to_owned();
+    let key = "k".to_owned();
     let request = GetStateRequest { store_name, key, ..GetStateRequest::default() };
     let value = client.get_state(request).await?.into_inner().data.to_vec();
     let metadata = client.get_metadata(GetMetadataRequest {}).await?.into_inner();

@@ -107,7 +107,8 @@ fn a_read_begins_at_a_snapshot_or_ends_in_the_past() -> Result<()> {
 
 #[test]
 fn a_projection_is_awaited_and_rebuilt_without_what_was_deleted() -> Result<()> {
-    let (fails, data) = (Arc::new(AtomicBool::new(true)), Folder::new("streams")?);
+    let fails = Arc::new(AtomicBool::new(true));
+    let data = Folder::new("streams")?;
     let failing = Arc::clone(&fails);
     let app = App::start(move |incoming| match &*incoming.path {
         "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["accounts"])),
@@ -121,10 +122,8 @@ fn a_projection_is_awaited_and_rebuilt_without_what_was_deleted() -> Result<()> 
         let position = appended["position"].as_str().unwrap_or_default();
         node.get(&format!("/v1.0-alpha1/projections/pubsub/accounts/bank?reached={position}&waitInSeconds={seconds}"))
     };
-    let (held, other) = (
-        append(&node, "x", None, &["a", "b", "c"])?.json(),
-        append(&node, "y", None, &["secret"])?.json(),
-    );
+    let held = append(&node, "x", None, &["a", "b", "c"])?.json();
+    let other = append(&node, "y", None, &["secret"])?.json();
     assert_eq!(
         (wait(&other, 20)?.status, wait(&held, 1)?.code()),
         (204, "ERR_PROJECTION_BEHIND".to_owned())
@@ -221,7 +220,8 @@ fn pages_of_large_events_end_early_and_leave_none_out() -> Result<()> {
     let node = bank("accounts").ready()?;
     let events = json!({"events": [{"type": "scanned", "data": "x".repeat(1 << 20)}]});
     (0..12).try_for_each(|_| node.post(&format!("{STREAMS}/a-7"), &events).map(drop))?;
-    let (mut from, mut sizes) = (Some(1), Vec::new());
+    let mut from = Some(1);
+    let mut sizes = Vec::new();
     while let Some(version) = from {
         let page = node.get(&format!("{STREAMS}/a-7?from={version}"))?.json();
         sizes.extend(page["events"].as_array().map(Vec::len));

@@ -8,7 +8,8 @@ use std::{fs, process::Command, time::Duration};
 
 #[test]
 fn workflows_survive_a_runtime_that_is_killed() -> Result<()> {
-    let (python, data) = (tools::python()?, Folder::new("workflows")?);
+    let python = tools::python()?;
+    let data = Folder::new("workflows")?;
     let app = tools::root().join("tests/apps/python/workflow_crash.py");
     let effects = data.path().join("effects");
     fs::write(&effects, "")?;

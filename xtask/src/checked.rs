@@ -128,7 +128,8 @@ pub(crate) fn without_warnings(command: &mut Command) -> Result<Vec<Value>> {
 
 /// The text of a message that is a warning or an error of the compiler.
 fn diagnostic(message: &Value) -> Option<&str> {
-    let (level, text) = (&message["message"]["level"], &message["message"]["rendered"]);
+    let level = &message["message"]["level"];
+    let text = &message["message"]["rendered"];
     text.as_str().filter(|_| level == "warning" || level == "error")
 }
 

@@ -221,7 +221,8 @@ fn settings(binary: &Path) -> Result<String> {
             Value::String(value) => format!("`{value}`"),
             value => format!("`{value}`"),
         };
-        let (key, flag) = (text(&row, "key"), text(&row, "flag"));
+        let key = text(&row, "key");
+        let flag = text(&row, "flag");
         let meaning = meaning(&help, flag.trim_start_matches('-'));
         let meaning =
             meaning.as_deref().unwrap_or("accepted for existing command lines, without effect");
@@ -239,7 +240,8 @@ fn resiliency(binary: &Path) -> Result<String> {
 
 /// Puts a table of settings below each line `<!-- settings: GROUP -->`, in place of the one there.
 fn with_settings(page: &str, rows: &[Value]) -> String {
-    let (mut text, mut lines) = (String::new(), page.lines().peekable());
+    let mut text = String::new();
+    let mut lines = page.lines().peekable();
     while let Some(line) = lines.next() {
         text.push_str(&format!("{line}\n"));
         let mark = line.strip_prefix("<!-- settings: ").and_then(|rest| rest.strip_suffix(" -->"));
@@ -248,7 +250,9 @@ fn with_settings(page: &str, rows: &[Value]) -> String {
         text.push_str("\n| field | values | default | means |\n|---|---|---|---|\n");
         for row in rows.iter().filter(|row| row["policies"] == group) {
             let cell = |name: &str| row[name].as_str().unwrap_or_default();
-            let (key, values, default) = (cell("key"), cell("values"), cell("default"));
+            let key = cell("key");
+            let values = cell("values");
+            let default = cell("default");
             text.push_str(&format!("| `{key}` | {values} | {default} | {} |\n", cell("means")));
         }
         text.push('\n');

@@ -101,8 +101,8 @@ pub(crate) fn cross_toolchain(version: &str, targets: &[&str]) -> Result<PathBuf
 
 /// Answers where `promtool` is. Debian's package is only unpacked, since installing it would start a server.
 pub(crate) fn promtool() -> Result<String> {
-    let (home, program) =
-        (format!("{TOOLS}/prometheus"), format!("{TOOLS}/prometheus/usr/bin/promtool"));
+    let home = format!("{TOOLS}/prometheus");
+    let program = format!("{TOOLS}/prometheus/usr/bin/promtool");
     if shell::exists("promtool") {
         return Ok("promtool".to_owned());
     }
@@ -288,7 +288,8 @@ fn micromamba() -> Result<String> {
     if shell::exists("micromamba") {
         return Ok("micromamba".to_owned());
     }
-    let (home, packed) = (format!("{TOOLS}/micromamba"), format!("{TOOLS}/micromamba.tar.bz2"));
+    let home = format!("{TOOLS}/micromamba");
+    let packed = format!("{TOOLS}/micromamba.tar.bz2");
     let program = format!("{home}/bin/micromamba");
     if !Path::new(&program).is_file() {
         debian(&absent(&[("curl", "curl"), ("python3", "python3")]))?;

@@ -72,8 +72,10 @@ impl Flood {
             .pool_idle_timeout(Duration::from_secs(10))
             .build_http();
         let url: http::Uri = self.url.parse()?;
-        let (begun, mut tasks) = (Instant::now(), JoinSet::new());
-        let (mut from, mut results) = (Duration::ZERO, Vec::new());
+        let begun = Instant::now();
+        let mut tasks = JoinSet::new();
+        let mut from = Duration::ZERO;
+        let mut results = Vec::new();
         for (rate, time) in &self.steps {
             let mut number = 0_u32;
             loop {
@@ -84,7 +86,9 @@ impl Flood {
                 number += 1;
                 let due = from + at;
                 sleep_until(begun + due).await;
-                let (client, url, limit) = (client.clone(), url.clone(), self.limit);
+                let client = client.clone();
+                let url = url.clone();
+                let limit = self.limit;
                 tasks.spawn(async move {
                     let called = timeout_at(begun + due + limit, async {
                         let answer = client.get(url).await.ok()?;

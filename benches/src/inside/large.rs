@@ -70,7 +70,8 @@ fn change(store: &Store, from: u64, to: u64, puts: bool) -> Result<Value> {
     let begun = Instant::now();
     let mut tasks = Vec::new();
     for _ in 0..LOADERS {
-        let (engine, next) = (Arc::clone(&store.engine), Arc::clone(&next));
+        let engine = Arc::clone(&store.engine);
+        let next = Arc::clone(&next);
         tasks.push(store.start(async move {
             let value = Bytes::from(vec![7; VALUE_BYTES]);
             loop {
@@ -99,10 +100,12 @@ fn gets(store: &Store, seconds: u64, keys: u64, writes: u64) -> Result<Value> {
     let mut writers = Vec::new();
     for _ in 0..PACED_WRITERS {
         let interval = Duration::from_secs_f64(PACED_WRITERS as f64 / writes as f64);
-        let (engine, world) = (Arc::clone(&store.engine), Arc::clone(&store.world));
+        let engine = Arc::clone(&store.engine);
+        let world = Arc::clone(&store.world);
         let stop = Arc::clone(&stop);
         writers.push(store.start(async move {
-            let (begun, mut count) = (Instant::now(), 0_u32);
+            let begun = Instant::now();
+            let mut count = 0_u32;
             while !stop.load(Ordering::Relaxed) {
                 tokio::time::sleep_until((begun + interval * count).into()).await;
                 let value = Bytes::from(vec![8; VALUE_BYTES]);
@@ -112,10 +115,12 @@ fn gets(store: &Store, seconds: u64, keys: u64, writes: u64) -> Result<Value> {
             Ok(count)
         }));
     }
-    let (engine, world) = (Arc::clone(&store.engine), Arc::clone(&store.world));
+    let engine = Arc::clone(&store.engine);
+    let world = Arc::clone(&store.world);
     let time = Duration::from_secs(seconds);
     let read = store.run(async move {
-        let (begun, mut latencies) = (Instant::now(), Vec::with_capacity(1 << 19));
+        let begun = Instant::now();
+        let mut latencies = Vec::with_capacity(1 << 19);
         while begun.elapsed() < time {
             let number = world.random() % keys;
             let started = Instant::now();
@@ -140,7 +145,8 @@ fn gets(store: &Store, seconds: u64, keys: u64, writes: u64) -> Result<Value> {
 
 /// A writer that runs until the process ends.
 fn writer(store: &Store, keys: u64) -> Started<()> {
-    let (engine, world) = (Arc::clone(&store.engine), Arc::clone(&store.world));
+    let engine = Arc::clone(&store.engine);
+    let world = Arc::clone(&store.world);
     store.start(async move {
         loop {
             let value = Bytes::from(vec![9; VALUE_BYTES]);

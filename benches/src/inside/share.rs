@@ -24,7 +24,8 @@ const VALUE_BYTES: usize = 128;
 /// `holds`, `read COUNT`, `write COUNT`, `last SECONDS`.
 pub(super) fn serve(folder: &Path) -> Result<()> {
     let runtime = runtime()?;
-    let (opened, folder) = (folder.to_owned(), folder.to_owned());
+    let opened = folder.to_owned();
+    let folder = folder.to_owned();
     let shared = runtime.block_on(runtime.spawn(async move {
         let world = TokioWorld::new();
         let of_opener = Arc::clone(&world);
@@ -51,7 +52,8 @@ fn open(folder: &Path, world: &Arc<TokioWorld>) -> Result<Opened, Refused> {
             Refused::Failed(Box::new(error))
         }
     })?;
-    let (started, closed) = (Arc::clone(&local), Arc::clone(&local));
+    let started = Arc::clone(&local);
+    let closed = Arc::clone(&local);
     Ok(Opened {
         engine: local,
         failure: Box::pin(async move { started.failure().await }),
@@ -83,7 +85,8 @@ async fn writes(shared: Arc<Shared>, count: usize) -> Result<Value> {
 /// Writes sequentially for some time; returns the longest latency, and whether this process holds the folder at the
 /// end.
 async fn longest(shared: Arc<Shared>, seconds: u64) -> Result<Value> {
-    let (begun, mut longest) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut longest = 0;
     while begun.elapsed() < Duration::from_secs(seconds) {
         let started = Instant::now();
         shared.commit(put(Bytes::from(KEY), Bytes::from(vec![7; VALUE_BYTES]))).await?;

@@ -40,7 +40,8 @@ fn now() -> Duration {
 impl App {
     fn start() -> Result<Arc<Self>> {
         let app = Arc::new(Self { port: port()?, ..Self::default() });
-        let (listener, own) = (TcpListener::bind(("127.0.0.1", app.port))?, Arc::clone(&app));
+        let listener = TcpListener::bind(("127.0.0.1", app.port))?;
+        let own = Arc::clone(&app);
         thread::Builder::new().spawn(move || {
             for stream in listener.incoming().flatten() {
                 let app = Arc::clone(&own);
@@ -52,7 +53,9 @@ impl App {
 
     fn serve(&self, stream: TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
-        let (mut reader, mut runtime, mut head) = (BufReader::new(stream), None, String::new());
+        let mut reader = BufReader::new(stream);
+        let mut runtime = None;
+        let mut head = String::new();
         while reader.read_line(&mut head)? > 0 {
             if !head.ends_with("\r\n\r\n") {
                 continue;
@@ -113,7 +116,9 @@ fn ours(home: &Folder) -> Result<(Arc<App>, Server)> {
 /// The programs `daprd` and `placement` of `folder`, with a SQLite store.
 fn dapr(home: &Folder, folder: &Path) -> Result<[Server; 2]> {
     let flag = |name: &str| anyhow::Ok(format!("--{name}={}", port()?));
-    let (app, placement, http) = (App::start()?, port()?, port()?);
+    let app = App::start()?;
+    let placement = port()?;
+    let http = port()?;
     let mut command = Command::new(folder.join("placement"));
     command.args([
         format!("--port={placement}"),
@@ -153,8 +158,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         let scripts: Vec<_> = (0..CONNECTIONS).map(script).collect();
         move |_| Ok(over_http_for(ROUND, server, &scripts, &[200])?.rate)
     };
-    let (call, save) =
-        ("/v1.0/actors/Counter/ID/method/get", "/v1.0/actors/Counter/ID/method/save");
+    let call = "/v1.0/actors/Counter/ID/method/get";
+    let save = "/v1.0/actors/Counter/ID/method/save";
     let plain = rate(&runtime, "/v1.0/invoke/app/method/get");
     let mut figures =
         vec![compared("calls of 32 actors", &rate(&runtime, call), ("plain calls", &plain), 0.7)?];
@@ -200,20 +205,18 @@ fn send_all(server: &Server, count: u64, request: &(dyn Fn(u64) -> Vec<u8> + Syn
 }
 
 fn many() -> Result<[Figure; 2]> {
-    let (home, count) = (Folder::new()?, part(100_000));
+    let home = Folder::new()?;
+    let count = part(100_000);
     let (app, runtime) = ours(&home)?;
-    let (actor, before) = (
-        |number: u64| format!("/v1.0/actors/Counter/{number:08x}-0000-4000-8000-000000000000"),
-        runtime.status("RssAnon")?,
-    );
+    let actor =
+        |number: u64| format!("/v1.0/actors/Counter/{number:08x}-0000-4000-8000-000000000000");
+    let before = runtime.status("RssAnon")?;
     let began = Instant::now();
     send_all(&runtime, count, &|number| {
         request("PUT", &format!("{}/method/get", actor(number)), &[], b"1")
     })?;
-    let (first, megabytes) = (
-        now() + 3 * began.elapsed(),
-        runtime.status("RssAnon")?.saturating_sub(before) as f64 * 1_024.0 / 1e6,
-    );
+    let first = now() + 3 * began.elapsed();
+    let megabytes = runtime.status("RssAnon")?.saturating_sub(before) as f64 * 1_024.0 / 1e6;
     let memory = Figure::new("memory for 100,000 active actors", format!("{megabytes:.0} MB"))
         .goal("at most 60 MB", megabytes <= 60.0);
     send_all(&runtime, count, &|number| {

@@ -76,9 +76,11 @@ fn queued(count: u64) -> Result<u64> {
 }
 
 pub(crate) fn large() -> Result<Vec<Figure>> {
-    let (count, backlog) = (part(1_000), Backlog::new("{}")?);
+    let count = part(1_000);
+    let backlog = Backlog::new("{}")?;
     backlog.start("calls", count, &format!("\"{}\"", "x".repeat(LARGE_BYTES - 2)))?;
-    let (begun, worker) = (Instant::now(), work(backlog.channel.clone(), backlog.counts.clone()));
+    let begun = Instant::now();
+    let worker = work(backlog.channel.clone(), backlog.counts.clone());
     drop(backlog.runtime.spawn(async {
         worker.await.unwrap_or_else(|error| eprintln!("the worker has ended: {error:#}"));
     }));
@@ -109,7 +111,8 @@ struct Backlog {
 impl Backlog {
     /// `settings` is `spec.workflow` of its configuration.
     fn new(settings: &str) -> Result<Self> {
-        let (runtime, home) = (runtime()?, Folder::new()?);
+        let runtime = runtime()?;
+        let home = Folder::new()?;
         let head = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: flows}";
         home.write("config.yaml", &format!("{head}\nspec: {{workflow: {settings}}}\n"))?;
         let flags = ["--app-id", "flows", "--config", "config.yaml"];
@@ -169,7 +172,8 @@ impl Backlog {
     /// Waits until `counter` is at `count`.
     fn reach(&self, counter: &AtomicU64, count: u64) -> Result<()> {
         let progress = || counter.load(Relaxed) + self.counts.activities.load(Relaxed);
-        let (mut seen, mut since) = (0, Instant::now());
+        let mut seen = 0;
+        let mut since = Instant::now();
         while counter.load(Relaxed) < count {
             if progress() > seen {
                 (seen, since) = (progress(), Instant::now());
@@ -187,7 +191,8 @@ impl Backlog {
     /// Waits until all instances have ended, each after one start of its activity. Returns the highest memory.
     fn finish(&self, count: u64) -> Result<u64> {
         self.reach(&self.counts.ended, count)?;
-        let (bytes, activities) = (self.peak_bytes()?, self.counts.activities.load(Relaxed));
+        let bytes = self.peak_bytes()?;
+        let activities = self.counts.activities.load(Relaxed);
         ensure!(activities == count, "{count} activities started {activities} times");
         Ok(bytes)
     }
@@ -246,7 +251,8 @@ async fn answer(
 fn action_after(event: EventType) -> Option<WorkflowAction> {
     let (id, action) = match event {
         EventType::ExecutionStarted(started) => {
-            let (name, input) = ("measure".to_owned(), started.input);
+            let name = "measure".to_owned();
+            let input = started.input;
             (
                 0,
                 WorkflowActionType::ScheduleTask(ScheduleTaskAction {

@@ -56,7 +56,9 @@ fn download(server: &Server) -> Result<Duration> {
     let started = Instant::now();
     let path = format!("/v1.0/invoke/bodies/method/large/{BYTES}");
     write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")?;
-    let (mut buffer, mut total, mut first) = (vec![0; 1 << 20], 0, None);
+    let mut buffer = vec![0; 1 << 20];
+    let mut total = 0;
+    let mut first = None;
     loop {
         let read = stream.read(&mut buffer)?;
         if read == 0 {

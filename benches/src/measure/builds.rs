@@ -24,7 +24,9 @@ pub(crate) fn alone(binaries: &[String]) -> Result<()> {
     println!("calls, 32 connections");
     invoke::alone(&after(&["32", "2"], &binaries))?;
     println!("consumed events");
-    let (home, mut servers, mut ports) = (Folder::new()?, Vec::new(), Vec::new());
+    let home = Folder::new()?;
+    let mut servers = Vec::new();
+    let mut ports = Vec::new();
     for binary in &binaries {
         let grpc = port()?;
         let folder = home.path().join(grpc.to_string());

@@ -19,7 +19,8 @@ fn attempts_at_leaf(
     passes_on: bool,
     mut between: impl FnMut(u16) -> Result<(Server, String)>,
 ) -> Result<f64> {
-    let (mut running, mut next) = (Vec::new(), leaf.port());
+    let mut running = Vec::new();
+    let mut next = leaf.port();
     for _ in 0..3 {
         let (proxy, url) = between(next)?;
         let app = relay(home, &url, passes_on)?;
@@ -35,7 +36,8 @@ fn attempts_at_leaf(
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let leaf = || SleepServer::start(&home, 0, Duration::ZERO);
-    let (dead, other) = (leaf()?, leaf()?);
+    let dead = leaf()?;
+    let other = leaf()?;
     let mut number = 0;
     let plain = attempts_at_leaf(&home, &dead, false, |next| {
         number += 1;

@@ -46,7 +46,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let bytes = log_bytes(&store)?;
     store.close()?;
     let pick = |of: &dyn Fn(&Round) -> f64| median(rounds.iter().map(of).collect());
-    let (clear, p50) = (pick(&|round| round.clear), pick(&|round| round.before.quantile(0.5)));
+    let clear = pick(&|round| round.clear);
+    let p50 = pick(&|round| round.before.quantile(0.5));
     let p99 =
         (pick(&|round| round.before.quantile(0.99)), pick(&|round| round.after.quantile(0.99)));
     Ok(vec![
@@ -102,7 +103,8 @@ fn round(store: &Store) -> Result<Round> {
     let clear = clear(store)? as f64;
     thread::sleep(BESIDE.saturating_sub(cleared_at.elapsed()));
     stop.store(true, Ordering::Relaxed);
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     for writer in writers {
         for (sent, took) in store.finish(writer)? {
             // A commit that was in flight during the clear counts as after it.
@@ -116,10 +118,12 @@ fn round(store: &Store) -> Result<Round> {
 
 /// A writer that runs until `stop`; returns the start time and latency of each commit.
 fn writer(store: &Store, stop: &Arc<AtomicBool>) -> Started<Vec<(Instant, u64)>> {
-    let (engine, world, stop) =
-        (Arc::clone(&store.engine), Arc::clone(&store.world), Arc::clone(stop));
+    let engine = Arc::clone(&store.engine);
+    let world = Arc::clone(&store.world);
+    let stop = Arc::clone(stop);
     store.start(async move {
-        let (value, mut latencies) = (Bytes::from(vec![7; ROW_BYTES]), Vec::new());
+        let value = Bytes::from(vec![7; ROW_BYTES]);
+        let mut latencies = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let key = Bytes::from(format!("others/{:016x}", world.random()));
             let sent = Instant::now();

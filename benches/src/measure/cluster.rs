@@ -31,7 +31,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     };
     let mut nodes = members.iter().map(start).collect::<Result<Vec<_>>>()?;
     nodes.iter_mut().try_for_each(Node::wait_ready)?;
-    let (single, etcd) = (outrigger(&home, &["--app-id", "bench"])?, etcd_cluster(&home)?);
+    let single = outrigger(&home, &["--app-id", "bench"])?;
+    let etcd = etcd_cluster(&home)?;
     let reads =
         scripts(64, |key| request("GET", &format!("/v1.0/state/statestore/{key}"), &[], b""));
     let mut figures = Vec::new();
@@ -41,8 +42,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         ("linearizable reads", reads, RANGE, 4.0),
     ] {
         let [mut leader, mut follower, mut alone, mut theirs] = <[Side; 4]>::default();
-        let (clients, value) =
-            (scripts.len(), vec![b'x'; if method == PUT { VALUE_BYTES } else { 0 }]);
+        let clients = scripts.len();
+        let value = vec![b'x'; if method == PUT { VALUE_BYTES } else { 0 }];
         for _ in 0..ROUNDS {
             let at = formed(&members);
             let ports = [members[at].ports.http, members[(at + 1) % 3].ports.http, single.port];
@@ -99,11 +100,12 @@ fn hand_over(members: &[Member]) -> Result<Figure> {
 }
 
 fn etcd_cluster(home: &Folder) -> Result<Vec<Server>> {
-    let (url, peers) =
-        (|port: u16| format!("http://127.0.0.1:{port}"), [port()?, port()?, port()?]);
+    let url = |port: u16| format!("http://127.0.0.1:{port}");
+    let peers = [port()?, port()?, port()?];
     let mut servers = Vec::new();
     for peer in peers {
-        let (client, mut command) = (port()?, Command::new("etcd"));
+        let client = port()?;
+        let mut command = Command::new("etcd");
         command.current_dir(home.path()).args(["--name", &peer.to_string(), "--log-level", "warn"]);
         command.args([
             "--listen-client-urls",

@@ -48,7 +48,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let store = Store::open(&home.path().join("store"))?;
     let bare = BareLog::new(home.path())?;
-    let (mut figures, mut io_bytes) = (Vec::new(), 0);
+    let mut figures = Vec::new();
+    let mut io_bytes = 0;
     for writers in WRITERS {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
@@ -89,7 +90,8 @@ fn write_while(
     go_on: impl Fn() -> bool + Send + Sync + 'static,
 ) -> Result<(Sample, EngineStats)> {
     let before = store.engine.stats();
-    let (world, value) = (Arc::clone(&store.world), Bytes::from(vec![7; VALUE_BYTES]));
+    let world = Arc::clone(&store.world);
+    let value = Bytes::from(vec![7; VALUE_BYTES]);
     let sample = store.writers(writers, move || {
         let key = Bytes::from(format!("bench/{:016x}", world.random()));
         go_on().then(|| put(key, value.clone()))

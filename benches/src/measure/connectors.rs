@@ -162,9 +162,11 @@ fn open_state(
 }
 
 fn writes(world: &Arc<TokioWorld>, store: &Arc<dyn ExternalStore>) -> Arc<Operation> {
-    let (world, store) = (Arc::clone(world), Arc::clone(store));
+    let world = Arc::clone(world);
+    let store = Arc::clone(store);
     operation(move |key| {
-        let (due, store) = (soon(&world), Arc::clone(&store));
+        let due = soon(&world);
+        let store = Arc::clone(&store);
         async move { Ok(store.apply(vec![Change::Set(Set::new(key, VALUE))], due).await?) }
     })
 }
@@ -191,7 +193,8 @@ fn publishes(
     })?;
     let world = Arc::clone(world);
     Ok(operation(move |_| {
-        let (due, broker) = (soon(&world), Arc::clone(&broker));
+        let due = soon(&world);
+        let broker = Arc::clone(&broker);
         let message = NewMessage { data: VALUE.into(), ..NewMessage::default() };
         async move { Ok(broker.publish(TOPIC, vec![message], due).await?) }
     }))
@@ -313,10 +316,12 @@ fn compared(
     plain: &Arc<Operation>,
 ) -> Result<[Figure; 2]> {
     let measure = |clients| {
-        let (mut rounds, mut summaries) = (Vec::new(), [Vec::new(), Vec::new()]);
+        let mut rounds = Vec::new();
+        let mut summaries = [Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
             let [ours, plain] = [ours, plain].map(|work| runtime.block_on(round(clients, work)));
-            let (ours, plain) = (ours?, plain?);
+            let ours = ours?;
+            let plain = plain?;
             summaries[0].push((ours.rate(), ours.quantile(0.5)));
             summaries[1].push((plain.rate(), plain.quantile(0.5)));
             rounds.push((ours.rate() / plain.rate(), ours.quantile(0.5) - plain.quantile(0.5)));

@@ -75,7 +75,9 @@ pub(super) fn save(store: &str, key: &str) -> Vec<u8> {
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (home, redis, postgres) = (Folder::new()?, Redis::start(&[])?, Postgres::start()?);
+    let home = Folder::new()?;
+    let redis = Redis::start(&[])?;
+    let postgres = Postgres::start()?;
     let (database, url) = postgres.database()?;
     let url = format!("{url}?sslmode=disable");
     let files = [
@@ -177,7 +179,8 @@ fn inserts(url: &str, round: usize) -> Result<f64> {
             usize,
             &(tokio_postgres::Statement, tokio_postgres::Client),
         )| {
-            let (stream, mut version) = (format!("a-{round}-{number}"), 0_i64);
+            let stream = format!("a-{round}-{number}");
+            let mut version = 0_i64;
             while started.elapsed() < ROUND {
                 version += 1;
                 client
@@ -245,7 +248,8 @@ pub(crate) fn listing() -> Result<Vec<Figure>> {
     fill(&homes[0], part(10_000_000))?;
     fill(&homes[1], 10_000)?;
     let [large, small] = homes.each_ref().map(|home| outrigger(home, &["--app-id", "shop"]));
-    let (large, small) = (large?, small?);
+    let large = large?;
+    let small = small?;
     let page = |number: usize| {
         format!("/v1.0-alpha1/state/statestore?limit=100&values=true&prefix={:x}", number % 16)
     };

@@ -32,7 +32,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         br#"{"n":1}"#,
     );
     let mut wire = Wire::open(ours.port, Protocol::Http)?;
-    let (mut delivered, mut answered) = (Vec::new(), Vec::new());
+    let mut delivered = Vec::new();
+    let mut answered = Vec::new();
     for _ in 0..EVENTS {
         let sent = Instant::now();
         let status = wire.exchange(&bytes)?;
@@ -42,7 +43,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         delivered.push(u64::try_from(arrived.saturating_duration_since(sent).as_nanos())?);
         thread::sleep(PAUSE);
     }
-    let (delivered, answered) = (Sample::new(delivered, 1.0), Sample::new(answered, 1.0));
+    let delivered = Sample::new(delivered, 1.0);
+    let answered = Sample::new(answered, 1.0);
     let p50 = delivered.quantile(0.5);
     let details = format!(
         "p99 {}; answered p50 {}; one sync here {}, after such a pause {}",

@@ -41,7 +41,8 @@ impl Sink {
         // The thread ends with the process; each benchmark has one.
         drop(thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (sender, flag) = (sender.clone(), Arc::clone(&flag));
+                let sender = sender.clone();
+                let flag = Arc::clone(&flag);
                 drop(thread::spawn(move || drop(serve(stream, bulk, &sender, &flag))));
             }
         }));
@@ -122,7 +123,8 @@ fn read(reader: &mut BufReader<TcpStream>) -> Result<(String, Vec<u8>)> {
         bail!("closed");
     }
     let path = line.split(' ').nth(1).unwrap_or_default().to_owned();
-    let (mut length, mut chunked) = (0, false);
+    let mut length = 0;
+    let mut chunked = false;
     loop {
         line.clear();
         reader.read_line(&mut line)?;
@@ -164,7 +166,9 @@ fn round() -> Result<f64> {
     publisher.stop()?;
     let ours = outrigger(&home, &["--app-id", "drain", "--app-port", &app_port])?;
     let limit = Duration::from_secs(60);
-    let (mut total, mut first, mut last) = (0, None, None);
+    let mut total = 0;
+    let mut first = None;
+    let mut last = None;
     while total < MESSAGES {
         let (at, count) = sink
             .arrivals
@@ -177,7 +181,8 @@ fn round() -> Result<f64> {
         total += count;
         last = Some(at);
     }
-    let ((first, head), last) = (first.context("nothing")?, last.context("nothing")?);
+    let (first, head) = first.context("nothing")?;
+    let last = last.context("nothing")?;
     Ok((total - head) as f64 / last.saturating_duration_since(first).as_secs_f64())
 }
 

@@ -78,7 +78,8 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     }
     for (port, [rates, medians, counts]) in ports.iter().zip(results) {
         let count: f64 = counts.iter().sum();
-        let (rate, p50) = (rate(median(rates)), time(median(medians)));
+        let rate = rate(median(rates));
+        let p50 = time(median(medians));
         println!("{port}: {what} {rate}, publishing p50 {p50}, {count} events");
     }
     Ok(())
@@ -125,7 +126,8 @@ fn jet_stream(topic: &str) -> JetStream {
 
 impl Servers {
     fn turn(&self, sample: impl FnOnce() -> Result<Sample>) -> Result<Turn> {
-        let (theirs, mine) = (self.ours.cpu()?, own_cpu()?);
+        let theirs = self.ours.cpu()?;
+        let mine = own_cpu()?;
         let sample = sample()?;
         Ok(Turn::of(&sample, self.ours.cpu()? - theirs, own_cpu()? - mine))
     }
@@ -169,7 +171,8 @@ impl Servers {
                 .beside(format!("JetStream, 64 in flight, {what}: {rival}; ratio {ratio:.2}"))
                 .goal(&format!("{goal:.1}x or more"), ratio >= goal)
         };
-        let (always, seldom) = ("a sync for each", "a sync every two minutes");
+        let always = "a sync for each";
+        let seldom = "a sync every two minutes";
         Ok(vec![
             against("gRPC, 64 in flight", &few, always, &durable, 12.0),
             against("gRPC, 64 in flight", &few, seldom, &usual, 0.8),
@@ -184,7 +187,8 @@ impl Servers {
     /// Consumes a backlog, one message at a time.
     fn consumed(&self) -> Result<Figure> {
         let runtime = runtime()?;
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for round in 0..ROUNDS {
             let topic = format!("backlog-{round}");
             let count = pipe::closed(self.grpc, &mut publish_event(&topic), 256, ROUND)?.count();
@@ -208,9 +212,11 @@ impl Servers {
     fn delivered(&self) -> Result<Figure> {
         let runtime = runtime()?;
         let limit = 5e6 + sync_price()?.sized;
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for round in 0..ROUNDS {
-            let (topic, port) = (format!("steady-{round}"), self.durable.port);
+            let topic = format!("steady-{round}");
+            let port = self.durable.port;
             ours.push(runtime.block_on(async {
                 let consumer = Consumer::ours(self.grpc, &topic).await?;
                 steady(consumer, Publisher::ours(self.grpc, &topic).await?).await
@@ -245,12 +251,14 @@ pub(super) async fn drain(mut consumer: Consumer, count: usize) -> Result<f64> {
 
 /// How long each message took from its publisher to its consumer.
 async fn steady(mut consumer: Consumer, publisher: Publisher) -> Result<Sample> {
-    let (begun, count) = (Instant::now(), STEADY * 2);
+    let begun = Instant::now();
+    let count = STEADY * 2;
     let publishing = tokio::spawn(async move {
         for number in 0..count {
             let due = begun + Duration::from_secs(1) * number / STEADY;
             tokio::time::sleep_until(due.into()).await;
-            let (publisher, sent) = (publisher.clone(), nanoseconds(begun.elapsed()));
+            let publisher = publisher.clone();
+            let sent = nanoseconds(begun.elapsed());
             // A failed publish shows as a missing message at the consumer.
             drop(tokio::spawn(async move { publisher.publish(sent.to_string()).await }));
         }

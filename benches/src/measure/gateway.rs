@@ -37,8 +37,8 @@ pub(super) fn gateway(home: &Folder, app: &Server, more: usize) -> Result<Server
     documents.extend(
         (0..more).map(|it| route(&format!("r{it}"), &format!("/open{it}/work"), ("plain", None))),
     );
-    let (file, port) =
-        (home.write(&format!("routes-{more}.yaml"), &documents.join("\n---\n"))?, port()?);
+    let file = home.write(&format!("routes-{more}.yaml"), &documents.join("\n---\n"))?;
+    let port = port()?;
     let mut command = Command::new(binary()?);
     command
         .args([
@@ -58,7 +58,8 @@ fn traefik(home: &Folder, app: &Server) -> Result<Server> {
     let service =
         json!({"loadBalancer": {"servers": [{"url": format!("http://127.0.0.1:{}", app.port)}]}});
     let routes = json!({"http": {"routers": {"open": {"rule": "PathPrefix(`/open`)", "service": "plain"}}, "services": {"plain": service}}});
-    let (file, port) = (home.write("routes.yml", &routes.to_string())?, port()?);
+    let file = home.write("routes.yml", &routes.to_string())?;
+    let port = port()?;
     let mut command = Command::new(tools::root().join(".tools/traefik/bin/traefik"));
     command.args([
         format!("--entrypoints.web.address=127.0.0.1:{port}"),
@@ -75,14 +76,16 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let sidecar = outrigger(&home, &["--app-id", "app", "--app-port", &app.port.to_string()])?;
     let made = http::send(sidecar.port, "POST", "/v1.0-alpha1/api-keys/bench", &[], b"{}")?.json();
     let key = [("x-api-key", made["key"].as_str().context("no key")?)];
-    let (ours, crowded, traefik) =
-        (gateway(&home, &app, 0)?, gateway(&home, &app, 1_000)?, traefik(&home, &app)?);
+    let ours = gateway(&home, &app, 0)?;
+    let crowded = gateway(&home, &app, 1_000)?;
+    let traefik = traefik(&home, &app)?;
     let nginx = nginx(&home, "plain", &format!("    server 127.0.0.1:{};\n", app.port), "")?;
     let rate = |server, path, headers| {
         let scripts = vec![vec![request("GET", path, headers, b"")]; CONNECTIONS];
         move |_| Ok(over_http_for(ROUND, server, &scripts, &[200])?.rate)
     };
-    let (open, other) = (rate(&ours, "/open/work", &[]), rate(&traefik, "/open/work", &[]));
+    let open = rate(&ours, "/open/work", &[]);
+    let other = rate(&traefik, "/open/work", &[]);
     Ok(vec![
         compared("requests to an endpoint, 32 connections", &open, ("Traefik", &other), 2.0)?,
         compared("the same", &open, ("nginx", &rate(&nginx, "/open/work", &[])), 0.45)?,
@@ -106,14 +109,16 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 /// From the request to abort until each of three calling processes has had a success. The new version has all calls, and fails them.
 fn rollback() -> Result<Figure> {
     let home = Folder::new()?;
-    let (good, bad) = (bare(&home, "constant")?, SleepServer::start(&home, 0, Duration::ZERO)?);
+    let good = bare(&home, "constant")?;
+    let bad = SleepServer::start(&home, 0, Duration::ZERO)?;
     let version = |port: u16, version| {
         outrigger(
             &home,
             &["--app-id", "app", "--app-port", &port.to_string(), "--app-version", version],
         )
     };
-    let (old, _new) = (version(good.port, "1")?, version(bad.port(), "2")?);
+    let old = version(good.port, "1")?;
+    let _new = version(bad.port(), "2")?;
     let callers = ["a", "b", "c"]
         .map(|id| outrigger(&home, &["--app-id", id]))
         .into_iter()

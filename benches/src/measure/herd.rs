@@ -29,11 +29,14 @@ type Cache = ReadThrough<&'static str, u64, &'static str>;
 /// All readers at once in this process. Returns the calls of the backend, and how long the last reader waited.
 async fn inside() -> (u64, Duration) {
     let world: Arc<dyn World> = TokioWorld::new();
-    let (cache, calls) = (Cache::new(ReadThroughSettings::default()), Arc::new(AtomicU64::new(0)));
+    let cache = Cache::new(ReadThroughSettings::default());
+    let calls = Arc::new(AtomicU64::new(0));
     let read = {
         let calls = Arc::clone(&calls);
         move || {
-            let (world, cache, calls) = (Arc::clone(&world), cache.clone(), Arc::clone(&calls));
+            let world = Arc::clone(&world);
+            let cache = cache.clone();
+            let calls = Arc::clone(&calls);
             let sleeper = Arc::clone(&world);
             let load = move || -> BoxFuture<'static, Result<Loaded<u64>, &'static str>> {
                 Box::pin(async move {
@@ -54,7 +57,8 @@ async fn inside() -> (u64, Duration) {
     assert!(read().await, "the first load");
     tokio::time::sleep(FRESH * 3 / 2).await;
     let before = calls.load(Relaxed);
-    let (begun, mut readers) = (Instant::now(), JoinSet::new());
+    let begun = Instant::now();
+    let mut readers = JoinSet::new();
     (0..READERS).for_each(|_| drop(readers.spawn(read())));
     while let Some(read) = readers.join_next().await {
         assert!(read.unwrap_or(false), "a reader got nothing");

@@ -99,7 +99,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let ours = outrigger(&home, &["--app-id", "http"])?;
     let nothing = bare(&home, "nothing")?;
-    let (redis, etcd) = (redis_server(&home).ok(), etcd_server(&home).ok());
+    let redis = redis_server(&home).ok();
+    let etcd = etcd_server(&home).ok();
     let mut figures = Vec::new();
     for clients in CLIENTS {
         let mut sides = Sides::default();
@@ -130,7 +131,8 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [clients, seconds, binaries @ ..] = arguments else {
         bail!("ask CLIENTS SECONDS [BINARY..]")
     };
-    let (clients, round) = (clients.parse()?, Duration::from_secs_f64(seconds.parse()?));
+    let clients = clients.parse()?;
+    let round = Duration::from_secs_f64(seconds.parse()?);
     let own = [binary()?];
     let binaries: Vec<PathBuf> = binaries.iter().map(PathBuf::from).collect();
     let binaries = if binaries.is_empty() { &own[..] } else { &binaries[..] };
@@ -185,13 +187,15 @@ pub(crate) fn over_http_for(
     scripts: &[Script],
     statuses: &[u16],
 ) -> Result<Turn> {
-    let (theirs, mine) = (server.cpu()?, own_cpu()?);
+    let theirs = server.cpu()?;
+    let mine = own_cpu()?;
     let sample = swarm::closed(server.port, scripts, statuses, round)?;
     Ok(Turn::of(&sample, server.cpu()? - theirs, own_cpu()? - mine))
 }
 
 fn over_grpc(server: &Server, clients: usize) -> Result<Turn> {
-    let (theirs, mine) = (server.cpu()?, own_cpu()?);
+    let theirs = server.cpu()?;
+    let mine = own_cpu()?;
     let value = "x".repeat(VALUE_BYTES);
     let sample = etcd::closed(server.port, etcd::PUT, clients, value.as_bytes(), KEYS, ROUND)?;
     Ok(Turn::of(&sample, server.cpu()? - theirs, own_cpu()? - mine))
@@ -199,16 +203,19 @@ fn over_grpc(server: &Server, clients: usize) -> Result<Turn> {
 
 /// Runs `redis-benchmark`, otherwise with its defaults, for `count` SETs.
 fn redis_benchmark(server: &Server, clients: usize, count: usize) -> Result<Turn> {
-    let (theirs, mine) = (server.cpu()?, ended_cpu()?);
+    let theirs = server.cpu()?;
+    let mine = ended_cpu()?;
     let mut command = Command::new("redis-benchmark");
     command.args(["-p", &server.port.to_string(), "-c", &clients.to_string()]);
     command.args(["-n", &count.to_string(), "-d", &VALUE_BYTES.to_string()]);
     command.args(["-r", &(KEYS * clients).to_string(), "-t", "set", "--csv"]);
     let output = command.output().context("redis-benchmark")?;
-    let (server_cpu, client_cpu) = (server.cpu()? - theirs, ended_cpu()? - mine);
+    let server_cpu = server.cpu()? - theirs;
+    let client_cpu = ended_cpu()? - mine;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "redis-benchmark failed: {text}");
-    let (heads, values) = (csv(&text, 0)?, csv(&text, 1)?);
+    let heads = csv(&text, 0)?;
+    let values = csv(&text, 1)?;
     let field = |name: &str| -> Result<f64> {
         let at = heads.iter().position(|head| head == name);
         let value = at.and_then(|at| values.get(at)).with_context(|| format!("no {name}"))?;

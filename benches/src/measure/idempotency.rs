@@ -26,9 +26,11 @@ const BODY: &[u8] = br#"[{"key": "k", "value": 1}]"#;
 /// Copies the one entry that the store in `home` has to many other keys.
 fn fill(home: &Folder) -> Result<()> {
     let store = Store::open(&home.path().join("data"))?;
-    let (engine, world) = (Arc::clone(&store.engine), Arc::clone(&store.world));
+    let engine = Arc::clone(&store.engine);
+    let world = Arc::clone(&store.world);
     store.run(async move {
-        let (snapshot, range) = (engine.snapshot(Level::Linearizable).await?, ENTRIES.range(&()));
+        let snapshot = engine.snapshot(Level::Linearizable).await?;
+        let range = ENTRIES.range(&());
         let page = snapshot.scan(&range, 1, Direction::Forward).await?;
         let entry = page.entries.first().context("the key was not stored")?;
         drop(snapshot);
@@ -58,7 +60,8 @@ fn rate_of(server: &Server, path: &str, connections: usize, round: usize) -> Res
         let key = format!("{path}-{connections}-{round}-{connection}-{number}");
         request("POST", path, &[("idempotency-key", &key)], BODY)
     };
-    let (port, protocol) = (server.port, Protocol::Http);
+    let port = server.port;
+    let protocol = Protocol::Http;
     let target = LoadTarget { port, protocol, connections, request: &keyed, statuses: &[200, 204] };
     Ok(target.closed(ROUND)?.rate())
 }
@@ -72,7 +75,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     ensure!(answer.status == 200, "{}", answer.text());
     first.stop()?;
     fill(&homes[0])?;
-    let (full, empty) = (outrigger(&homes[0], &flags)?, outrigger(&homes[1], &flags)?);
+    let full = outrigger(&homes[0], &flags)?;
+    let empty = outrigger(&homes[1], &flags)?;
     let mut figures = Vec::new();
     for (what, path) in [("calls", CALL), ("saves", "/v1.0/state/statestore")] {
         for connections in [1, 32] {

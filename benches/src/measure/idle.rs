@@ -35,7 +35,8 @@ fn watch(time: Duration) -> Result<Idle> {
     let mut last = 0;
     for number in 0..APPS {
         last = port()?;
-        let (grpc, metrics) = (port()?, port()?);
+        let grpc = port()?;
+        let metrics = port()?;
         file.push_str(&format!(
             "  - appID: app-{number}\n    appDirPath: .\n    command: [\"sleep\", \"600\"]\n    \
              daprHTTPPort: {last}\n    daprGRPCPort: {grpc}\n    metricsPort: {metrics}\n"
@@ -67,7 +68,8 @@ fn watch(time: Duration) -> Result<Idle> {
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let Idle { rss_kib, own_kib, threads, cpu_share } = watch(WATCH)?;
-    let (mebibytes, own) = (rss_kib as f64 / 1024.0, own_kib as f64 / 1024.0);
+    let mebibytes = rss_kib as f64 / 1024.0;
+    let own = own_kib as f64 / 1024.0;
     Ok(vec![
         Figure::new("idle with ten apps: resident memory", format!("{mebibytes:.1} MB"))
             .beside(format!("without the binary's own pages {own:.1} MB")),

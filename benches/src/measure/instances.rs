@@ -10,8 +10,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::{Duration, Instant};
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (few, many) = (WorkflowApp::start()?, WorkflowApp::start()?);
-    let (tenth, all) = (part(10_000), part(100_000));
+    let few = WorkflowApp::start()?;
+    let many = WorkflowApp::start()?;
+    let tenth = part(10_000);
+    let all = part(100_000);
     let (million, _) = timers(&few, tenth, 100)?;
     let (single, megabytes) = timers(&many, all, 1)?;
     let waiting = Figure::new(
@@ -66,13 +68,15 @@ fn timers(app: &WorkflowApp, instances: u64, each: u64) -> Result<(Figure, u64)>
     let lead_us = (now_us() - begun) * 40 + 2_000_000;
     start(instances, now_us() + lead_us)?;
     let megabytes = app.server.status("VmRSS")? / 1_024;
-    let (count, before) = (instances * each, (app.server.cpu()?, own_cpu()?));
+    let count = instances * each;
+    let before = (app.server.cpu()?, own_cpu()?);
     let timeout = Duration::from_micros(lead_us.unsigned_abs()) + Duration::from_secs(60);
     let late =
         (0..count).map(|_| app.lateness.recv_timeout(timeout).context("a timer did not fire"));
     let mut late = late.collect::<Result<Vec<_>>>()?;
     late.sort_unstable();
-    let (early, p99) = (late.partition_point(|us| *us < 0), late[late.len() * 99 / 100]);
+    let early = late.partition_point(|us| *us < 0);
+    let p99 = late[late.len() * 99 / 100];
     let per_timer = |seconds: f64| time(seconds * 1e9 / count as f64);
     let cost = [app.server.cpu()? - before.0, own_cpu()? - before.1].map(per_timer).join(" + ");
     let question = format!(

@@ -29,8 +29,11 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let app = bare(&home, "constant")?;
     let ours = ours(&binary()?, home.path(), &app)?;
     let plain = plain(&home, &app)?;
-    let (mut through, mut proxied, mut direct) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut full, mut plain_full) = (Side::default(), Side::default());
+    let mut through = Vec::new();
+    let mut proxied = Vec::new();
+    let mut direct = Vec::new();
+    let mut full = Side::default();
+    let mut plain_full = Side::default();
     for _ in 0..ROUNDS {
         through.push(steady(&ours, THROUGH)?);
         proxied.push(steady(&plain, "/work")?);
@@ -43,12 +46,14 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     };
     let added = |share: f64| {
         let without = pick(&direct, share);
-        let (ours, plain) = (pick(&through, share) - without, pick(&proxied, share) - without);
+        let ours = pick(&through, share) - without;
+        let plain = pick(&proxied, share) - without;
         let comparison =
             format!("nginx {}; {:.1}x; direct {}", time(plain), ours / plain, time(without));
         (ours, ours / plain, comparison)
     };
-    let ((p50, times, p50_comparison), (p99, _, p99_comparison)) = (added(0.5), added(0.99));
+    let (p50, times, p50_comparison) = added(0.5);
+    let (p99, _, p99_comparison) = added(0.99);
     let share = full.times(&plain_full).unwrap_or(f64::NAN);
     Ok(vec![
         Figure::new("invocation at 1,000/s: added p50", time(p50))
@@ -65,22 +70,25 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 
 /// What does a call between runtimes of two hosts cost, beside one between two processes that share a data folder?
 pub(crate) fn between_runtimes() -> Result<Vec<Figure>> {
-    let (home, binary) = (Folder::new()?, binary()?);
-    let (app, address) = (bare(&home, "constant")?, format!("127.0.0.1:{}", port()?));
-    let (app_port, store) = (app.port.to_string(), format!("outrigger://{address}"));
+    let home = Folder::new()?;
+    let binary = binary()?;
+    let app = bare(&home, "constant")?;
+    let address = format!("127.0.0.1:{}", port()?);
+    let app_port = app.port.to_string();
+    let store = format!("outrigger://{address}");
     let start = |folder: &str, flags: &[&[&str]]| {
         outrigger_from(&binary, &home.path().join(folder), &flags.concat())
             .map(|(server, _)| server)
     };
-    let (callee, caller) =
-        (["--app-id", "callee", "--app-port", &app_port], ["--app-id", "caller"]);
+    let callee = ["--app-id", "callee", "--app-port", &app_port];
+    let caller = ["--app-id", "caller"];
     let secret = ["--cluster-secret", "a secret that is long enough for a benchmark"];
     let _node = start("node", &[&["--app-id", "node", "--cluster", &address], &secret])?;
     let remote = |folder, app| start(folder, &[app, &["--store", &store], &secret]);
     let _callees = (start("one", &[&callee])?, remote("north", &callee)?);
     let callers = [start("one", &[&caller])?, remote("south", &caller)?];
-    let (mut steadily, mut fully) =
-        ([(); 3].map(|()| Vec::new()), [(); 2].map(|()| Side::default()));
+    let mut steadily = [(); 3].map(|()| Vec::new());
+    let mut fully = [(); 2].map(|()| Side::default());
     for _ in 0..ROUNDS {
         for (at, caller) in callers.iter().enumerate() {
             steadily[at].push(steady(caller, THROUGH)?.quantile(0.5));
@@ -94,7 +102,8 @@ pub(crate) fn between_runtimes() -> Result<Vec<Figure>> {
         steadily[2].push(steady(&app, "/work")?.quantile(0.5));
     }
     let [processes, hosts, direct] = steadily.map(median);
-    let (processes, hosts) = (processes - direct, hosts - direct);
+    let processes = processes - direct;
+    let hosts = hosts - direct;
     Ok(vec![
         Figure::new("between hosts, at 1,000/s: added p50", time(hosts)).beside(format!(
             "between processes {}; {:.2}x",
@@ -112,7 +121,8 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [connections, seconds, binaries @ ..] = arguments else {
         bail!("call CONNECTIONS SECONDS [BINARY..]")
     };
-    let (connections, round) = (connections.parse()?, Duration::from_secs_f64(seconds.parse()?));
+    let connections = connections.parse()?;
+    let round = Duration::from_secs_f64(seconds.parse()?);
     let binaries: Vec<PathBuf> = match binaries {
         [] => vec![binary()?],
         some => some.iter().map(PathBuf::from).collect(),

@@ -25,7 +25,8 @@ const WRITERS: usize = 16;
 const SETTLE_SECONDS: u64 = 30;
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (home, keys) = (Folder::new()?, part(ALL_KEYS));
+    let home = Folder::new()?;
+    let keys = part(ALL_KEYS);
     let folder = home.path().join("store");
     let mut inside = Inside::start("large", &folder)?;
     let seconds = figure(&inside.ask(&format!("load 0 {keys}"))?, "seconds")?;
@@ -41,7 +42,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         space("once filled", &loaded, live)?,
     ];
     figures.push(gets(&mut inside, keys)?);
-    let (resident, peak) = (memory_kib(inside.id(), "VmRSS")?, memory_kib(inside.id(), "VmHWM")?);
+    let resident = memory_kib(inside.id(), "VmRSS")?;
+    let peak = memory_kib(inside.id(), "VmHWM")?;
     let (mut inside, starts) = kills(inside, &folder, keys)?;
     let longest = starts.iter().copied().fold(0.0, f64::max);
     figures.push(
@@ -102,8 +104,9 @@ fn kills(mut inside: Inside, folder: &std::path::Path, keys: u64) -> Result<(Ins
 }
 
 fn space(when: &str, settled: &Value, live: f64) -> Result<Figure> {
-    let (disk, index, log) =
-        (figure(settled, "disk")?, figure(settled, "index")?, figure(settled, "log")?);
+    let disk = figure(settled, "disk")?;
+    let index = figure(settled, "index")?;
+    let log = figure(settled, "log")?;
     let beside = format!(
         "index {:.0} MB, log {:.0} MB, live {:.0} MB; at rest after {:.0} s",
         index / 1e6,

@@ -160,7 +160,8 @@ fn contend_for_one_lock(server: &Server) -> Result<Sample> {
         let contend = |client| {
             move || -> Result<Vec<u64>> {
                 let mut wire = Wire::open(server.port, Protocol::Http)?;
-                let (take, release) = (take("one", client, 60), release("one", client));
+                let take = take("one", client, 60);
+                let release = release("one", client);
                 let mut latencies = Vec::new();
                 while begun.elapsed() < ROUND {
                     let sent = Instant::now();
@@ -207,7 +208,8 @@ fn long_queue(ours: &Server) -> Result<Figure> {
             ensure!(begun.elapsed() < Duration::from_secs(25), "they do not get in line");
             thread::sleep(Duration::from_millis(20));
         }
-        let (line, begun) = (waiting()?, Instant::now());
+        let line = waiting()?;
+        let begun = Instant::now();
         Wire::open(ours.port, Protocol::Http)?.exchange(&release("queued", QUEUED))?;
         let mut served = Vec::new();
         for one in waiters {

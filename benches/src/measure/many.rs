@@ -30,7 +30,8 @@ const FLAGS: [&str; 2] = ["--app-id", "many"];
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (many, none) = (Folder::new()?, Folder::new()?);
+    let many = Folder::new()?;
+    let none = Folder::new()?;
     let topics = part(TOPICS);
     let app = bare(&many, "subscriber")?;
     let app_port = app.port.to_string();

@@ -56,7 +56,9 @@ fn variants(home: &Folder) -> Result<(Vec<SleepServer>, [Server; 4])> {
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let (servers, [plain, other, limited, ours]) = variants(&home)?;
-    let (before, trigger, after) = (seconds(4), seconds(30), seconds(20));
+    let before = seconds(4);
+    let trigger = seconds(30);
+    let after = seconds(20);
     let flood = |port, path| {
         let flood = Flood::new(port, path, TIME_LIMIT).then(USUAL, before);
         flood.then(TWICE, trigger).then(USUAL, after)
@@ -68,7 +70,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         flood(ours.port, THROUGH),
     ];
     let results = Flood::run_all(floods)?;
-    let (end, until) = (before + trigger, before + trigger + after);
+    let end = before + trigger;
+    let until = before + trigger + after;
     let back = |results: &CallResults| results.recovered(end, until, 0.95);
     let word = |back: Option<u64>| match back {
         Some(0) => "at once".to_owned(),

@@ -23,11 +23,15 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The share of the other callers' calls that was not admitted at once.
 async fn lost(cells: CellBulkhead, time: Duration) -> f64 {
-    let (cells, world) = (Arc::new(cells), TokioWorld::new());
+    let cells = Arc::new(cells);
+    let world = TokioWorld::new();
     let counts = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
-    let (begun, mut tenants) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut tenants = Vec::new();
     for tenant in 0..TENANTS {
-        let (cells, world, counts) = (Arc::clone(&cells), Arc::clone(&world), Arc::clone(&counts));
+        let cells = Arc::clone(&cells);
+        let world = Arc::clone(&world);
+        let counts = Arc::clone(&counts);
         tenants.push(tokio::spawn(async move {
             let hand = cells.hand(&tenant.to_be_bytes());
             // The noisy caller calls a thousand times a second; the others are staggered.
@@ -72,7 +76,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             BulkheadSettings { seats: Concurrency::Fixed(seats), ..BulkheadSettings::default() };
         CellBulkheadSettings { cells, hand: 1, cell, seed: 0 }
     };
-    let (one, four) = (100.0 * measured(of(1, 160))?, 100.0 * measured(of(4, 40))?);
+    let one = 100.0 * measured(of(1, 160))?;
+    let four = 100.0 * measured(of(4, 40))?;
     Ok(vec![
         Figure::new(
             "one of 200 callers hangs 1,000 times a second: calls of the others refused, in 16 cells, four for each",

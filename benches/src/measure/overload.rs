@@ -17,7 +17,9 @@ const TIMES: f64 = 10.0;
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let server = || SleepServer::start(&home, WORKERS, WORK);
-    let (behind_plain, behind_limited, behind_ours) = (server()?, server()?, server()?);
+    let behind_plain = server()?;
+    let behind_limited = server()?;
+    let behind_ours = server()?;
     let upstream = format!("    server 127.0.0.1:{};\n", behind_plain.port());
     let plain = nginx(&home, "plain", &upstream, "      proxy_read_timeout 1s;\n")?;
     let limited = haproxy(
@@ -37,14 +39,16 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         Flood::new(port, path, TIME_LIMIT).then(CAPACITY / 4.0, seconds(4)).run_alone()
     };
     let unloaded = calm(ours.port, THROUGH)?.quantile(0.99);
-    let (warm, loaded) = (seconds(3), seconds(10));
+    let warm = seconds(3);
+    let loaded = seconds(10);
     // One after the other: a load of 2,000 a second is enough for two cores.
     let storm = |port, path| -> Result<CallResults> {
         let flood = Flood::new(port, path, TIME_LIMIT).then(CAPACITY * TIMES, warm + loaded);
         Ok(flood.run_alone()?.between(warm, warm + loaded))
     };
-    let (own, limited, plain) =
-        (storm(ours.port, THROUGH)?, storm(limited.port, "/work")?, storm(plain.port, "/work")?);
+    let own = storm(ours.port, THROUGH)?;
+    let limited = storm(limited.port, "/work")?;
+    let plain = storm(plain.port, "/work")?;
     let share = |results: &CallResults| results.good() / (CAPACITY * loaded.as_secs_f64());
     let summary = |results: &CallResults| match share(results) {
         share if share < 0.005 => "0 %".to_owned(),

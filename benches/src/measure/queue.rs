@@ -53,7 +53,9 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     for _ in 0..PIECES {
         piece(&store, &bare, &mut append, appended)?;
     }
-    let (mut drain, mut reads, mut cursor) = (Took::default(), Vec::new(), Bytes::new());
+    let mut drain = Took::default();
+    let mut reads = Vec::new();
+    let mut cursor = Bytes::new();
     for _ in 0..PIECES {
         let behind = cursor.clone();
         let (found, last) =
@@ -73,7 +75,8 @@ fn piece<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
     took: &mut Took,
     work: impl FnOnce(Arc<Local>) -> F,
 ) -> Result<T> {
-    let (before, begun) = (store.engine.stats(), Instant::now());
+    let before = store.engine.stats();
+    let begun = Instant::now();
     let found = store.run(work(Arc::clone(&store.engine)))?;
     took.engine += begun.elapsed();
     let bytes = store.engine.stats().log_bytes_written - before.log_bytes_written;
@@ -102,7 +105,8 @@ async fn appended(engine: Arc<Local>) -> Result<()> {
 
 /// Takes a piece from the head of the queue, whose last deleted row was `cursor`.
 async fn drained(engine: Arc<Local>, mut cursor: Bytes) -> Result<(Reads, Bytes)> {
-    let (mut reads, whole) = (Reads::default(), KeyRange::prefix(QUEUE));
+    let mut reads = Reads::default();
+    let whole = KeyRange::prefix(QUEUE);
     for number in 0..commits_per_piece() {
         let seeks = number % 2 == 0 && !cursor.is_empty();
         let range = if seeks { whole.after(&cursor) } else { whole.clone() };

@@ -48,7 +48,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     );
     let status = Wire::open(ours.port, Protocol::Http)?.exchange(&save)?;
     ensure!(status == 204, "the value could not be saved: {status}");
-    let (mut our, mut their) = (Vec::new(), Vec::new());
+    let mut our = Vec::new();
+    let mut their = Vec::new();
     for _ in 0..ROUNDS {
         our.push(round(&ours, "/v1.0/state/statestore/k")?);
         their.push(round(&rival, "/")?);

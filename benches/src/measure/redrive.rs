@@ -26,7 +26,8 @@ const RATE: f64 = 2_000.0;
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let (server, grpc) = outrigger_grpc(&home, &["--app-id", "redrive"])?;
-    let (port, letters) = (server.port, part(LETTERS).next_multiple_of(BULK));
+    let port = server.port;
+    let letters = part(LETTERS).next_multiple_of(BULK);
     for _ in 0..letters / BULK {
         make_dead_letters(port)?;
     }
@@ -85,7 +86,9 @@ fn make_dead_letters(port: u16) -> Result<()> {
 
 /// Page by page, as `outrigger dead-letter redrive --rate` does.
 fn redrive(port: u16) -> Result<()> {
-    let (begun, mut moved, mut after) = (Instant::now(), 0.0, Value::Null);
+    let begun = Instant::now();
+    let mut moved = 0.0;
+    let mut after = Value::Null;
     loop {
         let delay = f64::max(moved / RATE - begun.elapsed().as_secs_f64(), 0.0);
         let page_request =

@@ -32,7 +32,8 @@ struct Measurement {
 impl Fleet {
     fn measured(&self) -> Result<Measurement> {
         let flood = || Flood::new(self.port, self.path, TIME_LIMIT);
-        let (warm, time) = (seconds(3), seconds(8));
+        let warm = seconds(3);
+        let time = seconds(8);
         let healthy = flood().then(RATE, warm + time).run_alone()?.between(warm, warm + time);
         self.servers[2].slower(SLOWER)?;
         let seen = || self.servers.iter().map(SleepServer::seen).sum::<Result<f64>>();

@@ -54,7 +54,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 }
 
 fn added(holder: &mut Inside, follower: &mut Inside, what: &str, line: &str) -> Result<Figure> {
-    let (mut here, mut there) = (Vec::new(), Vec::new());
+    let mut here = Vec::new();
+    let mut there = Vec::new();
     for _ in 0..ROUNDS {
         here.push(figure(&holder.ask(line)?, "p50")?);
         there.push(figure(&follower.ask(line)?, "p50")?);

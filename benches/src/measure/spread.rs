@@ -40,8 +40,9 @@ fn writes(server: &Server, store: &str) -> Result<f64> {
 }
 
 pub(crate) fn shards() -> Result<Vec<Figure>> {
-    let (home, redis, postgres) =
-        (Folder::new()?, [Redis::start(&[])?, Redis::start(&[])?], Postgres::start()?);
+    let home = Folder::new()?;
+    let redis = [Redis::start(&[])?, Redis::start(&[])?];
+    let postgres = Postgres::start()?;
     let mut files = Vec::new();
     for (role, redis) in ["direct", "shard"].into_iter().zip(&redis) {
         let url = format!("{}?sslmode=disable", postgres.database()?.1);
@@ -63,15 +64,16 @@ pub(crate) fn shards() -> Result<Vec<Figure>> {
     }
     let kinds = ["embedded", "redis", "postgres"];
     files.extend(kinds.map(|kind| sharded(kind, &format!("{kind}-shard"))));
-    let (server, mut figures) = (&shop(&home, &files)?, Vec::new());
+    let server = &shop(&home, &files)?;
+    let mut figures = Vec::new();
     let reads = |store: &str| {
         load(server, CLIENTS, &|client, number| {
             request("GET", &format!("/v1.0/state/{store}/{}", key(client, number)), &[], b"")
         })
     };
     for kind in kinds {
-        let (direct, question) =
-            (format!("{kind}-direct"), |what| format!("{what} of one shard, {kind}, 64 clients"));
+        let direct = format!("{kind}-direct");
+        let question = |what| format!("{what} of one shard, {kind}, 64 clients");
         figures.push(compared(
             &question("writes"),
             &|_| writes(server, kind),
@@ -91,8 +93,8 @@ pub(crate) fn shards() -> Result<Vec<Figure>> {
 
 /// A test of routing: each shard is as slow as its proxy, so the machine is not the limit.
 fn routing() -> Result<Figure> {
-    let (home, mut files) =
-        (Folder::new()?, vec![sharded("one", "0"), sharded("eight", "1, 2, 3, 4, 5, 6, 7, 8")]);
+    let home = Folder::new()?;
+    let mut files = vec![sharded("one", "0"), sharded("eight", "1, 2, 3, 4, 5, 6, 7, 8")];
     let servers = (0..=8).map(|_| Redis::start(&[])).collect::<Result<Vec<_>>>()?;
     for (number, redis) in servers.iter().enumerate() {
         let capped =
@@ -110,8 +112,8 @@ fn routing() -> Result<Figure> {
 }
 
 pub(crate) fn sites() -> Result<Vec<Figure>> {
-    let (homes, address) =
-        ([Folder::new()?, Folder::new()?], format!("127.0.0.1:{}", ports::free()));
+    let homes = [Folder::new()?, Folder::new()?];
+    let address = format!("127.0.0.1:{}", ports::free());
     let distant =
         format!("eu=127.0.0.1:{}", proxy::start(&address, ROUND_TRIP / 2, Duration::ZERO)?);
     let site = |entries: &[(&str, &str)]| {
@@ -135,7 +137,8 @@ pub(crate) fn sites() -> Result<Vec<Figure>> {
             &[],
             br#"[{"key": "probe", "value": 1}]"#,
         )?;
-        let (began, context) = (Instant::now(), saved.header(CONTEXT).context("no context")?);
+        let began = Instant::now();
+        let context = saved.header(CONTEXT).context("no context")?;
         let read =
             http::send(us.port, "GET", "/v1.0/state/carts/probe", &[(CONTEXT, context)], b"")?;
         ensure!(read.status == 200, "{}", read.text());

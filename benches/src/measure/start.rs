@@ -9,7 +9,8 @@ use anyhow::Result;
 const ROUNDS: usize = 11;
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (mut empty, mut again) = (Vec::new(), Vec::new());
+    let mut empty = Vec::new();
+    let mut again = Vec::new();
     for _ in 0..ROUNDS {
         let home = Folder::new()?;
         for times in [&mut empty, &mut again] {
@@ -18,7 +19,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             server.stop()?;
         }
     }
-    let (empty, again) = (median(empty), median(again));
+    let empty = median(empty);
+    let again = median(again);
     Ok(vec![
         Figure::new("start to ready, empty store", time(empty))
             .beside(format!("the same folder again: {}", time(again)))

@@ -71,10 +71,12 @@ fn bulk(
     let interval = rate.map(|rate| (BULK_BYTES * BULK_WRITERS) as f64 / rate);
     let mut tasks = Vec::new();
     for writer in 0..BULK_WRITERS as u64 {
-        let (engine, stop) = (Arc::clone(&store.engine), stop.clone());
+        let engine = Arc::clone(&store.engine);
+        let stop = stop.clone();
         tasks.push(store.start(async move {
             let value = Bytes::from(vec![7; BULK_BYTES]);
-            let (begun, mut count) = (Instant::now(), 0_u64);
+            let begun = Instant::now();
+            let mut count = 0_u64;
             while !stop() {
                 if let Some(interval) = interval {
                     let due = begun + Duration::from_secs_f64(interval * count as f64);
@@ -100,7 +102,8 @@ fn finish(store: &Store, tasks: Vec<Started<f64>>) -> Result<f64> {
 }
 
 fn small(store: &Store, time: Duration) -> Result<Sample> {
-    let (begun, world) = (Instant::now(), Arc::clone(&store.world));
+    let begun = Instant::now();
+    let world = Arc::clone(&store.world);
     let value = Bytes::from(vec![7; SMALL_BYTES]);
     store.writers(SMALL_WRITERS, move || {
         let key = Bytes::from(format!("small/{:016x}", world.random()));

@@ -58,12 +58,14 @@ fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (ours, sagas) = (WorkflowApp::start()?, SagaApp::start()?);
+    let ours = WorkflowApp::start()?;
+    let sagas = SagaApp::start()?;
     let mut figures = Vec::new();
     for at_once in ["1", "64"] {
         let [mut own, mut saga, mut usual, mut one, mut temporal] = <[Side; 5]>::default();
         for _ in 0..ROUNDS {
-            let (count, time) = (at_once.parse()?, Duration::from_secs(SECONDS.parse()?));
+            let count = at_once.parse()?;
+            let time = Duration::from_secs(SECONDS.parse()?);
             own.add(&ours.load(count, time).with_context(|| ours.server.log())?);
             saga.add(&sagas.load(count, time).with_context(|| sagas.server.log())?);
             on_temporal(&mut temporal, at_once)?;
@@ -110,7 +112,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 /// `flow AT-ONCE SECONDS` and `saga AT-ONCE SECONDS`: runs only Outrigger, for profiling.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [kind, at_once, seconds] = arguments else { bail!("usage: flow|saga AT-ONCE SECONDS") };
-    let (at_once, seconds) = (at_once.parse()?, Duration::from_secs(seconds.parse()?));
+    let at_once = at_once.parse()?;
+    let seconds = Duration::from_secs(seconds.parse()?);
     let (sample, cpu) = if kind == "saga" {
         let app = SagaApp::start()?;
         (app.load(at_once, seconds)?, app.server.cpu()?)
@@ -129,8 +132,10 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
 
 /// One round on a new dev server of Temporal.
 fn on_temporal(side: &mut Side, at_once: &str) -> Result<()> {
-    let (home, tools) = (Folder::new()?, outrigger_tests::tools::root().join(".tools"));
-    let (grpc, http) = (port()?.to_string(), port()?);
+    let home = Folder::new()?;
+    let tools = outrigger_tests::tools::root().join(".tools");
+    let grpc = port()?.to_string();
+    let http = port()?;
     let mut command = Command::new(tools.join("temporal/bin/temporal"));
     command.args(["server", "start-dev", "--headless", "--ip", "127.0.0.1", "--port", &grpc]);
     command.args(["--http-port", &http.to_string(), "--db-filename"]).arg(home.path().join("db"));
@@ -151,7 +156,10 @@ struct Restate {
 impl Restate {
     fn start(partitions: &str) -> Result<Self> {
         let home = Folder::new()?;
-        let (ingress, admin, fabric, own) = (port()?, port()?, port()?, port()?);
+        let ingress = port()?;
+        let admin = port()?;
+        let fabric = port()?;
+        let own = port()?;
         let mut service = node("service.mjs")?;
         service.arg(own.to_string());
         let mut service = Server::start(service, own, home.path())?;

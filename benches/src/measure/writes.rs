@@ -78,9 +78,10 @@ fn etcd<'a>(home: &Folder, value: &'a str) -> Result<Rival<'a>> {
 
 /// A single etcd node with its defaults.
 pub(crate) fn etcd_server(home: &Folder) -> Result<Server> {
-    let (client, peer) = (port()?, port()?);
-    let (client_url, peer_url) =
-        (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+    let client = port()?;
+    let peer = port()?;
+    let client_url = format!("http://127.0.0.1:{client}");
+    let peer_url = format!("http://127.0.0.1:{peer}");
     let mut command = Command::new("etcd");
     command.arg("--data-dir").arg(home.path().join("etcd"));
     command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
@@ -99,7 +100,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             .beside(growing),
     ];
     for connections in [1, 32] {
-        let (home, value) = (Folder::new()?, "x".repeat(100));
+        let home = Folder::new()?;
+        let value = "x".repeat(100);
         let mut rivals = [ours(&home, &value)?, redis(&home, &value)?, etcd(&home, &value)?];
         for _ in 0..ROUNDS {
             for rival in &mut rivals {

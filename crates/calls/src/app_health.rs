@@ -51,7 +51,8 @@ pub type Probe = Box<dyn Fn(Deadline) -> BoxFuture<'static, Result<(), String>> 
 pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
     let channel = Arc::clone(channel);
     Box::new(move |deadline| {
-        let (channel, request) = (Arc::clone(&channel), Request::get(&*path).body(body::empty()));
+        let channel = Arc::clone(&channel);
+        let request = Request::get(&*path).body(body::empty());
         Box::pin(async move {
             let request = request.map_err(|error| error.to_string())?;
             let result = channel.probe(request, deadline).await;

@@ -234,7 +234,8 @@ impl External {
 
     fn known<'a>(&self, records: &'a SrvDiscovery) -> &'a Discovery {
         records.known.get_or_init(|| {
-            let (world, source) = (Arc::clone(&self.world), Arc::clone(&records.source));
+            let world = Arc::clone(&self.world);
+            let source = Arc::clone(&records.source);
             Discovery::start(world, source, DiscoverySettings::default(), |_| {})
         })
     }
@@ -308,7 +309,8 @@ impl External {
             authority: self.base.authority().clone(),
             proxy: self.proxy.clone(),
         };
-        let (connections, world) = (self.connections.clone(), Arc::clone(&self.world));
+        let connections = self.connections.clone();
+        let world = Arc::clone(&self.world);
         let pool = Pool::new(address, protocol, security, connections, world);
         AppChannel::external(pool, Arc::clone(&self.world))
     }

@@ -140,7 +140,8 @@ impl StaticAnswer {
     /// A response with this status and nothing else.
     #[must_use]
     pub fn new(status: StatusCode) -> Self {
-        let (headers, trailers) = (HeaderMap::new(), HeaderMap::new());
+        let headers = HeaderMap::new();
+        let trailers = HeaderMap::new();
         Self { status, headers, body: Bytes::new(), trailers }
     }
 
@@ -184,7 +185,8 @@ impl CallFallback {
     pub fn new(name: &str, settings: FallbackSettings) -> Arc<Self> {
         let http = Fallback::new(settings.steps.clone(), 0.0);
         let grpc = Fallback::new(settings.grpc.steps.clone(), 0.0);
-        let (last_good, flags) = (OnceLock::new(), OnceLock::new());
+        let last_good = OnceLock::new();
+        let flags = OnceLock::new();
         Arc::new(Self { name: name.to_owned(), settings, http, grpc, last_good, flags })
     }
 
@@ -296,7 +298,8 @@ impl Invoker {
         kind: CallKind,
         mut call: Invocation<'_>,
     ) -> Result<Response<Body>, CallError> {
-        let (world, is_http) = (self.world(), kind == CallKind::Http);
+        let world = self.world();
+        let is_http = kind == CallKind::Http;
         // Read the deadline once, here, so that an alternate target gets only the time left. For gRPC it is read
         // already.
         if is_http && let Some(named) = named_deadline(&call.headers, world.mono()) {
@@ -431,7 +434,8 @@ impl Invoker {
 
 /// A copy of the call with another body and no header edits.
 fn copy_call<'a>(call: &Invocation<'a>, body: Body) -> Invocation<'a> {
-    let (method, headers) = (call.method.clone(), call.headers.clone());
+    let method = call.method.clone();
+    let headers = call.headers.clone();
     Invocation { method, headers, edits: HeaderEdits::default(), body, ..*call }
 }
 

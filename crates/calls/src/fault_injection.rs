@@ -108,7 +108,8 @@ pub(crate) async fn before(
     terms: &Terms<'_>,
     world: &dyn World,
 ) -> Option<Result<Response<Body>, CallError>> {
-    let (ends, target) = (terms.timeouts.ends(world), terms.target.id().to_owned());
+    let ends = terms.timeouts.ends(world);
+    let target = terms.target.id().to_owned();
     if !plan.delay.is_zero() {
         // Delay no longer than the call's timeout, so as not to hold its resources past that.
         let delay_max = ends.map_or(Duration::MAX, |ends| ends.remaining(world.mono()));
@@ -149,7 +150,8 @@ pub(crate) fn after(
     }
     response.map(|rest| {
         let world = Arc::clone(world);
-        let (corrupt, pace) = (plan.corrupt, plan.pace);
+        let corrupt = plan.corrupt;
+        let pace = plan.pace;
         body::streamed(FaultyBody { rest, corrupt, pace, held: None, world })
     })
 }

@@ -161,7 +161,8 @@ impl HttpCache {
 impl CacheState {
     /// The scope of the cache key: target, write counter, the names of the credentials, and key headers.
     fn scope(&self, target: &Target, request: &Outgoing) -> String {
-        let (mut scope, headers) = (target.scope(), &request.head.headers);
+        let mut scope = target.scope();
+        let headers = &request.head.headers;
         scope.push('\n');
         scope.push_str(&self.writes(target, request).load(Ordering::Acquire).to_string());
         // A stored response is bound only to the credentials that its request had, so it would fit a request with more.
@@ -273,7 +274,8 @@ impl Invoker {
         request: Outgoing,
         terms: Terms<'_>,
     ) -> Result<Response<Body>, CallError> {
-        let (world, state) = (self.world(), cache.state());
+        let world = self.world();
+        let state = cache.state();
         let method = request.head.method.clone();
         let cache_request = CacheRequest {
             scope: state.scope(terms.target, &request),
@@ -338,9 +340,11 @@ impl Invoker {
         let world = self.world();
         let own: PrivateResponse = Arc::default();
         let ends = terms.timeouts.ends(world).unwrap_or(Deadline::after(world, LOAD_WITHIN));
-        let (mut rounds, mut is_first) = (0, true);
+        let mut rounds = 0;
+        let mut is_first = true;
         let fetched = loop {
-            let (copy, to) = (request.replay(), Some(Arc::clone(&own)));
+            let copy = request.replay();
+            let to = Some(Arc::clone(&own));
             let begin = || self.load(state, copy, cache_request.clone(), &terms, ends, to);
             let now = world.mono();
             let unshared =
@@ -370,7 +374,8 @@ impl Invoker {
         };
         let fetched = if is_first { fetched } else { fetched.matching(&cache_request.headers) };
         policy.report_decision(if is_first { fetched.reason() } else { reason::COALESCED });
-        let (now, collapsed) = (world.mono(), if is_first { "" } else { "; collapsed" });
+        let now = world.mono();
+        let collapsed = if is_first { "" } else { "; collapsed" };
         match fetched {
             Fetched::Cached { stored, confirmed } => {
                 let how = if confirmed { "fwd=stale; fwd-status=304" } else { "fwd=miss; stored" };
@@ -434,11 +439,16 @@ impl Invoker {
         due: Deadline,
         own: Option<PrivateResponse>,
     ) -> impl Future<Output = Fetched> + Send + use<> {
-        let (invoker, state, policy) = (self.own(), Arc::clone(state), terms.policy.cloned());
-        let (target, AccessQuery { caller, path, operation }) =
-            (terms.target.clone(), terms.access);
-        let (caller, path, operation) = (caller.cloned(), path.clone(), operation.cloned());
-        let (reconnect, classify) = (terms.reconnect.cloned(), terms.classify);
+        let invoker = self.own();
+        let state = Arc::clone(state);
+        let policy = terms.policy.cloned();
+        let target = terms.target.clone();
+        let AccessQuery { caller, path, operation } = terms.access;
+        let caller = caller.cloned();
+        let path = path.clone();
+        let operation = operation.cloned();
+        let reconnect = terms.reconnect.cloned();
+        let classify = terms.classify;
         let Timeouts { idle, stream_idle, .. } = terms.timeouts;
         let timeouts = Timeouts::idle(idle).stream_idle(stream_idle).answer_by(due);
         let context = CallContext { deadline: due, ..terms.context };
@@ -516,7 +526,9 @@ impl CacheState {
             }
             Err(error) => return Fetched::Failed(Arc::new(error)),
         };
-        let (now, wall, random) = (world.mono(), world.wall(), world.random());
+        let now = world.mono();
+        let wall = world.wall();
+        let random = world.random();
         let times = Times { asked_at, now, wall, random };
         let kept =
             self.keep(cached.as_deref(), response, cache_request, times, &terms, world).await;
@@ -541,7 +553,8 @@ impl CacheState {
         terms: &Terms<'_>,
         world: &dyn World,
     ) -> Result<Fetched, Response<Body>> {
-        let (head, now) = (cache_request.head(), times.now);
+        let head = cache_request.head();
+        let now = times.now;
         let shared = |whole: Response<Bytes>| Fetched::Shared {
             whole: Arc::new(whole),
             request_headers: Arc::new(cache_request.headers.clone()),
@@ -684,7 +697,8 @@ async fn buffer_body(
     if body.size_hint().lower() > limit as u64 {
         return Ok(Err(body));
     }
-    let (mut frames, mut bytes) = (Vec::new(), 0);
+    let mut frames = Vec::new();
+    let mut bytes = 0;
     loop {
         let next = within(world, until, body.frame()).await;
         let is_late = next.is_err();

@@ -169,7 +169,8 @@ impl Client {
             let exchange = async {
                 let (head, body) = self.exchange(request).await?.into_parts();
                 let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok());
-                let (status, etag) = (head.status, etag.map(ToOwned::to_owned));
+                let status = head.status;
+                let etag = etag.map(ToOwned::to_owned);
                 Ok::<_, BoxError>(ApiResponse { status, etag, headers: head.headers, body })
             };
             match within(&*self.world, self.deadline, exchange).await {
@@ -237,7 +238,8 @@ impl ApiResponse {
     /// Converts an error response into a failure.
     pub fn to_failure(&self, what: &str) -> Failure {
         let reply: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        let (code, message) = (reply["errorCode"].as_str(), reply["message"].as_str());
+        let code = reply["errorCode"].as_str();
+        let message = reply["message"].as_str();
         let missing =
             |code: &str| code.ends_with("_NOT_FOUND") || code.ends_with("_NOT_CONFIGURED");
         let exit = match self.status.as_u16() {

@@ -69,7 +69,8 @@ fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8], patience_ms: u16) -> bool {
 #[test]
 fn a_reader_that_stalls_loses_lines_and_is_told() {
     use std::io::Read;
-    let ((mut reader, writer), mut lost) = (io::pipe().unwrap(), 0);
+    let (mut reader, writer) = io::pipe().unwrap();
+    let mut lost = 0;
     while lost < 3 {
         write_line(writer.as_fd(), &[b'x'; PIECE_BYTES], &mut lost);
     }

@@ -103,7 +103,8 @@ pub fn document(format: OutputFormat, value: &impl Serialize) {
 
 /// `value` as YAML. The serializer has no long numbers, so they pass it as words that begin with a unique mark.
 fn yaml(value: &Json) -> String {
-    let (json, mut mark) = (value.to_string(), "digits_".to_owned());
+    let json = value.to_string();
+    let mut mark = "digits_".to_owned();
     while json.contains(&mark) {
         mark.push('x');
     }

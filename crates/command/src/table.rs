@@ -20,8 +20,8 @@ pub(super) fn max_width() -> Option<usize> {
 /// Lays out `rows`, which all have the same number of cells, as lines. The first row has the titles.
 pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<String> {
     let max_width = max_width.unwrap_or(usize::MAX);
-    let (mut beside, mut below): (Vec<usize>, _) =
-        ((0..rows.first().map_or(0, Vec::len)).collect(), Vec::new());
+    let mut beside: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).collect();
+    let mut below = Vec::new();
     let longest = |column: usize, length: fn(&str) -> usize| {
         rows.iter().map(|row| length(&row[column])).max().unwrap_or_default()
     };

@@ -63,7 +63,8 @@ impl Term {
             return None;
         }
         let operator = Operator::of(&call.func_name)?;
-        let (left, right) = (Self::new(left, variable)?, Self::new(right, variable)?);
+        let left = Self::new(left, variable)?;
+        let right = Self::new(right, variable)?;
         Some(Self::Computed(Box::new(Computed::Arithmetic(operator, left, right))))
     }
 
@@ -173,7 +174,8 @@ impl Operator {
             return number.map(Number::from);
         }
         let float = |number: &Number| number.as_f64().filter(|_| number.is_f64());
-        let (left, right) = (float(left)?, float(right)?);
+        let left = float(left)?;
+        let right = float(right)?;
         match self {
             Self::Add => Number::from_f64(left + right),
             Self::Subtract => Number::from_f64(left - right),

@@ -239,8 +239,9 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
             settings.malformed(name, &format!("PEM text or the path of a file ({error})"))
         })
     };
-    let (root, certificate, key) =
-        (pem("mtlsRootCA")?, pem("mtlsClientCert")?, pem("mtlsClientKey")?);
+    let root = pem("mtlsRootCA")?;
+    let certificate = pem("mtlsClientCert")?;
+    let key = pem("mtlsClientKey")?;
     if root.is_none() && certificate.is_none() && key.is_none() {
         return Ok(None);
     }

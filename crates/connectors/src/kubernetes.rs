@@ -122,7 +122,8 @@ impl KubernetesSecrets {
 
     async fn all(&self, metadata: &Metadata) -> Result<BTreeMap<String, Secret>, String> {
         let secrets_path = self.secrets_path(metadata)?;
-        let (mut all, mut next) = (BTreeMap::new(), String::new());
+        let mut all = BTreeMap::new();
+        let mut next = String::new();
         loop {
             let target = format!("{secrets_path}?limit={PAGE}&continue={}", query_value(&next));
             let list = self.read::<SecretList>(&target).await?;

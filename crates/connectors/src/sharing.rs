@@ -31,7 +31,8 @@ impl Membership {
         let subscriber = (Arc::clone(&context.component), asked.to_owned());
         let own = Arc::new(Self { source, app: Arc::clone(&context.app_id), subscriber });
         if let Some(rival) = own.register() {
-            let (Source { topic, group, .. }, other) = (&own.source, &rival.subscriber.0);
+            let Source { topic, group, .. } = &own.source;
+            let other = &rival.subscriber.0;
             let theirs = &rival.subscriber.1;
             tracing::warn!(
                 app_id = &*own.app,
@@ -61,9 +62,11 @@ impl Membership {
 #[test]
 fn only_another_subscriber_of_the_same_app_group_and_topic_is_a_rival() {
     let reader = |[app, component, topic, group]: [&str; 4]| {
-        let (system, topic, group) = ("a".to_owned(), topic.to_owned(), group.to_owned());
-        let (source, subscriber) =
-            (Source { system, topic, group }, (component.into(), String::new()));
+        let system = "a".to_owned();
+        let topic = topic.to_owned();
+        let group = group.to_owned();
+        let source = Source { system, topic, group };
+        let subscriber = (component.into(), String::new());
         Arc::new(Membership { source, app: app.into(), subscriber })
     };
     let first = reader(["shop", "audit", "t", "g"]);

@@ -204,7 +204,8 @@ impl Vault {
 
     /// The names of all secrets, with the paths of their folders.
     async fn names(&self) -> Result<Vec<String>, String> {
-        let (mut folders, mut names) = (vec![String::new()], Vec::new());
+        let mut folders = vec![String::new()];
+        let mut names = Vec::new();
         let mut read = 0;
         while let Some(folder) = folders.pop() {
             read += 1;

@@ -62,7 +62,9 @@ impl Parameter {
 
 /// The texts around the variables of a template, and their names. There is one text more than there are names.
 pub(crate) fn template(text: &str) -> (Vec<&str>, Vec<&str>) {
-    let (mut texts, mut names, mut rest) = (Vec::new(), Vec::new(), text);
+    let mut texts = Vec::new();
+    let mut names = Vec::new();
+    let mut rest = text;
     while let Some((text, after)) = rest.split_once('{')
         && let Some((name, after)) = after.split_once('}')
     {
@@ -208,7 +210,8 @@ impl<'a> Reader<'a> {
     fn content(&mut self, at: At<'a>, is_of_query: bool) -> Result<Content, String> {
         self.check_spelling(at, typos::OF_INPUT)?;
         let media = at.get("content").members().map(|(media, at)| {
-            let (media, at) = (media.to_lowercase(), self.entry(at)?);
+            let media = media.to_lowercase();
+            let at = self.entry(at)?;
             self.check_spelling(at, typos::OF_INPUT)?;
             let is_read = self.is_whole
                 || is_of_query

@@ -17,7 +17,8 @@ pub(crate) fn is_json(media: &str) -> bool {
 
 /// How closely `range` describes `media`, if it does at all.
 pub(crate) fn closeness(range: &str, media: &str) -> Option<(usize, usize)> {
-    let ((range, wanted), (media, given)) = (split(range), split(media));
+    let (range, wanted) = split(range);
+    let (media, given) = split(media);
     let fits = match range.split_once('*') {
         Some((start, end)) => range == "*/*" || (media.starts_with(start) && media.ends_with(end)),
         None => range == media,

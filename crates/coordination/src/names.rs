@@ -11,7 +11,8 @@ pub(crate) async fn names(
     name_of: impl Fn(&[u8]) -> Result<String, Corrupt>,
 ) -> Result<Vec<String>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let (mut names, mut next) = (Vec::new(), Some(range_of(prefix).start));
+    let mut names = Vec::new();
+    let mut next = Some(range_of(prefix).start);
     while let Some(start) = next.filter(|_| names.len() < max) {
         let rest = KeyRange { start, end: all.end.clone() };
         let page = snapshot.scan(&rest, 1, Direction::Forward).await?;

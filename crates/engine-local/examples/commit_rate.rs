@@ -119,11 +119,14 @@ async fn run(
 ) -> Result<Turn, CommitError> {
     let all = Arc::new(Mutex::new(Ok(Vec::new())));
     let (done, mut finished) = tokio::sync::mpsc::channel::<()>(1);
-    let (before, began) = (engine.stats(), world.mono());
+    let before = engine.stats();
+    let began = world.mono();
     let until = began.plus(TURN);
     for _ in 0..writers {
-        let (engine, world_of_task) = (engine.clone(), world.clone());
-        let (all, done) = (all.clone(), done.clone());
+        let engine = engine.clone();
+        let world_of_task = world.clone();
+        let all = all.clone();
+        let done = done.clone();
         let task = async move {
             let found = write(&engine, &world_of_task, until).await;
             let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
@@ -146,7 +149,8 @@ async fn run(
     let mut latencies = found?;
     latencies.sort_unstable();
     let at = |percent: usize| latencies.get(latencies.len() * percent / 100).copied().unwrap_or(0);
-    let (p50, p99) = (at(50) as f64, at(99) as f64);
+    let p50 = at(50) as f64;
+    let p99 = at(99) as f64;
     Ok(Turn { rate: latencies.len() as f64 / seconds, p50, p99, before, after })
 }
 
@@ -183,8 +187,10 @@ impl Bare {
 
     /// How often per second `bytes` are written and flushed.
     fn run(&self, world: &SimWorld, bytes: u64) -> std::io::Result<f64> {
-        let (batch, began) = (vec![7; usize::try_from(bytes).unwrap_or(1)], world.mono());
-        let (mut count, mut at) = (0_u64, 0);
+        let batch = vec![7; usize::try_from(bytes).unwrap_or(1)];
+        let began = world.mono();
+        let mut count = 0_u64;
+        let mut at = 0;
         while world.mono().since(began) < TURN {
             at = if at + bytes > BARE_BYTES { 0 } else { at };
             self.0.write_all_at(&batch, at)?;
@@ -211,7 +217,8 @@ impl Bare {
         let began = world.mono();
         let until = began.plus(TURN);
         for _ in 0..writers {
-            let (to_loop, world_of_task) = (to_loop.clone(), world.clone());
+            let to_loop = to_loop.clone();
+            let world_of_task = world.clone();
             let task = async move {
                 while world_of_task.mono() < until {
                     let (done, answered) = oneshot::channel();
@@ -230,7 +237,10 @@ impl Bare {
     }
 
     fn answer(&self, mut requests: mpsc::Receiver<Request>) -> std::io::Result<u64> {
-        let (mut batch, mut waiting, mut at, mut count) = (Vec::new(), Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut waiting = Vec::new();
+        let mut at = 0;
+        let mut count = 0;
         while let Some(first) = requests.blocking_recv() {
             let mut next = Some(first);
             while let Some((value, done)) = next {

@@ -89,7 +89,8 @@ async fn read(
     time: Duration,
 ) -> Result<(), Box<dyn Error>> {
     let until = world.mono().plus(time);
-    let (writer, clock) = (engine.clone(), world.clone());
+    let writer = engine.clone();
+    let clock = world.clone();
     let writing = async move {
         while clock.mono() < until {
             let number = clock.random() % keys;
@@ -125,7 +126,8 @@ async fn expire(
     drop(snapshot);
     if let Some(mark) = mark {
         let [first, last] = *mark.bytes.as_chunks().0 else { return Err("not a mark".into()) };
-        let (first, last) = (u64::from_le_bytes(first), u64::from_le_bytes(last));
+        let first = u64::from_le_bytes(first);
+        let last = u64::from_le_bytes(last);
         // The simulated clock restarts with each process; move it so that the keys begin to expire in two seconds.
         let ahead = first.saturating_sub(2_000).saturating_sub(world.wall().0);
         world.jump_wall(i64::try_from(ahead)?);
@@ -156,11 +158,15 @@ async fn measure_during_expiry(
     world: &SimWorld,
     last: Wall,
 ) -> Result<(), Box<dyn Error>> {
-    let (mut took, mut reads, mut behind, mut gone) = (Vec::new(), Vec::new(), 0, None);
+    let mut took = Vec::new();
+    let mut reads = Vec::new();
+    let mut behind = 0;
+    let mut gone = None;
     let before = engine.stats();
     while world.wall().0 < last.0 + 1_000 || gone.is_none() {
         let began = world.mono();
-        let (key, value) = (Bytes::from_static(b"beside"), Bytes::from_static(&[7; 100]));
+        let key = Bytes::from_static(b"beside");
+        let value = Bytes::from_static(&[7; 100]);
         let writes = vec![Write::Put { key, value, expires_at: None }];
         let transaction = Transaction { writes, ..Transaction::default() };
         let time = engine.commit(transaction).await?.time;

@@ -174,7 +174,8 @@ impl Committer {
             }
             None => {}
         }
-        let (wall, mono) = (self.shared.time.wall(&*self.world), self.world.mono());
+        let wall = self.shared.time.wall(&*self.world);
+        let mono = self.world.mono();
         if self.stack.active.is_empty() {
             self.layer_begun = mono;
         }
@@ -240,7 +241,8 @@ impl Committer {
         if self.published != published {
             self.published = published;
             let next_due = self.sequencer.next_due();
-            let (stack, generation) = (self.stack.clone(), self.generation);
+            let stack = self.stack.clone();
+            let generation = self.generation;
             batch.next_state = Some(NextState { last, next_due, stack, generation });
         }
         batch.wanted =

@@ -34,7 +34,8 @@ impl Driver {
 
     /// Sequences the queued commits into a batch; `None` when there are none.
     pub fn sequence(&mut self) -> Option<InFlight> {
-        let (mut batch, mut input) = (Batch::default(), CommitterInput::default());
+        let mut batch = Batch::default();
+        let mut input = CommitterInput::default();
         let mut committer = self.engine.pipeline.try_begin(&mut batch.load, &mut input)?;
         committer.begin(&mut batch, &mut input);
         committer.finish(&mut batch);

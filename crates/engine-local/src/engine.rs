@@ -120,7 +120,8 @@ impl Engine {
         if outrigger_kernel::is_multiplexed() {
             return Err(queued);
         }
-        let (mut batch, mut input) = (Batch::default(), CommitterInput::default());
+        let mut batch = Batch::default();
+        let mut input = CommitterInput::default();
         let committer = self.pipeline.begin_inline(bytes, queued, &mut batch.load, &mut input)?;
         let _guard = StopGuard(self);
         // If a worker has panicked, the commit gets no result, like all others.

@@ -88,7 +88,8 @@ impl Nearest {
     /// The last kept key, if the result is full and all of it has the instant of `from`: later keys need not be offered
     /// then.
     fn last_of_one_instant(&self) -> Option<&Bytes> {
-        let (from, (last, key)) = (self.from.as_ref()?, self.kept.peek()?);
+        let from = self.from.as_ref()?;
+        let (last, key) = self.kept.peek()?;
         (!self.is_complete && from.0 == *last).then_some(key)
     }
 

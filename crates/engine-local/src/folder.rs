@@ -126,7 +126,8 @@ mod tests {
     #[test]
     fn the_parent_of_every_created_folder_is_returned() {
         let folder = tempfile::tempdir().unwrap();
-        let (a, ab) = (folder.path().join("a"), folder.path().join("a/b"));
+        let a = folder.path().join("a");
+        let ab = folder.path().join("a/b");
         assert_eq!(make_private(&ab).unwrap(), [a, folder.path().to_owned()]);
         assert_eq!(make_private(&ab).unwrap(), Vec::<PathBuf>::new());
     }

@@ -219,7 +219,8 @@ impl<T> Queue<T> {
             std::mem::swap(&mut self.waiting, taken);
             return std::mem::take(&mut self.bytes);
         }
-        let (mut took, mut left) = (0, commits_max);
+        let mut took = 0;
+        let mut left = commits_max;
         while left > 0
             && let Some(bytes) = self.pop(room - took, taken)
         {

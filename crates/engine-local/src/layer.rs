@@ -193,7 +193,8 @@ impl Layer {
     /// Splits any extent that covers `key`; the keys before and after `key` stay hidden.
     fn split_extent_at(&mut self, key: &[u8]) {
         let Some((start, end)) = self.extent_over(key) else { return };
-        let (start, end) = (start.clone(), end.cloned());
+        let start = start.clone();
+        let end = end.cloned();
         if start[..] == *key {
             self.unset(&start);
         } else {

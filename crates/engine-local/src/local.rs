@@ -134,9 +134,11 @@ impl Local {
             frames: FramePool::default(),
             statistics: EngineCounters::begun_at(world.mono()),
         });
-        let (history, log_counters) = (log.history(), log.counters());
+        let history = log.history();
+        let log_counters = log.counters();
         let index_bytes_written = index.bytes_written.clone();
-        let (location, space_budget) = (path.to_owned(), log.space_budget());
+        let location = path.to_owned();
+        let space_budget = log.space_budget();
         let headroom = Headroom::new(disk.clone(), location, options.reserve_bytes, space_budget);
         let committer =
             Committer::new(sequencer, stack, headroom, world.clone(), shared.clone(), options);
@@ -262,7 +264,8 @@ impl Local {
             return Ok(());
         }
         let mut raised = shared.time.raised();
-        let (mut views, mut failed) = (shared.view.subscribe(), shared.failure.subscribe());
+        let mut views = shared.view.subscribe();
+        let mut failed = shared.failure.subscribe();
         while shared.time.is_held(time) && !shared.failure.happened() {
             self.current()?;
             // A time step makes the committer request the lookup, unless it has already.

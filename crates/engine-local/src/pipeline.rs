@@ -566,7 +566,8 @@ impl PipelineState {
         if self.phase != Phase::Closing || !complete || !self.lanes.is_empty() {
             return None;
         }
-        let (committer, writer) = (self.committer.take()?, self.writer.take()?);
+        let committer = self.committer.take()?;
+        let writer = self.writer.take()?;
         Some(Stages { committer, writer, publisher: self.publisher.take()? })
     }
 

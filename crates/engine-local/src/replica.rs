@@ -88,7 +88,8 @@ fn open_at(
     let Store { mut log, index, stack, sequencer } =
         store::open(location, store::REPLICA_FORMAT, world, options, preparation)?;
     let last = Committed { revision: sequencer.revision(), time: sequencer.time() };
-    let (disk, history) = (Arc::clone(location.disk), log.history());
+    let disk = Arc::clone(location.disk);
+    let history = log.history();
     let space_budget = log.space_budget();
     let headroom = Headroom::new(
         disk.clone(),
@@ -219,7 +220,8 @@ impl ReplicaMap for Map {
 
     fn checkpoint(&self, from: LogPosition, ids: CommitIds, is_idle: bool) -> io::Result<()> {
         let state = self.state();
-        let (layer, committed) = (state.stack.sealed.clone().unwrap_or_default(), state.sealed);
+        let layer = state.stack.sealed.clone().unwrap_or_default();
+        let committed = state.sealed;
         drop(state);
         let checkpoint = Checkpoint { committed, log: Position::decode(from), ids };
         self.index.apply(layer.iter(), checkpoint, &mut |_bytes| ()).map_err(to_io)?;

@@ -71,7 +71,8 @@ pub(crate) fn open(
         Some(id) => recover(location, id, world, options, preparation),
         None => {
             let (log, index) = create(location, world, options, preparation, |_, _| Ok(()))?;
-            let (active, sealed) = (Layer::default(), None);
+            let active = Layer::default();
+            let sealed = None;
             let stack = Stack { active, sealed, index: index.view() };
             Ok(Store { log, index, stack, sequencer: Sequencer::new(0, Wall::default()) })
         }
@@ -79,7 +80,8 @@ pub(crate) fn open(
 }
 
 fn log_options(options: &Options, preparation: Preparation) -> log::LogOptions {
-    let (first_bytes, max_bytes) = (options.log_first_bytes, options.log_max_bytes);
+    let first_bytes = options.log_first_bytes;
+    let max_bytes = options.log_max_bytes;
     log::LogOptions { first_bytes, max_bytes, preparation }
 }
 
@@ -141,7 +143,9 @@ fn read_format(location: &Location<'_>, known: u32) -> Result<[u8; 16], OpenErro
     let text = String::from_utf8_lossy(&bytes);
     let unreadable = || damaged(location.path, format!("the file {FORMAT_FILE} says {text:?}"));
     let mut words = text.split_whitespace();
-    let (name, version, id) = (words.next(), words.next(), words.next());
+    let name = words.next();
+    let version = words.next();
+    let id = words.next();
     let version = version.filter(|_| name == Some(FORMAT_NAME)).and_then(|text| text.parse().ok());
     let path = location.path.to_owned();
     match version.ok_or_else(unreadable)? {

@@ -50,9 +50,11 @@ fn before(horizon: Option<Wall>) -> Wall {
 
 impl Time {
     pub(crate) fn new(time: Wall) -> Self {
-        let (valid_until, ceiling) = (VecDeque::new(), before(None));
+        let valid_until = VecDeque::new();
+        let ceiling = before(None);
         let reached = Mutex::new(TimeState { time, shown: time, valid_until, ceiling });
-        let (raised, stalled) = (watch::channel(()).0, AtomicBool::new(false));
+        let raised = watch::channel(()).0;
+        let stalled = AtomicBool::new(false);
         Self { clock: SteadyClock::from(time), reached, raised, stalled }
     }
 

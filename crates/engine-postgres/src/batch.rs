@@ -32,7 +32,9 @@ pub(crate) fn in_range<T>(rows: &BTreeMap<Bytes, T>, range: &KeyRange) -> Vec<By
 
 impl Batch {
     pub(crate) fn after(before: Committed) -> Self {
-        let (clears, rows, commit_ids) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let clears = Vec::new();
+        let rows = BTreeMap::new();
+        let commit_ids = Vec::new();
         Self { clears, rows, commit_ids, before, last: before }
     }
 
@@ -64,7 +66,8 @@ impl Batch {
         has_long: bool,
     ) -> Result<(), Error> {
         let tables = Rows::by_table(self.rows.iter().map(|(key, value)| (key, value.as_ref())));
-        let (revision, time) = (signed(self.last.revision), ms(self.last.time));
+        let revision = signed(self.last.revision);
+        let time = ms(self.last.time);
         let before = signed(self.before.revision);
         let head: [Parameter<'_>; 4] = [
             (&revision, Type::INT8),

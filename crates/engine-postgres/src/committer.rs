@@ -92,7 +92,9 @@ impl Committer {
         shared: Arc<Shared>,
     ) -> Self {
         let Held { client, epoch, last, sequencer, .. } = held;
-        let (client, name, renewed) = (Some(client), name.to_owned(), shared.world.mono());
+        let client = Some(client);
+        let name = name.to_owned();
+        let renewed = shared.world.mono();
         Self {
             connect,
             readers,
@@ -111,7 +113,8 @@ impl Committer {
     }
 
     pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
-        let (mut pending, world) = (Vec::new(), Arc::clone(&self.shared.world));
+        let mut pending = Vec::new();
+        let world = Arc::clone(&self.shared.world);
         let mut watch = FailoverWatch::new(Arc::clone(&self.connect), self.epoch, world);
         self.publish_next_expiry();
         loop {
@@ -235,7 +238,8 @@ impl Committer {
             }
             self.renewed = now;
         }
-        let (plans, results) = (std::mem::take(plans), results.take());
+        let plans = std::mem::take(plans);
+        let results = results.take();
         (self.client, self.last) = (Some(client), batch.last);
         self.in_doubt = None;
         self.publish(&plans);
@@ -252,9 +256,11 @@ impl Committer {
             self.sequencer = holder::sequencer(client, self.last, &*self.shared.world).await?;
         }
         holder::look_up_expiries(client, &mut self.sequencer).await?;
-        let (now, mono) = (self.now(), self.shared.world.mono());
-        let (mut cache, mut batch, mut plans) =
-            (LatestCache::default(), Batch::after(self.last), Vec::new());
+        let now = self.now();
+        let mono = self.shared.world.mono();
+        let mut cache = LatestCache::default();
+        let mut batch = Batch::after(self.last);
+        let mut plans = Vec::new();
         loop {
             match self.sequencer.advance(now, mono, &cache) {
                 Ok(None) => break,
@@ -307,7 +313,8 @@ impl Committer {
                 .await;
             return Err(AttemptFailure::Replaced);
         };
-        let (found, timeline) = (unsigned(head.get(0)), holder::timeline(&client).await?);
+        let found = unsigned(head.get(0));
+        let timeline = holder::timeline(&client).await?;
         if found < self.last.revision {
             replication::report_loss(&client, found, self.last.revision).await;
         }
@@ -339,8 +346,8 @@ impl Committer {
         let Some(last) = plans.last() else { return };
         self.shared.history().add(plans);
         self.shared.visible.send_replace(last.committed.revision);
-        let (changed, cleared) =
-            (plans.iter().flat_map(Plan::changed), plans.iter().flat_map(Plan::cleared));
+        let changed = plans.iter().flat_map(Plan::changed);
+        let cleared = plans.iter().flat_map(Plan::cleared);
         self.shared.registry.notify(changed, cleared);
     }
 
@@ -361,7 +368,10 @@ type Commits = Vec<(Box<Transaction>, Reply)>;
 fn take(
     requests: &mut Vec<Request>,
 ) -> (Commits, Vec<oneshot::Sender<()>>, Option<oneshot::Sender<()>>) {
-    let (mut commits, mut advances, mut closing, mut bytes) = (Vec::new(), Vec::new(), None, 0);
+    let mut commits = Vec::new();
+    let mut advances = Vec::new();
+    let mut closing = None;
+    let mut bytes = 0;
     let mut taken = 0;
     for request in requests.iter() {
         taken += 1;

@@ -107,7 +107,8 @@ pub async fn import(
             }
         }
     }
-    let (revision, time) = (signed(snapshot.revision()), ms(source.now()));
+    let revision = signed(snapshot.revision());
+    let time = ms(source.now());
     let head: [Parameter<'_>; 2] = [(&revision, Type::INT8), (&time, Type::INT8)];
     client.execute_typed(schema::IMPORTED, &head).await?;
     Ok(client.batch_execute("COMMIT").await?)

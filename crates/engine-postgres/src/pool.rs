@@ -168,7 +168,8 @@ impl Pool {
             client.query_typed_one("SELECT revision, epoch FROM outrigger_head", &[]),
             client.query_typed(sql, values),
         );
-        let (head, rows) = (started.and(head)?, rows?);
+        let head = started.and(head)?;
+        let rows = rows?;
         let revision = unsigned(head.get(0));
         if head.get::<_, i64>(1) > self.epoch {
             return Err(ReadFailure::Replaced);
@@ -178,7 +179,8 @@ impl Pool {
             return Err(ReadFailure::Behind);
         }
         self.seen.fetch_max(revision, Ordering::AcqRel);
-        let (pool, used) = (Arc::clone(self), Mutex::new(self.world().mono()));
+        let pool = Arc::clone(self);
+        let used = Mutex::new(self.world().mono());
         let lease = Mutex::new(Some(Arc::new(Lease { pool, used, held: Some((client, permit)) })));
         let pinned = Arc::new(Pinned { revision, begun, lease });
         self.open.send_modify(|open| {

@@ -125,7 +125,8 @@ impl Snapshot for View {
                  WHERE before <= {PAGE_BYTES_MAX} ORDER BY {order}",
                 limit + 1
             );
-            let (start, end) = (&range.start[..], range.end.as_deref());
+            let start = &range.start[..];
+            let end = range.end.as_deref();
             let values: [Parameter<'_>; 2] = [(&start, Type::BYTEA), (&end, Type::BYTEA)];
             let rows = self.rows(&sql, &values[..1 + usize::from(end.is_some())]).await?;
             let total = rows.first().map_or(0, |row| unsigned(row.get(4)));

@@ -64,7 +64,8 @@ impl Replication {
     /// If the server is unreachable, or returns an error.
     pub async fn read(connect: &Connect, world: &dyn World) -> Result<Self, OpenError> {
         let client = connection::open(connect, world).await?;
-        let (mut lost_commits, mut may_have_lost) = (0, false);
+        let mut lost_commits = 0;
+        let mut may_have_lost = false;
         if schema::has_table(&client, "outrigger_loss").await? {
             let row = client.query_typed_one(schema::LOST, &[]).await?;
             (lost_commits, may_have_lost) = (unsigned(row.get(0)), row.get(1));

@@ -171,7 +171,8 @@ impl Cluster {
     ) -> io::Result<Arc<Self>> {
         let id = replica.id;
         let state = StateMachine::open(replica, &options, blocking, world.clone()).await?;
-        let (machine, log) = (state.machine.clone(), state.machine.log.clone());
+        let machine = state.machine.clone();
+        let log = state.machine.log.clone();
         let cluster = log.state().contents.cluster;
         let network = Arc::new(Network {
             cluster,
@@ -267,7 +268,8 @@ impl Cluster {
     /// This node's status. Queries the disk.
     #[must_use]
     pub fn node_status(&self) -> NodeStatus {
-        let (metrics, sync_time) = (self.metrics(), self.machine.log.state().sync_time);
+        let metrics = self.metrics();
+        let sync_time = self.machine.log.state().sync_time;
         let last = self.machine.log.state().contents.last();
         NodeStatus {
             cluster: self.network.cluster,
@@ -384,8 +386,9 @@ impl KeySpace for Cluster {
         Box::pin(async move {
             // Without a majority, a backup of this node's data is all the more valuable.
             let current = self.linearize().await;
-            let (view, cluster, target) =
-                (self.machine.view(), self.network.cluster, target.to_owned());
+            let view = self.machine.view();
+            let cluster = self.network.cluster;
+            let target = target.to_owned();
             let log = self.machine.log.clone();
             let backed_up = view.revision();
             let erased = self.erased_revision();

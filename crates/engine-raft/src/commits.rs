@@ -38,8 +38,8 @@ impl Cluster {
         let mut uncertain_after = None;
         loop {
             let after = uncertain_after.unwrap_or_else(|| self.machine.last().revision);
-            let (route, proposal) =
-                (self.route(), Proposal { transaction: transaction.clone(), after });
+            let route = self.route();
+            let proposal = Proposal { transaction: transaction.clone(), after };
             let queue =
                 if matches!(route, Route::To { .. }) { &self.forwarded } else { &self.proposed };
             match (submit(queue, proposal).await, uncertain_after) {
@@ -203,7 +203,8 @@ async fn submit(queue: &mpsc::Sender<Queued>, proposal: Proposal) -> Verdict {
 async fn next_batch(
     queue: &mut mpsc::Receiver<Queued>,
 ) -> Option<(Vec<Proposal>, Vec<VerdictSender>)> {
-    let (mut first, mut bytes) = (Some(queue.recv().await?), 0);
+    let mut first = Some(queue.recv().await?);
+    let mut bytes = 0;
     let batch = iter::from_fn(|| {
         let queued =
             first.take().or_else(|| (bytes < BATCH_BYTES_MAX).then(|| queue.try_recv().ok())?)?;

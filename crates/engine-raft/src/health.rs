@@ -92,7 +92,8 @@ impl Cluster {
     /// Each member with its last status; without one if it has not answered this node for a while.
     #[must_use]
     pub fn member_statuses(&self) -> Vec<(Member, Option<NodeStatus>)> {
-        let (own, seen) = (self.node_status(), self.observations());
+        let own = self.node_status();
+        let seen = self.observations();
         let status_of = |node: u64| match seen.peers.get(&node) {
             _ if node == self.id => Some(own.clone()),
             peer => peer?.status.clone(),
@@ -248,8 +249,10 @@ impl Cluster {
         let exclusion = self.exclusion(&others, &replies);
         let statuses = replies.into_iter().map(Result::ok);
         let has_bad_disk = self.is_full() || self.health().stall_ms.is_some();
-        let (metrics, now) = (self.metrics(), self.world.mono());
-        let (term, leader) = (metrics.current_term, metrics.current_leader);
+        let metrics = self.metrics();
+        let now = self.world.mono();
+        let term = metrics.current_term;
+        let leader = metrics.current_leader;
         let mut seen = self.observations();
         let commits_fail = seen.failed_commit.is_some_and(|(of_term, at)| {
             of_term == term

@@ -104,7 +104,8 @@ impl Cluster {
 
     /// Keeps the route and the members' addresses up to date.
     pub(crate) async fn follow_leadership(self: Arc<Self>) -> io::Result<()> {
-        let (mut changes, mut tick) = (self.raft.server_metrics(), self.world.sleep(self.tick()));
+        let mut changes = self.raft.server_metrics();
+        let mut tick = self.world.sleep(self.tick());
         let mut awaited_index = 0;
         loop {
             let server = changes.borrow_and_update().clone();
@@ -168,7 +169,8 @@ impl Cluster {
         let transfer = async {
             let soon = Deadline::after(&*self.world, self.options.election_timeout * 2);
             let _no_batches = within(&*self.world, soon, self.proposing.lock()).await;
-            let (metrics, (_, fitness)) = (self.metrics(), self.fitness());
+            let metrics = self.metrics();
+            let (_, fitness) = self.fitness();
             let mut voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             voters.retain(|node| to.is_none_or(|to| to == *node));
             let others =

@@ -151,7 +151,8 @@ impl Log {
     ) -> impl Future<Output = io::Result<LogPosition>> + use<> {
         let mut state = self.state();
         state.recent_bytes = 0;
-        let (log, next) = (&state.contents, after(applied.id));
+        let log = &state.contents;
+        let next = after(applied.id);
         let mut records = vec![Record::Base { cluster: log.cluster, vote: log.vote, applied }];
         if !planted::is(Bug::LoseEntriesAtCheckpoint) {
             records.extend(log.from(next).map(|entry| Record::Entry { entry: entry.clone() }));
@@ -258,7 +259,8 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<EntryOf<Types>>> {
-        let (state, mut bytes) = (self.state(), 0);
+        let state = self.state();
+        let mut bytes = 0;
         let entries = state.contents.from(start).zip(start..end).take_while(|(entry, index)| {
             let has_room = bytes < SENT_BYTES_MAX;
             bytes += entry.bytes();
@@ -290,7 +292,8 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         let synced = {
-            let (mut state, vote) = (self.state(), Vote::from(*vote));
+            let mut state = self.state();
+            let vote = Vote::from(*vote);
             state.contents.vote = Some(vote);
             self.write_and_sync(state, vec![Record::Vote { vote }])
         };
@@ -305,7 +308,8 @@ impl RaftLogStorage<Types> for Log {
     where
         I: IntoIterator<Item = EntryOf<Types>> + Send,
     {
-        let (mut state, mut records) = (self.state(), Vec::new());
+        let mut state = self.state();
+        let mut records = Vec::new();
         for entry in entries.into_iter().map(Entry::from) {
             state.recent_bytes += entry.bytes();
             state.contents.entries.push_back(entry.clone());
@@ -325,7 +329,8 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
-        let (mut state, from) = (self.state(), after(last.map(Into::into)));
+        let mut state = self.state();
+        let from = after(last.map(Into::into));
         let kept = state.contents.offset(from);
         state.contents.entries.truncate(kept);
         self.write(state, vec![Record::Truncate { from }], None);

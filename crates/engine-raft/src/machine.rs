@@ -149,7 +149,9 @@ impl Machine {
         proposals: Vec<Proposal>,
     ) -> io::Result<(Option<Batch>, Vec<Verdict>)> {
         let mut state = self.state();
-        let (now, mono, view) = (self.now(), self.world.mono(), self.view());
+        let now = self.now();
+        let mono = self.world.mono();
+        let view = self.view();
         let mut draft = Draft { view: &*view, plans: Vec::new() };
         while draft.plans.len() < STEPS_MAX
             && let Some(step) =
@@ -247,7 +249,8 @@ impl Machine {
 
     /// Restarts from a snapshot that was installed in the map. Anything may have changed, so all watches are woken.
     pub(crate) fn restart(&self, head: SnapshotHead) {
-        let (mut state, revision) = (self.state(), head.last.revision);
+        let mut state = self.state();
+        let revision = head.last.revision;
         *state = MachineState::new(head, self.world.mono());
         self.publish(&state);
         drop(state);

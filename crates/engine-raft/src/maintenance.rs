@@ -32,7 +32,10 @@ impl Cluster {
 
     pub(crate) async fn maintain_disk(self: Arc<Self>) -> io::Result<()> {
         let machine = &self.machine;
-        let (mut needs_compaction, mut idle_ticks, mut age_ticks, mut seen) = (true, 0, 0, 0);
+        let mut needs_compaction = true;
+        let mut idle_ticks = 0;
+        let mut age_ticks = 0;
+        let mut seen = 0;
         loop {
             self.world.sleep(self.tick()).await;
             let _guard = machine.disk_work.lock().await;
@@ -67,7 +70,8 @@ impl Cluster {
         });
         let from = base.await?;
         loop {
-            let (map, ids) = (Arc::clone(&machine.map), ids.clone());
+            let map = Arc::clone(&machine.map);
+            let ids = ids.clone();
             match machine.blocking.run(move || map.checkpoint(from, ids, is_idle)).await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     tracing::warn!("there is no room to write the index; free some space");
@@ -79,7 +83,8 @@ impl Cluster {
     }
 
     pub(crate) async fn maintain_log(self: Arc<Self>) -> io::Result<()> {
-        let (machine, mut purged_at) = (&self.machine, None);
+        let machine = &self.machine;
+        let mut purged_at = None;
         let mut ages = Ages::default();
         for tick in 0_u64.. {
             self.world.sleep(self.tick()).await;

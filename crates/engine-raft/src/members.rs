@@ -84,7 +84,8 @@ impl Membership {
 impl Cluster {
     fn membership(&self) -> Membership {
         let metrics = self.metrics();
-        let (members, last) = (&metrics.membership_config, metrics.last_log_index.unwrap_or(0));
+        let members = &metrics.membership_config;
+        let last = metrics.last_log_index.unwrap_or(0);
         let sets = members.get_joint_config();
         let addresses: BTreeMap<_, _> =
             members.nodes().map(|(node, address)| (*node, address.clone())).collect();
@@ -226,7 +227,8 @@ impl Cluster {
     /// # Errors
     /// The error of the last node that was tried, if none accepts the request.
     pub async fn announce(&self) -> io::Result<()> {
-        let (members, own) = (self.metrics().membership_config, &self.options.address);
+        let members = self.metrics().membership_config;
+        let own = &self.options.address;
         let known: Vec<_> = [own]
             .into_iter()
             .chain(members.nodes().map(|(_, address)| address))

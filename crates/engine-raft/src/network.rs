@@ -133,7 +133,8 @@ impl Network {
         Timeout { length, follows_log }: Timeout,
         request: Vec<u8>,
     ) -> io::Result<Reply> {
-        let (world, mut rpc) = (&*self.world, pin!(exchange(&*self.transport, address, request)));
+        let world = &*self.world;
+        let mut rpc = pin!(exchange(&*self.transport, address, request));
         let latest = Deadline::after(world, REQUEST_TIMEOUT);
         loop {
             let began = world.mono();
@@ -179,7 +180,8 @@ impl Peer {
         rpc: VoteRequest<Types>,
         is_pre_vote: bool,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (vote, last) = (rpc.vote.into(), rpc.last_log_id.map(Into::into));
+        let vote = rpc.vote.into();
+        let last = rpc.last_log_id.map(Into::into);
         match self
             .call(Request::Vote { vote, last, is_transfer: rpc.leadership_transfer, is_pre_vote })
             .await
@@ -245,7 +247,8 @@ impl RaftNetworkV2<Types> for Peer {
     {
         let state = (requests.fuse(), self.network.peer(self.node));
         let merged = stream::unfold(state, |(mut requests, peer)| async move {
-            let (mut request, world) = (requests.next().await?, &*peer.network.world);
+            let mut request = requests.next().await?;
+            let world = &*peer.network.world;
             if request.entries.is_empty()
                 && !peer.network.is_waiting(peer.node)
                 && let Ok(Some(next)) =
@@ -295,8 +298,8 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let (vote, last) =
-            ((*rpc.from_leader()).into(), rpc.last_log_id().copied().map(Into::into));
+        let vote = (*rpc.from_leader()).into();
+        let last = rpc.last_log_id().copied().map(Into::into);
         match self.call(Request::Transfer { vote, to: *rpc.to_node_id(), last }).await {
             Ok(Reply::Done) => Ok(Ok(())),
             other => Err(failed(other)),

@@ -33,12 +33,14 @@ impl Network {
         timeout: Timeout,
         request: Bytes,
     ) -> io::Result<Reply> {
-        let (id, total) = (self.world.random(), request.len());
+        let id = self.world.random();
+        let total = request.len();
         let send = async |offset: usize, end: usize| {
             let piece = Piece { id, total, offset, bytes: request.slice(offset..end) };
             let envelope =
                 Envelope { cluster: self.cluster, node, request: Request::Piece { piece } };
-            let (began, timeout) = (self.world.mono(), for_handling(timeout, end));
+            let began = self.world.mono();
+            let timeout = for_handling(timeout, end);
             let reply = self.send(address, timeout, encode(&envelope)).await;
             reply.map(|reply| (reply, self.world.mono().since(began)))
         };
@@ -52,7 +54,8 @@ impl Network {
             Err(error) => return Err(unsent(error)),
         };
         let aim = round_trip + self.election_timeout / PIECES_PER_TIMEOUT;
-        let (mut offset, mut size) = (0, WHOLE_BYTES_MAX);
+        let mut offset = 0;
+        let mut size = WHOLE_BYTES_MAX;
         while offset + size < total {
             let (_, took) = send(offset, offset + size).await.map_err(unsent)?;
             offset += size;

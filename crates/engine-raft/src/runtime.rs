@@ -28,7 +28,8 @@ pub(crate) fn in_world<F: Future>(
     world: Arc<dyn World>,
     work: F,
 ) -> impl Future<Output = F::Output> {
-    let (mut world, mut work) = (Some(world), Box::pin(work));
+    let mut world = Some(world);
+    let mut work = Box::pin(work);
     poll_fn(move |context| {
         let outer = WORLD.replace(world.take());
         let polled = work.as_mut().poll(context);

@@ -82,7 +82,8 @@ impl Cluster {
     }
 
     async fn lacks_log_room(&self, entries: &[Entry]) -> io::Result<bool> {
-        let (map, bytes) = (self.machine.map.clone(), entries.iter().map(Entry::bytes).sum());
+        let map = self.machine.map.clone();
+        let bytes = entries.iter().map(Entry::bytes).sum();
         if map.lacks_room(bytes, true, self.world.mono()).is_none() {
             return Ok(false);
         }
@@ -128,7 +129,8 @@ impl Cluster {
                 self.append(request).await?
             }
             Request::Vote { vote, last, is_transfer, is_pre_vote } => {
-                let (vote, last_log_id) = (vote.into(), last.map(Into::into));
+                let vote = vote.into();
+                let last_log_id = last.map(Into::into);
                 let request = VoteRequest { vote, last_log_id, leadership_transfer: is_transfer };
                 let response = if is_pre_vote {
                     self.raft.pre_vote(request).await

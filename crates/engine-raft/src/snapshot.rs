@@ -55,7 +55,9 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Res
     }
     // No page is read for a node that is down.
     peer.call(Request::Status).await?;
-    let (snapshot, mut pages, mut rest) = (peer.network.world.random(), 0, Some(KeyRange::all()));
+    let snapshot = peer.network.world.random();
+    let mut pages = 0;
+    let mut rest = Some(KeyRange::all());
     while let Some(range) = rest {
         let page =
             view.scan(&range, ROWS_MAX, Direction::Forward).await.map_err(io::Error::other)?;

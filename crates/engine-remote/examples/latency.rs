@@ -71,7 +71,9 @@ fn show(what: &str, mut here: Vec<u64>, mut there: Vec<u64>) {
     here.sort_unstable();
     there.sort_unstable();
     let at = |all: &[u64], percent: usize| all[all.len() * percent / 100 - 1] / 100;
-    let (h50, t50, t99) = (at(&here, 50), at(&there, 50), at(&there, 99));
+    let h50 = at(&here, 50);
+    let t50 = at(&there, 50);
+    let t99 = at(&there, 99);
     let us = |tenths: u64| format!("{}.{}", tenths / 10, tenths % 10);
     println!(
         "{what:<14} median here {:>8} us   over the socket {:>8} us (p99 {:>8})   added {:>8} us",
@@ -108,7 +110,8 @@ async fn measure(kind: &str, world: Arc<dyn World>) {
     show(&format!("{kind} read"), r_here, r_there);
     let begun = world.mono();
     let clients = (0..64).map(|_| {
-        let (there, key) = (there.clone(), key.clone());
+        let there = there.clone();
+        let key = key.clone();
         async move {
             for _ in 0..500 {
                 read(&*there, &key).await;

@@ -50,7 +50,8 @@ fn opener(
     let folder = folder.to_owned();
     move || match Local::open(&folder, world.clone(), Options::default()) {
         Ok(local) => {
-            let (failing, closing) = (local.clone(), local.clone());
+            let failing = local.clone();
+            let closing = local.clone();
             Ok(Opened {
                 engine: local,
                 failure: Box::pin(async move { failing.failure().await }),
@@ -83,21 +84,24 @@ fn comma(list: &[u64]) -> String {
 /// Reads two lists and appends to one of them. Lists are new every second, so that they stay short.
 async fn append_once(space: &Space, world: &dyn World, element: u64) {
     let era = now() / 1_000_000_000 * LISTS;
-    let (first, second) = (era + world.random() % LISTS, era + world.random() % LISTS);
+    let first = era + world.random() % LISTS;
+    let second = era + world.random() % LISTS;
     report(&format!("begun {element} {} {first}\n", now()));
     let body = async |tx: outrigger_keyspace::Tx| {
         let other = elements(tx.get_raw(&list_key(second)).await?.map(|value| value.bytes));
         let list = elements(tx.get_raw(&list_key(first)).await?.map(|value| value.bytes));
         let mut bytes: Vec<u8> = list.iter().flat_map(|element| element.to_be_bytes()).collect();
         bytes.extend_from_slice(&element.to_be_bytes());
-        let (key, value) = (list_key(first), bytes.into());
+        let key = list_key(first);
+        let value = bytes.into();
         tx.write(Write::Put { key, value, expires_at: None });
         Ok::<_, TransactError<std::convert::Infallible>>((other, list))
     };
     let deadline = Deadline::after(world, Duration::from_secs(20));
     match space.transact(deadline, body).await {
         Ok(((other, list), _)) => {
-            let (other, list) = (comma(&other), comma(&list));
+            let other = comma(&other);
+            let list = comma(&list);
             report(&format!("done {element} {} {second}:{other} {first}:{list}\n", now()));
         }
         Err(TransactError::Elapsed | TransactError::Commit(CommitError::Unknown(_))) => {}
@@ -141,7 +145,8 @@ fn working_child() {
         let space = Space::new(shared.clone(), world.clone());
         let mut tasks = Vec::new();
         for writer in 0..WRITERS {
-            let (space, world) = (space.clone(), world.clone());
+            let space = space.clone();
+            let world = world.clone();
             tasks.push(async move {
                 for step in 0_u64.. {
                     let element = number << 40 | writer << 32 | step;
@@ -240,7 +245,8 @@ impl Processes {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (stdout, stdin) = (child.stdout.take().unwrap(), child.stdin.take());
+        let stdout = child.stdout.take().unwrap();
+        let stdin = child.stdin.take();
         let output = self.output.clone();
         std::thread::Builder::new()
             .spawn(move || {
@@ -333,7 +339,8 @@ impl Processes {
 
 async fn all(engine: &dyn KeySpace, prefix: &'static str) -> Vec<Entry> {
     let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();
-    let (mut range, mut entries) = (KeyRange::prefix(prefix), Vec::new());
+    let mut range = KeyRange::prefix(prefix);
+    let mut entries = Vec::new();
     loop {
         let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await.unwrap();
         entries.extend(page.entries);
@@ -373,7 +380,8 @@ fn verify_log(lines: &[(u64, String)], log: &[(u64, u64)]) {
         match words[..] {
             ["logged", element, _, revision] => {
                 acknowledged += 1;
-                let (element, revision) = (element.parse().unwrap(), revision.parse().unwrap());
+                let element = element.parse().unwrap();
+                let revision = revision.parse().unwrap();
                 assert_eq!(present.get(&element), Some(&revision), "{element:x} is lost");
             }
             ["failed", element, ..] => {
@@ -397,7 +405,8 @@ fn verify_lists(lines: &[(u64, String)]) {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
             ["begun", element, at, list] => {
-                let (element, key) = (element.parse().unwrap(), list.parse().unwrap());
+                let element = element.parse().unwrap();
+                let key = list.parse().unwrap();
                 let ops = vec![Op::Append { key, element }];
                 let invoked = at.parse().unwrap();
                 let answered = u64::MAX;
@@ -457,7 +466,8 @@ fn holders_are_killed_and_nothing_is_lost_or_done_twice() {
         processes.start();
     }
     takeovers.sort_unstable();
-    let (median, worst) = (takeovers[takeovers.len() / 2], takeovers[takeovers.len() - 1]);
+    let median = takeovers[takeovers.len() / 2];
+    let worst = takeovers[takeovers.len() - 1];
     println!(
         "{kills} takeovers, from the end of a holder to the first answer: median {median} ms, worst {worst} ms"
     );

@@ -94,8 +94,8 @@ impl KeyRequest {
         app_id: &str,
     ) -> Result<Credentials, Refused> {
         let certificates = |list: Vec<Vec<u8>>| list.into_iter().map(CertificateDer::from);
-        let (chain, bundle) =
-            (certificates(response.chain).collect(), certificates(response.bundle).collect());
+        let chain = certificates(response.chain).collect();
+        let bundle = certificates(response.bundle).collect();
         let skew = Duration::from_millis(response.skew_ms);
         let credentials = Credentials::new(self.key, chain, bundle, skew)?;
         if credentials.identity().is_app(namespace, app_id) {

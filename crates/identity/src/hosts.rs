@@ -106,7 +106,8 @@ impl HostCredential {
     pub(crate) fn parse(subject: &str) -> Option<Self> {
         let parts: Vec<_> = subject.strip_prefix(SUBJECT_PREFIX)?.split(' ').collect();
         let [name, id, expires] = parts[..] else { return None };
-        let (id, expires) = (u64::from_str_radix(id, 16).ok()?, Wall(expires.parse().ok()?));
+        let id = u64::from_str_radix(id, 16).ok()?;
+        let expires = Wall(expires.parse().ok()?);
         Some(Self { name: name.to_owned(), id, expires })
     }
 
@@ -268,7 +269,8 @@ impl HostList {
 
     pub(crate) async fn read(&self, level: Level) -> Result<Vec<HostEntry>, AuthorityError> {
         let read = async {
-            let (snapshot, mut entries) = (self.space.snapshot(level).await?, Vec::new());
+            let snapshot = self.space.snapshot(level).await?;
+            let mut entries = Vec::new();
             let mut range = all_hosts();
             loop {
                 let page = snapshot.scan(&range, 1_000, Direction::Forward).await?;

@@ -105,7 +105,8 @@ impl Revocations {
         chain: &[CertificateDer<'static>],
         own: Option<&Arc<Workload>>,
     ) -> BoxFuture<'static, Refused> {
-        let (this, credential) = (Arc::clone(self), credential_of(chain));
+        let this = Arc::clone(self);
+        let credential = credential_of(chain);
         let distrusted = own.map(|own| own.distrusted(chain));
         Box::pin(async move {
             tokio::select! {
@@ -122,10 +123,12 @@ impl Revocations {
     /// No root is added, and nothing renewed: a host that is to be shut out by a rotation must not follow it by itself.
     pub async fn follow_roots(self: Arc<Self>, own: Arc<Workload>) {
         let space = &self.list.space;
-        let (mut watch, mut replaced) = (space.watch(ROOTS.range(&())), own.replaced.subscribe());
+        let mut watch = space.watch(ROOTS.range(&()));
+        let mut replaced = own.replaced.subscribe();
         loop {
             // Taken first, so that it has no root that is newer than those read.
-            let (current, world) = (own.current(), &**space.world());
+            let current = own.current();
+            let world = &**space.world();
             let read = async |tx: Tx| Roots::read(&tx).await;
             let Ok((roots, _)) = space.transact(Deadline::after(world, READ_WITHIN), read).await
             else {
@@ -142,7 +145,8 @@ impl Revocations {
     }
 
     async fn until_refused(&self, credential: HostCredential) -> Refused {
-        let (world, mut changes) = (self.list.space.world(), self.known.subscribe());
+        let world = self.list.space.world();
+        let mut changes = self.known.subscribe();
         loop {
             let is_listed = match self.is_listed(&credential) {
                 Ok(is_listed) => is_listed,

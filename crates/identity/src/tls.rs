@@ -74,7 +74,9 @@ impl Workload {
         namespace: &str,
         app_id: &str,
     ) -> Result<ClientConfig, Refused> {
-        let (own, namespace, app_id) = (Arc::clone(self), namespace.to_owned(), app_id.to_owned());
+        let own = Arc::clone(self);
+        let namespace = namespace.to_owned();
+        let app_id = app_id.to_owned();
         let check: ChainCheck = Box::new(move |chain| {
             let current = own.current();
             let trust = &current.trust;

@@ -104,7 +104,8 @@ impl Trust {
         let uri = self.uri(chain, usage, now)?;
         let identity = Identity::parse(&uri)?;
         if identity.trust_domain() != self.trust_domain {
-            let (theirs, ours) = (identity.trust_domain().to_owned(), self.trust_domain.clone());
+            let theirs = identity.trust_domain().to_owned();
+            let ours = self.trust_domain.clone();
             return Err(Refused::OtherDomain { found: uri, theirs, ours });
         }
         Ok(identity)
@@ -206,7 +207,8 @@ fn read(der: &CertificateDer<'_>) -> Result<Parsed, Refused> {
         _ => None,
     });
     let validity = certificate.validity();
-    let (not_before, not_after) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+    let not_before = validity.not_before.timestamp();
+    let not_after = validity.not_after.timestamp();
     Ok(Parsed {
         uris: uris.collect(),
         times: Times { not_before, not_after },

@@ -169,10 +169,12 @@ impl Workload {
     /// # Errors
     /// When the credentials would be refused, or belong to another app. The previous ones then stay in use.
     pub fn replace(&self, credentials: Credentials) -> Result<(), Refused> {
-        let (new, old) = (verified(credentials, &*self.world)?, self.identity());
+        let new = verified(credentials, &*self.world)?;
+        let old = self.identity();
         let identity = &new.credentials.identity;
         if !identity.is_app(old.namespace(), old.app_id()) {
-            let (expected, found) = (old.to_string(), identity.to_string());
+            let expected = old.to_string();
+            let found = identity.to_string();
             return Err(Refused::OtherIdentity { expected, found });
         }
         self.current.store(Arc::new(new));
@@ -199,7 +201,9 @@ impl Workload {
         self: &Arc<Self>,
         chain: &[CertificateDer<'static>],
     ) -> impl Future<Output = Refused> + Send + 'static + use<> {
-        let (own, chain, at) = (Arc::clone(self), chain.to_vec(), self.now());
+        let own = Arc::clone(self);
+        let chain = chain.to_vec();
+        let at = self.now();
         async move {
             let mut replaced = own.replaced.subscribe();
             loop {
@@ -236,7 +240,8 @@ impl Workload {
     #[must_use]
     pub fn renew_at(&self) -> Wall {
         let current = self.current.load();
-        let (to, since) = (current.span.1, current.since);
+        let to = current.span.1;
+        let since = current.since;
         since.plus(to.since(since) / 3 * 2)
     }
 
@@ -320,7 +325,8 @@ impl Enrolments {
         let key = self.seal.open(&row.sealed_key, &fingerprint(row.chain.first()?))?;
         let certificates =
             |list: Vec<Vec<u8>>| list.into_iter().map(CertificateDer::from).collect();
-        let (chain, bundle) = (certificates(row.chain), certificates(row.bundle));
+        let chain = certificates(row.chain);
+        let bundle = certificates(row.bundle);
         let skew = Duration::from_millis(row.skew_ms);
         let credentials = Credentials::new(key, chain, bundle, skew).ok()?;
         Some(Enrolled { authority: row.authority, credentials })

@@ -174,7 +174,8 @@ impl Shutdown {
 
     /// Runs `task` until it completes or shutdown begins.
     async fn run_until_shutdown(&self, mut task: BoxFuture<'static, ()>) {
-        let (mut end, mut is_registered) = (pin!(self.token.cancelled()), false);
+        let mut end = pin!(self.token.cancelled());
+        let mut is_registered = false;
         poll_fn(|cx| {
             // The token needs to be polled only once to register the waker: a task's waker stays the same.
             if !is_registered || self.begun.load(Ordering::Acquire) {

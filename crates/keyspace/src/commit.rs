@@ -134,7 +134,8 @@ impl CommitId {
     /// An id that no other commit has.
     #[must_use]
     pub fn random(world: &dyn World) -> Self {
-        let (high, low) = (world.random(), world.random());
+        let high = world.random();
+        let low = world.random();
         Self((u128::from(high) << 64 | u128::from(low)).to_be_bytes())
     }
 }

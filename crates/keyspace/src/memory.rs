@@ -68,7 +68,8 @@ impl Memory {
     /// Another engine with what this one has now, as if it was restored from a backup: it skips [`REVISIONS_SKIPPED`].
     #[must_use]
     pub fn restored(&self) -> Arc<Self> {
-        let (state, copy) = (self.state(), Self::new(Arc::clone(&self.world)));
+        let state = self.state();
+        let copy = Self::new(Arc::clone(&self.world));
         let revision = state.sequencer.revision() + REVISIONS_SKIPPED;
         let mut sequencer = Sequencer::new(revision, Wall::default());
         for (key, value) in &state.map {
@@ -85,7 +86,8 @@ impl Memory {
 
     /// Advances time to the present; returns the plans that removed expired keys.
     fn advance(&self, state: &mut State) -> Vec<Plan> {
-        let (now, mono) = (self.clock.now(&*self.world), self.world.mono());
+        let now = self.clock.now(&*self.world);
+        let mono = self.world.mono();
         let mut plans = Vec::new();
         let State { sequencer, map, bytes, .. } = state;
         // Reading this map cannot fail.
@@ -107,8 +109,8 @@ impl Memory {
                 newer
             });
         }
-        let (changed, cleared) =
-            (plans.iter().flat_map(Plan::changed), plans.iter().flat_map(Plan::cleared));
+        let changed = plans.iter().flat_map(Plan::changed);
+        let cleared = plans.iter().flat_map(Plan::cleared);
         self.registry.notify(changed, cleared);
     }
 

@@ -175,7 +175,8 @@ impl Space {
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<E>>>,
     {
-        let (mut attempt, mut read_retries) = (0_u32, 0_u32);
+        let mut attempt = 0_u32;
+        let mut read_retries = 0_u32;
         loop {
             let last_error = match within(&*self.world, deadline, self.attempt(&mut body)).await {
                 Ok(Ok((output, transaction))) => {

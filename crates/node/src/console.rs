@@ -50,7 +50,8 @@ impl Node {
             node.upgrade()?.local_hosts().into_iter().next()
         });
         for listener in listeners {
-            let (world, stop) = (Arc::clone(&self.world), self.closing.clone());
+            let world = Arc::clone(&self.world);
+            let stop = self.closing.clone();
             let serving = serve_browsers(
                 console.requests(),
                 tls.clone(),

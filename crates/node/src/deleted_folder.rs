@@ -14,8 +14,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// `opened`, which also counts as failed once it commits although `folder` is gone.
 pub(super) fn failing_if_deleted(opened: Opened, folder: &Path, world: &Arc<dyn World>) -> Opened {
     let Opened { engine, failure, close } = opened;
-    let (mut commits, file, world) =
-        (engine.watch(KeyRange::all()), folder.join(FORMAT_FILE), Arc::clone(world));
+    let mut commits = engine.watch(KeyRange::all());
+    let file = folder.join(FORMAT_FILE);
+    let world = Arc::clone(world);
     let deleted = async move {
         while !matches!(file.try_exists(), Ok(false)) {
             world.sleep(CHECK_INTERVAL).await;

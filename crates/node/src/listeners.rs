@@ -75,7 +75,8 @@ impl Listeners {
 fn note(bound: &Bound, port: &Port) -> Option<String> {
     let (from, holder) = bound.moved_from.as_ref()?;
     let holder = holder.as_ref().map_or_else(|| "another process".to_owned(), ToString::to_string);
-    let (to, flag) = (bound.port, port.flag);
+    let to = bound.port;
+    let flag = port.flag;
     Some(format!("port {from} is held by {holder}; using {to} instead (--{flag} chooses)"))
 }
 

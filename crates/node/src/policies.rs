@@ -108,7 +108,8 @@ impl<'a> Policies<'a> {
         match &self.limits {
             None => Arc::new(ShareHolder::new(terms, OnLoss::LastShare)),
             Some((limits, namespace)) => {
-                let (namespace, name) = ((*namespace).to_owned(), name.to_owned());
+                let namespace = (*namespace).to_owned();
+                let name = name.to_owned();
                 limits.holder(LimitName { namespace, name }, terms)
             }
         }
@@ -289,11 +290,13 @@ impl<'a> Policies<'a> {
                     _ => policy.bulkhead = Some(bulkhead.settings),
                 },
                 PolicySettings::RateLimit(rate) => {
-                    let (quota, algorithm) = (rate.quota(), rate.algorithm);
+                    let quota = rate.quota();
+                    let algorithm = rate.algorithm;
                     policy.algorithm = algorithm;
                     policy.share = rate.shared.then(|| self.share(name, rate));
                     if rate.by.is_some() && knows_callers {
-                        let (by, keys_max) = (by(&rate.by), rate.max_keys);
+                        let by = by(&rate.by);
+                        let keys_max = rate.max_keys;
                         all.limit = Some(CallerRateLimit { by, quota, algorithm, keys_max });
                     } else {
                         policy.rate = Some(quota);
@@ -316,7 +319,8 @@ impl<'a> Policies<'a> {
                     all.fallback = Some((name, fallback(policy).map_err(wrong)?));
                 }
                 PolicySettings::Fault(fault) if fault.enabled => {
-                    let (rules, lasts) = (fault.rules.clone(), fault.lasts);
+                    let rules = fault.rules.clone();
+                    let lasts = fault.lasts;
                     all.faults = Some(FaultSettings { rules, lasts });
                 }
                 PolicySettings::Fault(_) => {}
@@ -384,7 +388,8 @@ fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http::Error> {
         for (name, value) in &answer.headers {
             headers.insert(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);
         }
-        let (status, body) = (StatusCode::from_u16(answer.status)?, answer.body.clone().into());
+        let status = StatusCode::from_u16(answer.status)?;
+        let body = answer.body.clone().into();
         steps.push(Step::Answer(StaticAnswer { headers, body, ..StaticAnswer::new(status) }));
     }
     Ok(FallbackSettings {
@@ -470,7 +475,8 @@ mod tests {
         assert_eq!(retry("cart"), Some(usual.clone()), "nothing is said of calls to it");
         assert!(usual.matching.has(Class::Http(503)) && !usual.matching.has(Class::Http(404)));
         let component = |name| {
-            let (block, way) = (ComponentBlock::Statestore, Direction::Inbound);
+            let block = ComponentBlock::Statestore;
+            let way = Direction::Inbound;
             policies.component(name, block, way).unwrap().retry
         };
         assert!(component("orders").is_none() && component("other").is_some());

@@ -114,7 +114,8 @@ fn bind_next(addresses: &[IpAddr], port: &Port, ours: &BTreeSet<u16>) -> Result<
 fn bind_all(addresses: &[IpAddr], number: u16) -> Result<Bound, (ErrorKind, String)> {
     let loopback_only = addresses == [IpAddr::V4(Ipv4Addr::LOCALHOST)];
     let mut sockets = Vec::with_capacity(addresses.len() + 1);
-    let (mut port, mut missing) = (number, None);
+    let mut port = number;
+    let mut missing = None;
     for address in addresses {
         let at = SocketAddr::new(*address, port);
         let failed = |error: std::io::Error| (error.kind(), format!("{at}: {error}"));

@@ -380,8 +380,8 @@ async fn refresh(
     let offered = sockets.iter().filter(|(kind, socket)| known.sockets.get(*kind) != Some(socket));
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
     let sockets_before = std::mem::replace(&mut known.sockets, sockets);
-    let (previous, secrets) =
-        (known.sidecar.host().components.load_full(), known.sidecar.secrets());
+    let previous = known.sidecar.host().components.load_full();
+    let secrets = known.sidecar.secrets();
     if changes.is_empty() && secrets.has_recovered(&*node.world, &previous).await {
         changes.push("a component or a secret store answers again".to_owned());
     }
@@ -464,7 +464,8 @@ async fn commit(node: &Node, known: &mut Applied, prepared: Prepared) {
 /// The changed parts of a configuration that take effect only after a restart.
 fn after_restart(old: &Configuration, new: &Configuration) -> String {
     let collector = |one: &Configuration| {
-        let (zipkin, otel) = (&one.tracing.zipkin_address, &one.tracing.otel);
+        let zipkin = &one.tracing.zipkin_address;
+        let otel = &one.tracing.otel;
         (zipkin.clone(), otel.clone())
     };
     let parts = [
@@ -487,7 +488,8 @@ fn difference(old: &[Resource], new: &[Resource]) -> Vec<String> {
         }
         all
     };
-    let (old, new) = (named(old), named(new));
+    let old = named(old);
+    let new = named(new);
     let changed = new.iter().filter_map(|(name, bodies)| match old.get(name) {
         None => Some(format!("{name} added")),
         Some(before) => (before != bodies).then(|| format!("{name} changed")),
@@ -531,7 +533,8 @@ mod tests {
 
     #[test]
     fn changes_that_need_a_restart_are_listed() {
-        let (old, mut new) = (Configuration::default(), Configuration::default());
+        let old = Configuration::default();
+        let mut new = Configuration::default();
         new.tracing.sampling_rate = Some(1.0);
         new.api_logging.obfuscate_urls = Some(true);
         assert_eq!(after_restart(&old, &new), "");

@@ -96,8 +96,8 @@ impl Resolution {
                  in Consul or a cloud's service registry can be resolved with dns"
             )),
         };
-        let (sources, cells) =
-            (sources.map_err(&fail)?, cells(fields.take("cells")).map_err(&fail)?);
+        let sources = sources.map_err(&fail)?;
+        let cells = cells(fields.take("cells")).map_err(&fail)?;
         let notices = fields.unread().map(|name| {
             format!("name resolution by {component} has no setting called {name}; it has no effect")
         });

@@ -107,7 +107,8 @@ impl Sidecar {
             Some(app) => Some(channel(app, settings.app_token.as_deref(), &node.world)?),
             None => None,
         };
-        let (on_shutdown, index) = (Arc::clone(&node.on_shutdown), node.sidecars().len());
+        let on_shutdown = Arc::clone(&node.on_shutdown);
+        let index = node.sidecars().len();
         let host = Host::new(HostParts {
             blocks: &BLOCKS,
             app_id: settings.id.clone(),
@@ -170,9 +171,12 @@ impl Sidecar {
     }
 
     fn serve(&self, listeners: Listeners) {
-        let (app_id, Ports { http, grpc, .. }) = (self.app_id(), &self.ports);
-        let (host, stop) = (|| Arc::clone(&self.host), || self.stop.clone());
-        let (watched, stopped) = (host(), stop());
+        let app_id = self.app_id();
+        let Ports { http, grpc, .. } = &self.ports;
+        let host = || Arc::clone(&self.host);
+        let stop = || self.stop.clone();
+        let watched = host();
+        let stopped = stop();
         self.spawn("outages", async move {
             stopped.run_until_cancelled(Box::pin(watch_outages(Arc::clone(&watched)))).await;
             watched.forget_outages();
@@ -252,7 +256,8 @@ impl Sidecar {
         }
         channel.set_port(port);
         let directory = &self.host.directory;
-        let (id, namespace) = (&self.settings.id, &self.settings.namespace);
+        let id = &self.settings.id;
+        let namespace = &self.settings.namespace;
         state.registration = directory.register(id, namespace, Arc::clone(channel));
         if state.health.is_none() {
             state.health = watch_app(&self.host);
@@ -543,7 +548,8 @@ impl Sidecar {
     /// The same, and new calls go to other instances or wait for one.
     pub(super) fn leave(&self) {
         self.withdraw();
-        let (app, namespace) = (&self.settings.id, &self.settings.namespace);
+        let app = &self.settings.id;
+        let namespace = &self.settings.namespace;
         self.state().registration = self.host.directory.register_leaving(app, namespace);
         self.announce();
     }

@@ -212,8 +212,8 @@ impl Node {
             Body::Component(it) if it.head.name == name => components::parts_of(it),
             _ => Vec::new(),
         };
-        let (shards, mut known) =
-            (loaded.resources.iter().flat_map(shards).collect::<Vec<_>>(), Vec::new());
+        let shards = loaded.resources.iter().flat_map(shards).collect::<Vec<_>>();
+        let mut known = Vec::new();
         loaded.resources.retain_mut(|resource| {
             let Body::Component(component) = &mut resource.body else { return false };
             let block = Block::of(&component.type_name);
@@ -242,7 +242,8 @@ impl Node {
                 known.join(", ")
             )));
         };
-        let (store, encryption) = (found.store.clone(), found.encryption.clone());
+        let store = found.store.clone();
+        let encryption = found.encryption.clone();
         built.notices.extend(hidden_actors(name, &store).await?);
         let warnings = built.warnings.into_iter().map(|(_, text)| text);
         let prefix = found.prefix.start(&app.id, &app.namespace, name);

@@ -114,7 +114,8 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
     else {
         return Ok(None);
     };
-    let (resources, configuration) = (beside.resources.clone(), beside.configuration.clone());
+    let resources = beside.resources.clone();
+    let configuration = beside.configuration.clone();
     let mut settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
     // The gateway has a sidecar's API too, which reaches the same components and apps. So it asks
     // for a token whenever an app's API does.

@@ -105,7 +105,8 @@ fn caches(bench: &Bench) {
     });
 
     let cache: ResponseCache<&'static str> = ResponseCache::new(CacheSettings::default());
-    let (request_headers, mut response_headers) = (HeaderMap::new(), HeaderMap::new());
+    let request_headers = HeaderMap::new();
+    let mut response_headers = HeaderMap::new();
     response_headers.insert("cache-control", HeaderValue::from_static("max-age=86400"));
     let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let uri = "http://shop/items?page=1";

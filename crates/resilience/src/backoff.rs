@@ -24,7 +24,8 @@ use std::time::Duration;
 /// use std::time::Duration;
 ///
 /// let backoff = Backoff::exponential(Duration::from_millis(500), Duration::from_secs(60));
-/// let (shortest, longest) = (backoff.delay(3, 0), backoff.delay(3, u64::MAX));
+/// let shortest = backoff.delay(3, 0);
+/// let longest = backoff.delay(3, u64::MAX);
 /// // 500 ms * 1.5 * 1.5 = 1125 ms, give or take half of it
 /// assert_eq!(shortest.as_micros(), 562_500);
 /// assert_eq!(longest.as_millis(), 1687);
@@ -174,7 +175,8 @@ mod tests {
     proptest! {
         #[test]
         fn exponential_stays_in_its_band(initial_ms in 1_u64..10_000, max_ms in 1_u64..100_000, attempt in 1_u32..200, random: u64) {
-            let (initial, max) = (Duration::from_millis(initial_ms), Duration::from_millis(max_ms));
+            let initial = Duration::from_millis(initial_ms);
+            let max = Duration::from_millis(max_ms);
             let exact = Backoff::Exponential { initial, max, factor: 1.5, randomization: 0.0 };
             let nominal = exact.delay(attempt, random);
             prop_assert!(nominal <= max);
@@ -186,7 +188,8 @@ mod tests {
 
         #[test]
         fn equal_jitter_is_never_less_than_half(base_ms in 0_u64..1_000, max_ms in 0_u64..60_000, attempt in 1_u32..20, random: u64) {
-            let (base, max) = (Duration::from_millis(base_ms), Duration::from_millis(max_ms));
+            let base = Duration::from_millis(base_ms);
+            let max = Duration::from_millis(max_ms);
             let delay = Backoff::EqualJitter { base, max }.delay(attempt, random);
             let nominal = base.saturating_mul(1 << (attempt - 1)).min(max);
             prop_assert!(delay <= nominal && delay.as_secs_f64() >= nominal.as_secs_f64() * 0.499_999);
@@ -194,7 +197,8 @@ mod tests {
 
         #[test]
         fn decorrelated_delay_is_bounded_by_the_previous_delay(base_ms in 1_u64..1_000, max_ms in 1_u64..60_000, draws in proptest::collection::vec(any::<u64>(), 1..20)) {
-            let (base, max) = (Duration::from_millis(base_ms), Duration::from_millis(max_ms));
+            let base = Duration::from_millis(base_ms);
+            let max = Duration::from_millis(max_ms);
             let backoff = Backoff::Decorrelated { base, max };
             let mut previous = Duration::ZERO;
             for (attempt, random) in (1..).zip(draws) {
@@ -208,7 +212,8 @@ mod tests {
 
         #[test]
         fn full_jitter_stays_below_its_ceiling(base_ms in 0_u64..1_000, max_ms in 0_u64..60_000, attempt: u32, random: u64) {
-            let (base, max) = (Duration::from_millis(base_ms), Duration::from_millis(max_ms));
+            let base = Duration::from_millis(base_ms);
+            let max = Duration::from_millis(max_ms);
             let delay = Backoff::FullJitter { base, max }.delay(attempt, random);
             prop_assert!(delay <= max);
             let doublings = attempt.saturating_sub(1).min(16);

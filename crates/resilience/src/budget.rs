@@ -229,7 +229,8 @@ impl Budget {
     /// Like [`Budget::withdraw`] without a guard: the caller must call [`Budget::leave_extra`].
     pub(crate) fn take(&self, now: Mono) -> Result<(), BudgetExhausted> {
         let place = self.in_flight.fetch_update(Relaxed, Relaxed, |word| {
-            let (extra, calls) = (word >> 32, word & (EXTRA - 1));
+            let extra = word >> 32;
+            let calls = word & (EXTRA - 1);
             // Rounded up, or a fifth of fifty would be nine.
             let share = (calls * self.concurrent + 0xFFFF) >> 16;
             let max = share.max(self.settings.concurrent_floor.into());
@@ -401,7 +402,8 @@ mod tests {
             floor in 0_u32..10,
         ) {
             let budget = Budget::new(settings(share, floor));
-            let (mut now, mut granted) = (Mono(0), 0_u32);
+            let mut now = Mono(0);
+            let mut granted = 0_u32;
             for gap in &gaps_ms {
                 now = now.plus(Duration::from_millis(*gap));
                 let _in_flight = budget.begin(now);

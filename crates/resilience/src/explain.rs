@@ -137,8 +137,9 @@ fn matching(matching: &Matching) -> String {
     let list = |ranges: &Option<Vec<RangeInclusive<u16>>>, all: &str| match ranges {
         None => all.to_owned(),
         Some(ranges) => ranges.iter().fold(String::new(), |mut text, range| {
-            let (comma, first, last) =
-                (if text.is_empty() { "" } else { "," }, range.start(), range.end());
+            let comma = if text.is_empty() { "" } else { "," };
+            let first = range.start();
+            let last = range.end();
             // Writing to a string does not fail.
             let _ = if first == last {
                 write!(text, "{comma}{first}")
@@ -148,7 +149,8 @@ fn matching(matching: &Matching) -> String {
             text
         }),
     };
-    let (http, grpc) = (list(&matching.http, "any failure"), list(&matching.grpc, "any failure"));
+    let http = list(&matching.http, "any failure");
+    let grpc = list(&matching.grpc, "any failure");
     format!("no answer, HTTP {http}, gRPC {grpc}")
 }
 

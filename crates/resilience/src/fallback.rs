@@ -200,7 +200,8 @@ mod tests {
 
     #[test]
     fn steps_are_taken_in_order_and_unusable_ones_skipped() {
-        let (fallback, deadline) = (fallback(), Deadline(at(61_000)));
+        let fallback = fallback();
+        let deadline = Deadline(at(61_000));
         let mut position = FallbackPosition::default();
         let young = fallback.next(&mut position, at(60_000), deadline, Some(START));
         assert_eq!(young, Some(Degraded::LastGood(Duration::from_secs(60))));

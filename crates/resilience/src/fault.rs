@@ -148,7 +148,8 @@ pub struct FaultTotals {
 /// use outrigger_resilience::{Abort, Fault, FaultRule, Faults};
 /// use std::time::Duration;
 ///
-/// let (faults, now) = (Faults::default(), Mono(0));
+/// let faults = Faults::default();
+/// let now = Mono(0);
 /// let rule = FaultRule { fault: Fault::Abort(Abort::Http(503)), share: 1.0, headers: Vec::new() };
 /// faults.start(vec![rule], now, Some(Duration::from_secs(30)));
 /// let plan = |now| faults.plan(now, 4711, |_| None);
@@ -341,7 +342,8 @@ mod tests {
         #[test]
         fn corruption_does_not_depend_on_chunking(seed: u64, every in 0_u32..50, cuts in proptest::collection::vec(0_usize..60, 0..20)) {
             let whole = vec![0_u8; cuts.iter().sum()];
-            let (mut at_once, mut in_parts) = (whole.clone(), whole);
+            let mut at_once = whole.clone();
+            let mut in_parts = whole;
             let flipped = Corruption::new(every, seed).apply(&mut at_once);
             let mut corruption = Corruption::new(every, seed);
             let mut rest = &mut in_parts[..];

@@ -204,7 +204,9 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         K: Send + Sync + 'static,
         V: Clone + Send + 'static,
     {
-        let (table, shard_at, at) = (Arc::clone(&self.table), self.shard_at, self.at);
+        let table = Arc::clone(&self.table);
+        let shard_at = self.shard_at;
+        let at = self.at;
         let mut shard = self.shard();
         let flight = if self.finished { None } else { shard.flight(at) };
         let number = flight.map(Flight::enter);

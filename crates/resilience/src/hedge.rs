@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn no_hedge_while_the_percentile_is_unknown() {
-        let (hedge, now) = (HedgeSettings::default(), Mono(0));
+        let hedge = HedgeSettings::default();
+        let now = Mono(0);
         let seen = Percentiles::new(Duration::from_secs(10), 5);
         for sample in 0..99 {
             assert_eq!(hedge.delay(&seen, now), None, "{sample}");

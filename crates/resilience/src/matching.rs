@@ -154,7 +154,8 @@ fn parse_entry(
             MatchingError::NotANumber { list, entry: entry.to_owned(), number: number.to_owned() }
         })?;
         u16::try_from(code).ok().filter(|code| bounds.contains(code)).ok_or_else(|| {
-            let (min, max) = (*bounds.start(), *bounds.end());
+            let min = *bounds.start();
+            let max = *bounds.end();
             MatchingError::OutOfBounds { list, entry: entry.to_owned(), code, min, max }
         })
     };

@@ -66,7 +66,8 @@ impl Policy {
     /// ```
     #[must_use]
     pub fn recommended() -> Self {
-        let (first, max) = (Duration::from_millis(50), Duration::from_secs(5));
+        let first = Duration::from_millis(50);
+        let max = Duration::from_secs(5);
         Self {
             timeout: Some(Duration::from_secs(2)),
             retry: Some(Retry {

@@ -39,7 +39,8 @@ impl Sample {
         {
             return 0.0;
         }
-        let (n, m) = (self.count as f64, other.count as f64);
+        let n = self.count as f64;
+        let m = other.count as f64;
         let pooled = (self.bad as f64 + other.bad as f64) / (n + m);
         (self.rate() - other.rate()) / (pooled * (1.0 - pooled) * (1.0 / n + 1.0 / m)).sqrt()
     }

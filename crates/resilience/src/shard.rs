@@ -120,7 +120,8 @@ mod tests {
         let shard = ShuffleShard::new(4, 11);
         let hands: Vec<_> =
             (0..2_000_u32).map(|tenant| shard.deal(&tenant.to_be_bytes(), 16)).collect();
-        let (mut pairs, mut whole) = (0_u32, 0_u32);
+        let mut pairs = 0_u32;
+        let mut whole = 0_u32;
         for (index, own) in hands.iter().enumerate() {
             for other in &hands[..index] {
                 pairs += 1;

@@ -250,7 +250,8 @@ impl Latencies {
 /// use outrigger_resilience::{Policy, PolicyStates};
 /// let states = PolicyStates::new(100);
 /// let policy = Policy::recommended();
-/// let (one, again) = (states.get("orders", &policy), states.get("orders", &policy));
+/// let one = states.get("orders", &policy);
+/// let again = states.get("orders", &policy);
 /// assert!(std::ptr::eq(one.budget().unwrap(), again.budget().unwrap()));
 /// ```
 pub struct PolicyStates {

@@ -153,7 +153,8 @@ impl Throttle {
             return 0.0;
         }
         // The window's `failed` counter holds the accepted calls here.
-        let (calls, accepted) = (sums.calls as f64, sums.failed as f64);
+        let calls = sums.calls as f64;
+        let accepted = sums.failed as f64;
         let share = (calls - self.settings.multiplier * accepted) / (calls + 1.0);
         share.clamp(0.0, self.settings.refused_max)
     }
@@ -178,7 +179,8 @@ mod tests {
         seconds: u64,
         accepts: u32,
     ) -> (u32, u32) {
-        let (mut sent, mut accepted) = (0, 0);
+        let mut sent = 0;
+        let mut accepted = 0;
         for ms in from_s * 1_000..(from_s + seconds) * 1_000 {
             if throttle.admit(rank, mixed(ms), at(ms)).is_ok() {
                 sent += 1;
@@ -217,8 +219,8 @@ mod tests {
     #[test]
     fn criticalities_are_throttled_independently() {
         let throttle = Throttle::new(ThrottleSettings::default());
-        let (crawl, page) =
-            (Rank::new(Criticality::Sheddable, 1), Rank::new(Criticality::Critical, 1));
+        let crawl = Rank::new(Criticality::Sheddable, 1);
+        let page = Rank::new(Criticality::Critical, 1);
         offer(&throttle, crawl, 0, 10, 0);
         assert!((throttle.refused_share(Criticality::Sheddable, at(10_000)) - 0.9).abs() < 1e-9);
         assert_eq!(offer(&throttle, page, 10, 10, 1_000), (1_000, 1_000));
@@ -227,8 +229,8 @@ mod tests {
     #[test]
     fn a_reported_level_applies_for_a_second() {
         let throttle = Throttle::new(ThrottleSettings::default());
-        let (low, high) =
-            (Rank::new(Criticality::Critical, 10), Rank::new(Criticality::Critical, 90));
+        let low = Rank::new(Criticality::Critical, 10);
+        let high = Rank::new(Criticality::Critical, 90);
         throttle.record_shed_level(u16::try_from(high.index()).unwrap(), at(0));
         assert_eq!(throttle.admit(low, 0, at(999)), Err(Throttled::BelowLevel));
         assert_eq!(throttle.admit(high, 0, at(999)), Ok(()));

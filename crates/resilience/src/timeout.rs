@@ -150,7 +150,8 @@ mod tests {
             for ms in &samples_ms {
                 seen.record(Duration::from_millis(*ms), Mono(3));
             }
-            let (min, max) = (Duration::from_millis(min_ms), Duration::from_millis(min_ms + more_ms));
+            let min = Duration::from_millis(min_ms);
+            let max = Duration::from_millis(min_ms + more_ms);
             let adaptive = AdaptiveTimeout { false_rate, factor, min, max, warm_up: 20 };
             match adaptive.limit(&seen, Mono(3)) {
                 None => prop_assert!(samples_ms.len() < 20),

@@ -201,7 +201,8 @@ impl<'n> Fields<'n> {
         };
         let fitting = N::try_from(number).ok().filter(|n| range.contains(n));
         if fitting.is_none() {
-            let (from, to) = (range.start(), range.end());
+            let from = range.start();
+            let to = range.end();
             let message = format!("{path} must be between {from} and {to}, not {number}");
             report.error(codes::BAD_VALUE, position, message);
         }
@@ -276,7 +277,8 @@ impl<'n> Fields<'n> {
             return Some(*value);
         }
         let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-        let (path, choices_text) = (self.path_of(name), alternatives(&words));
+        let path = self.path_of(name);
+        let choices_text = alternatives(&words);
         let message = format!("{path} must be {choices_text}, not \"{text}\"");
         let issue = Issue::error(codes::BAD_VALUE, report.origin(self.position_of(name)), message);
         report.push(issue.did_you_mean(nearest(text, words)));

@@ -153,7 +153,8 @@ fn read_limits(report: &mut Report, mut fields: Fields<'_>) -> ConnectionLimits 
         }
         Some(time)
     };
-    let (max_age, idle_for) = (span(report, "maxAge"), span(report, "idleFor"));
+    let max_age = span(report, "maxAge");
+    let idle_for = span(report, "idleFor");
     let limits = ConnectionLimits {
         max: fields.integer(report, "max", 1..=65_536),
         per_second: fields.integer(report, "perSecond", 1..=100_000),

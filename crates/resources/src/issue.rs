@@ -70,7 +70,8 @@ impl Issue {
         origin: Origin,
         message: impl Into<String>,
     ) -> Self {
-        let (code, remedy) = (code.id, code.remedy.into());
+        let remedy = code.remedy.into();
+        let code = code.id;
         Self { severity, code, origin, message: printable(message.into()), remedy }
     }
 

@@ -93,7 +93,8 @@ impl Json {
     }
 
     fn read(raw: &RawValue, depth: usize) -> serde_json::Result<Self> {
-        let (text, inner) = (raw.get(), |raw| Self::read(raw, depth + 1));
+        let text = raw.get();
+        let inner = |raw| Self::read(raw, depth + 1);
         match text.as_bytes().first() {
             Some(b'[' | b'{') if depth == DEPTH_MAX => {
                 Err(Error::custom("it is nested too deeply"))

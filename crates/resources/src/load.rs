@@ -255,7 +255,8 @@ pub fn load_configuration(
     env: &EnvReader<'_>,
     api_names: Vec<&'static str>,
 ) -> (Configuration, Vec<Issue>) {
-    let (mut configuration, mut issues) = (Configuration::default(), Vec::new());
+    let mut configuration = Configuration::default();
+    let mut issues = Vec::new();
     configuration.api.names = api_names;
     for path in paths {
         match read_file(path) {
@@ -417,7 +418,8 @@ fn expanded(text: &str, lookup: &mut dyn FnMut(&str) -> String) -> String {
     let mut done = String::new();
     let mut rest = text;
     while let Some(dollar) = rest.find('$') {
-        let (before, after) = (&rest[..dollar], &rest[dollar + 1..]);
+        let before = &rest[..dollar];
+        let after = &rest[dollar + 1..];
         done.push_str(before);
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let braced = after.strip_prefix('{').and_then(|inside| inside.split_once('}'));

@@ -73,7 +73,8 @@ impl<'a> Settings<'a> {
     pub fn required(&self, name: &'static str) -> Result<&'a str, Issue> {
         self.text(name).ok_or_else(|| {
             let component = self.component;
-            let (component_name, kind) = (&component.head.name, &component.type_name);
+            let component_name = &component.head.name;
+            let kind = &component.type_name;
             let message = format!("the component {component_name} ({kind}) needs the entry {name}");
             Issue::error(codes::MISSING_SETTING, component.origin.clone(), message)
         })
@@ -99,7 +100,8 @@ impl<'a> Settings<'a> {
     ) -> Result<Option<i64>, Issue> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let parsed = spellings::whole(text).ok().filter(|number| range.contains(number));
-        let (from, to) = (range.start(), range.end());
+        let from = range.start();
+        let to = range.end();
         let wanted = format!("a whole number between {from} and {to}");
         parsed.map(Some).ok_or_else(|| self.malformed(name, &wanted))
     }

@@ -24,7 +24,8 @@ fn read(name: &str) -> String {
 
 /// Formats an issue as one line.
 fn describe_issue(issue: &Issue) -> String {
-    let (line, column) = (issue.origin.line, issue.origin.column);
+    let line = issue.origin.line;
+    let column = issue.origin.column;
     let Issue { severity, code, message, remedy, .. } = issue;
     format!("{line}:{column} {severity} {code} {message} -> {remedy}")
 }

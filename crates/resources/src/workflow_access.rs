@@ -96,7 +96,8 @@ fn read_operations(report: &mut Report, entry: &mut Fields<'_>) -> Vec<&'static 
     let known = |text: &String| {
         let found = OPERATIONS.into_iter().find(|known| known.eq_ignore_ascii_case(text));
         if found.is_none() {
-            let (path, all) = (entry.path_of("operations"), alternatives(&OPERATIONS));
+            let path = entry.path_of("operations");
+            let all = alternatives(&OPERATIONS);
             let message = format!("{path} can have {all}, not \"{text}\"");
             let origin = report.origin(entry.position_of("operations"));
             let issue = Issue::error(codes::BAD_VALUE, origin, message);

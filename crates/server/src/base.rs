@@ -36,7 +36,8 @@ static RPCS: &[&[Rpc]] = &[calls::RPCS, metadata::RPCS];
 
 impl Block for Base {
     fn describe(&self) -> Description {
-        let (errors, metrics) = (catalogue::ALL, metrics::DECLARED);
+        let errors = catalogue::ALL;
+        let metrics = metrics::DECLARED;
         Description {
             name: "runtime",
             routes: ROUTES,

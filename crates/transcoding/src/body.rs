@@ -64,7 +64,10 @@ pub(crate) fn parse(message: MessageDescriptor, json: &str) -> serde_json::Resul
 /// `json` with quotes around the numbers that the library would round to make an integer of them, if it has any. In quotes it refuses
 /// them for an integer, and still takes them for a `double`.
 fn quote_inexact(json: &str) -> Option<String> {
-    let (mut quoted, mut copied, mut at, bytes) = (String::new(), 0, 0, json.as_bytes());
+    let mut quoted = String::new();
+    let mut copied = 0;
+    let mut at = 0;
+    let bytes = json.as_bytes();
     let mut is_text = false;
     while let Some(byte) = bytes.get(at) {
         let mut length = 1;
@@ -89,7 +92,9 @@ fn quote_inexact(json: &str) -> Option<String> {
 }
 
 fn count_values(json: &[u8]) -> usize {
-    let (mut is_text, mut count, mut bytes) = (false, 0, json.iter());
+    let mut is_text = false;
+    let mut count = 0;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

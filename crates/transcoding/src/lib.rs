@@ -58,8 +58,8 @@ impl Transcoder {
         for service in file.services() {
             for method in service.methods() {
                 let found = Route::all_of(&method).map_err(|error| {
-                    let (line, name) =
-                        (compile::line_of(&file, method.path()).unwrap_or(1), method.name());
+                    let line = compile::line_of(&file, method.path()).unwrap_or(1);
+                    let name = method.name();
                     format!("{}:{line}: google.api.http of {name}: {error}", proto.display())
                 })?;
                 routes.extend(found.into_iter().map(Arc::new));

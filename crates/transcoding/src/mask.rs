@@ -31,8 +31,9 @@ pub(crate) fn imply(
     } else {
         serde_json::from_slice(json).map_err(Status::invalid)?
     };
-    let (mut open, mut paths, mut size) =
-        (vec![(String::new(), Some(within), &root)], Vec::new(), 0);
+    let mut open = vec![(String::new(), Some(within), &root)];
+    let mut paths = Vec::new();
+    let mut size = 0;
     while let Some((prefix, within, value)) = open.pop() {
         // The members of a `Struct` or `Value` have no declaration, and are named as they come.
         let within = within.filter(|it| {

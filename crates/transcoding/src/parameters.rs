@@ -54,7 +54,8 @@ pub(crate) fn from_query(
     let mut seen = HashSet::new();
     for pair in query.replace('+', " ").split('&') {
         let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, text) = (decode(name)?, decode(text)?);
+        let name = decode(name)?;
+        let text = decode(text)?;
         let keyed = name.strip_suffix(']').and_then(|name| name.rsplit_once('['));
         let (path, key) = keyed.map_or((name.as_str(), None), |(path, key)| (path, Some(key)));
         let parts = declared_names(message.descriptor(), path)?;

@@ -22,7 +22,8 @@ impl Route {
         let rule = options.extensions().find(|(option, _)| option.full_name() == "google.api.http");
         let Some(rule) = rule.and_then(|(_, rule)| rule.as_message()) else {
             let template = Template::parse(&grpc_path(method))?;
-            let (verb, body) = (Some(Method::POST), Some(Vec::new()));
+            let verb = Some(Method::POST);
+            let body = Some(Vec::new());
             return Ok(vec![Self {
                 method: method.clone(),
                 verb,

@@ -102,8 +102,9 @@ impl Status {
 
     /// The body of an error response.
     pub fn json(&self) -> Vec<u8> {
-        let (code, message, details) =
-            (self.code, Value::from(self.message.as_str()), self.details.join(","));
+        let code = self.code;
+        let message = Value::from(self.message.as_str());
+        let details = self.details.join(",");
         format!(r#"{{"code":{code},"message":{message},"details":[{details}]}}"#).into_bytes()
     }
 

@@ -145,7 +145,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_app_that_is_away_is_waited_for_until_the_deadline_or_a_drain() {
-        let (world, leaving) = (SimWorld::new(1), CancellationToken::new());
+        let world = SimWorld::new(1);
+        let leaving = CancellationToken::new();
         let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
         let state = PolicyState::new(&policy);
         let caller = Caller { world: &*world, policy: &policy, state: &state, leaving: &leaving };
@@ -166,11 +167,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_open_breaker_is_waited_for_even_if_the_app_is_not() {
-        let (world, leaving) = (SimWorld::new(1), CancellationToken::new());
+        let world = SimWorld::new(1);
+        let leaving = CancellationToken::new();
         let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
         let state = PolicyState::new(&policy);
         let caller = Caller { world: &*world, policy: &policy, state: &state, leaving: &leaving };
-        let (start, due) = (world.mono(), Deadline::after(&*world, Duration::from_secs(3_600)));
+        let start = world.mono();
+        let due = Deadline::after(&*world, Duration::from_secs(3_600));
         while caller.try_call(due, |()| Class::Failure, |_| ready(Ok(()))).await.is_ok() {}
         let away = |_| ready(Err(Away("down".into())));
         let result = caller.call_waiting(false, due, |()| Class::Success, away).await;

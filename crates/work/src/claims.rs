@@ -24,8 +24,8 @@ impl Slots {
     /// Renews `session` until `work` has ended, and then closes it. If it expires meanwhile, it is opened again, so that
     /// the claims that nobody has taken away yet stay valid.
     pub async fn keep_session(&self, session: &str, work: impl Future<Output = ()>) {
-        let (world, Joining { member, lifetime: lease, .. }) =
-            (&**self.space.world(), &self.joining);
+        let world = &**self.space.world();
+        let Joining { member, lifetime: lease, .. } = &self.joining;
         let renew = async || {
             let deadline = Deadline::after(world, *lease / 3);
             match self.sessions.renew(session, deadline).await {
@@ -62,9 +62,12 @@ impl Slots {
     /// All sessions expire while the store is away. So one that has expired counts as ended only if its process has not
     /// opened it again a lease after the store has told so.
     pub async fn session_ended(&self, session: &str) {
-        let (world, mut changes) = (&**self.space.world(), self.sessions.watch(session));
+        let world = &**self.space.world();
+        let mut changes = self.sessions.watch(session);
         let status = || self.sessions.status(session, self.deadline());
-        let (lease, mut expires_at, mut was_missing) = (self.joining.lifetime, None, false);
+        let lease = self.joining.lifetime;
+        let mut expires_at = None;
+        let mut was_missing = false;
         loop {
             if let Some(status) = until_done(world, &self.joining.group, status).await {
                 (expires_at, was_missing) = (Some(status.alive.expires_at), false);

@@ -317,7 +317,8 @@ impl Keys {
 
     /// Reads an entry, and gives a claim that has expired its last lease.
     async fn inspect(&self, tx: &Tx, lifetime: Duration, key: &Bytes) -> Decided<Option<Entry>> {
-        let (mut entry, now) = (self.read(tx, key).await?, self.space.now());
+        let mut entry = self.read(tx, key).await?;
+        let now = self.space.now();
         let has_expired = |it: &Entry| !it.is_suspected && it.held_until_ms <= now.0;
         // The store's time has been set back since.
         let is_from_future =
@@ -369,7 +370,8 @@ impl Keys {
 
     /// Stores the ending in the background, from `delay` on, as soon as the store takes it.
     fn end_later(&self, request: &Request, holder: u64, ending: Ending, delay: Duration) {
-        let (keys, request) = (self.clone(), request.clone());
+        let keys = self.clone();
+        let request = request.clone();
         let storing = async move {
             let world = &**keys.space.world();
             world.sleep(delay).await;

@@ -75,7 +75,8 @@ impl Reservation {
             new.keys().for_each(|key| tx.write(remember(space, key.clone(), pending, lease)));
             Ok(Ok(new))
         };
-        let (world, mut changes) = (space.world(), None);
+        let world = space.world();
+        let mut changes = None;
         loop {
             let reserving = space.transact(deadline, reserve).await;
             let reserved = match reserving.map_err(TransactError::into_error)? {

@@ -51,7 +51,8 @@ impl<'a, K: KeyTuple, V: Record> Scan<'a, K, V> {
     /// A scan over all of `range`, which must lie in `table`.
     #[must_use]
     pub fn new(snapshot: &'a dyn Snapshot, table: &'a Table<K, V>, range: KeyRange) -> Self {
-        let (direction, page) = (Direction::Forward, Vec::new().into_iter());
+        let direction = Direction::Forward;
+        let page = Vec::new().into_iter();
         Self { snapshot, table, direction, left: Limit::NONE, page, rest: Some(range) }
     }
 
@@ -79,10 +80,12 @@ impl<'a, K: KeyTuple, V: Record> Scan<'a, K, V> {
             self.read_page().await?;
         }
         let Some(Entry { key: stored_key, value }) = self.page.next() else { return Ok(None) };
-        let (bytes, revision) = (stored_key.len() + value.bytes.len(), value.revision);
+        let bytes = stored_key.len() + value.bytes.len();
+        let revision = value.revision;
         self.left =
             Limit { rows: self.left.rows - 1, bytes: self.left.bytes.saturating_sub(bytes) };
-        let (key, value) = (self.table.decode_key(&stored_key)?, self.table.decode(value.bytes)?);
+        let key = self.table.decode_key(&stored_key)?;
+        let value = self.table.decode(value.bytes)?;
         Ok(Some(Row { key, value, stored_key, revision, bytes }))
     }
 

@@ -106,14 +106,16 @@ impl Slots {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (world, mut stop) = (&**self.space.world(), pin!(maybe_done(stop)));
+        let world = &**self.space.world();
+        let mut stop = pin!(maybe_done(stop));
         tokio::select! {
             biased;
             () = self.space.until_released() => {}
             () = &mut stop => return,
         }
         let mut joining = self.joining.clone();
-        let (mut tasks, mut ends) = (BTreeMap::<u32, Task>::new(), FuturesUnordered::new());
+        let mut tasks = BTreeMap::<u32, Task>::new();
+        let mut ends = FuturesUnordered::new();
         let mut is_failing = false;
         loop {
             let running =
@@ -196,7 +198,8 @@ impl Slots {
 
     async fn leave(&self, session: Option<String>) {
         let Some(session) = session else { return };
-        let (group, deadline) = (&self.joining.group, self.deadline());
+        let group = &self.joining.group;
+        let deadline = self.deadline();
         if let Err(error) = self.groups.leave(group, &session, deadline).await {
             tracing::debug!(group, %error, "could not leave the group; the membership will expire");
         }

@@ -63,7 +63,8 @@ async fn a_scan_crosses_pages_and_ends_at_either_limit() {
 #[tokio::test(start_paused = true)]
 async fn timers_are_due_on_time_and_busy_ones_delay_no_others() {
     let (world, space) = setup();
-    let (start, day_ms) = (world.wall().0, 86_400_000);
+    let start = world.wall().0;
+    let day_ms = 86_400_000;
     for number in 0..200 {
         set(&space, start + 5, number, 0).await;
     }
@@ -91,9 +92,12 @@ async fn newly_due_timers_are_returned_once_a_minute() {
 
 /// A member whose tasks take two seconds to drain. Returns the slots that it has been given, and its stop.
 fn member(space: &Space) -> (Arc<Mutex<Vec<Slot>>>, CancellationToken) {
-    let (given, stop) = (Arc::<Mutex<Vec<Slot>>>::default(), CancellationToken::new());
-    let (slots, world) = (Slots::new(space, "store", "app", 4), Arc::clone(space.world()));
-    let (log, stopped) = (Arc::clone(&given), stop.clone());
+    let given = Arc::<Mutex<Vec<Slot>>>::default();
+    let stop = CancellationToken::new();
+    let slots = Slots::new(space, "store", "app", 4);
+    let world = Arc::clone(space.world());
+    let log = Arc::clone(&given);
+    let stopped = stop.clone();
     let task = move |slot: Slot| {
         log.lock().unwrap().push(slot.clone());
         let world = Arc::clone(&world);
@@ -108,7 +112,8 @@ fn member(space: &Space) -> (Arc<Mutex<Vec<Slot>>>, CancellationToken) {
 }
 
 async fn held(space: &Space, slots: &Mutex<Vec<Slot>>) -> usize {
-    let (slots, mut held) = (slots.lock().unwrap().clone(), 0);
+    let slots = slots.lock().unwrap().clone();
+    let mut held = 0;
     for slot in slots {
         let holds = async |tx: Tx| Ok::<_, TransactError<()>>(slot.fence.holds(&tx).await?);
         let deadline = Deadline::after(&**space.world(), SECOND);
@@ -137,7 +142,8 @@ async fn a_session_ends_with_its_work_or_two_leases_after_its_process() {
     let (world, space) = setup();
     let slots = Slots::new(&space, "store", "app", 1);
     let soon = |seconds| Deadline::after(&*world, seconds * SECOND);
-    let (session, start) = (slots.open_session().await, world.mono());
+    let session = slots.open_session().await;
+    let start = world.mono();
     let ended = async {
         slots.session_ended(&session).await;
         world.mono().since(start).as_secs()

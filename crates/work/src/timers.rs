@@ -139,13 +139,15 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let range = self.cursor.as_ref().map(|(_, key)| self.range.after(key));
         let range = range.unwrap_or_else(|| self.range.clone());
-        let (mut due, mut next) = (Vec::new(), self.first_time(&*snapshot, &range).await?);
+        let mut due = Vec::new();
+        let mut next = self.first_time(&*snapshot, &range).await?;
         if next.is_some_and(|time| time <= now) {
             let mut later = self.range.start.to_vec();
             (now.saturating_add(1),).write(&mut later);
             let later = KeyRange { start: later.into(), end: range.end };
             let mut left = KeyRange::new(range.start, later.start.clone());
-            let (mut bytes, mut has_more) = (0, true);
+            let mut bytes = 0;
+            let mut has_more = true;
             let is_full = |due: &Vec<_>, bytes| due.len() >= limit.rows || bytes >= limit.bytes;
             while has_more && !is_full(&due, bytes) {
                 let page = Limit { rows: limit.rows.max(64), ..limit };

@@ -85,7 +85,8 @@ fn rotate(
 
 #[test]
 fn of_redis() {
-    let (all, port) = (Certificates::new(), ports::free().to_string());
+    let all = Certificates::new();
+    let port = ports::free().to_string();
     let [authority, crt, key] =
         ["authority.crt", "server.crt", "server.key"].map(|name| all.path(name));
     let files = ["--tls-ca-cert-file", &authority, "--tls-cert-file", &crt, "--tls-key-file", &key];

@@ -58,7 +58,8 @@ fn the_user_is_rotated() {
             )
             .unwrap()
     };
-    let (file, id) = (users(", {user: old, password: b}"), folder.join("pid"));
+    let file = users(", {user: old, password: b}");
+    let id = folder.join("pid");
     let server = with_stream(&["-c", &file.to_string_lossy(), "-P", &id.to_string_lossy()]);
     let login = |user| access(format!("nats://{user}:b@127.0.0.1:{}", server.port));
     super::the_login_is_rotated(&login("old"), &login("new"), || {

@@ -44,7 +44,8 @@ fn the_password_is_rotated() {
 #[test]
 #[ignore = "a long form"]
 fn the_certificate_is_rotated() {
-    let (server, next) = (Postgres::start().unwrap(), Folder::new("postgres-tls").unwrap());
+    let server = Postgres::start().unwrap();
+    let next = Folder::new("postgres-tls").unwrap();
     make_certificate(next.path()).unwrap();
     let both = [server.certificate(), next.join("server.crt")]
         .map(|file| fs::read_to_string(file).unwrap());

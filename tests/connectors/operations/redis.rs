@@ -47,8 +47,8 @@ fn all_flow_during(
     operation: impl FnOnce() + Send,
 ) -> (Writers, Writers, Consumers) {
     let consumers = Consumers::start(access, 0);
-    let (mut saving, mut publishing) =
-        (Writers::saving(access), Writers::publishing(access).followed_by(&consumers));
+    let mut saving = Writers::saving(access);
+    let mut publishing = Writers::publishing(access).followed_by(&consumers);
     saving.during(|| publishing.during(operation));
     (saving, publishing, consumers)
 }
@@ -119,7 +119,8 @@ fn reshard(many: bool) {
     let move_slot = |topic: &str| {
         let slot = servers[0].cli(&["CLUSTER", "KEYSLOT", topic]).unwrap();
         let from = servers.iter().position(|one| keys([one]).contains(topic)).unwrap();
-        let (source, target) = (&servers[from], &servers[(from + 1) % 3]);
+        let source = &servers[from];
+        let target = &servers[(from + 1) % 3];
         target.cli(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &id(from)]).unwrap();
         source.cli(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &id(from + 1)]).unwrap();
         for key in source.cli(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"]).unwrap().lines() {
@@ -138,7 +139,9 @@ fn reshard(many: bool) {
             return TOPICS.into_iter().for_each(move_slot);
         }
         for at in 0..3 {
-            let (address, from, to) = (servers[0].address(), id(at), id(at + 1));
+            let address = servers[0].address();
+            let from = id(at);
+            let to = id(at + 1);
             let words = [
                 "--cluster-from",
                 &from,

@@ -57,7 +57,8 @@ impl Access {
         let mut command = Command::new(tools::usual_client().unwrap());
         command.args([self.usual.0, &self.usual.1, verb, name]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let input = child.stdin.take().unwrap();
+        let output = child.stdout.take().unwrap();
         (Usual(child), input, BufReader::new(output).lines())
     }
 }
@@ -89,15 +90,15 @@ pub(super) struct Writers {
 impl Writers {
     /// They store the keys `ours-N` and `usual-N`.
     pub(super) fn saving(access: &Access) -> Self {
-        let (ours, usual) =
-            (Ours::Store(access.open("state", state::open)), access.usual("save", "usual"));
+        let ours = Ours::Store(access.open("state", state::open));
+        let usual = access.usual("save", "usual");
         Self { ours, usual, sent: 0, followers: None, acknowledged: Default::default() }
     }
 
     /// They publish numbers to [`TOPICS`].
     pub(super) fn publishing(access: &Access) -> Self {
-        let (ours, usual) =
-            (Ours::Broker(access.open("pubsub", pubsub::open)), access.usual("publish", TOPICS[1]));
+        let ours = Ours::Broker(access.open("pubsub", pubsub::open));
+        let usual = access.usual("publish", TOPICS[1]);
         Self { ours, usual, sent: 0, followers: None, acknowledged: Default::default() }
     }
 
@@ -113,7 +114,8 @@ impl Writers {
 
     /// Both write the next number at the same time. Returns whether both were acknowledged.
     fn step(&mut self) -> bool {
-        let (number, (_, input, output)) = (self.sent, &mut self.usual);
+        let number = self.sent;
+        let (_, input, output) = &mut self.usual;
         self.sent += 1;
         writeln!(input, "{number}").unwrap();
         let ours = RUNTIME.block_on(async {
@@ -141,7 +143,8 @@ impl Writers {
 
     /// Writes, without pauses between successes, until `count` in a row have succeeded.
     pub(super) fn write(&mut self, count: usize) {
-        let (limit, mut in_a_row) = (WaitLimit::of(SOON * 2), 0);
+        let limit = WaitLimit::of(SOON * 2);
+        let mut in_a_row = 0;
         while in_a_row < count {
             assert!(
                 !limit.is_over(),
@@ -205,7 +208,8 @@ impl Writers {
 
     /// `seen` has the numbers that each instance got, in its order.
     fn tally(&self, side: usize, seen: &[Vec<usize>]) -> Tally {
-        let (all, acknowledged) = (seen.concat(), &self.acknowledged[side]);
+        let all = seen.concat();
+        let acknowledged = &self.acknowledged[side];
         let distinct: BTreeSet<usize> = all.iter().copied().collect();
         Tally {
             acknowledged: acknowledged.len(),
@@ -270,9 +274,10 @@ pub(super) struct Consumers {
 impl Consumers {
     /// Each event takes `takes_ms`.
     pub(super) fn start(access: &Access, takes_ms: u64) -> Self {
-        let (is_held, is_stopping) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
-        let (broker, recorder) =
-            (access.open("pubsub", pubsub::open), Recorder::holding(takes_ms, &is_held));
+        let is_held = Arc::<AtomicBool>::default();
+        let is_stopping = Arc::<AtomicBool>::default();
+        let broker = access.open("pubsub", pubsub::open);
+        let recorder = Recorder::holding(takes_ms, &is_held);
         let mut options =
             SubscribeOptions { max_in_flight: 1, ..SubscribeOptions::new(TOPICS[0], "ours") };
         // Only RabbitMQ reads this.
@@ -282,8 +287,9 @@ impl Consumers {
         let (process, mut input, mut output) = access.usual("consume", TOPICS[1]);
         assert_eq!(output.next().unwrap().unwrap(), "ready");
         let seen = Arc::<Mutex<Vec<usize>>>::default();
-        let (record, held, stopping) =
-            (Arc::clone(&seen), Arc::clone(&is_held), Arc::clone(&is_stopping));
+        let record = Arc::clone(&seen);
+        let held = Arc::clone(&is_held);
+        let stopping = Arc::clone(&is_stopping);
         let handling = move || {
             for line in output.map_while(Result::ok) {
                 record.lock().unwrap().push(line.parse().unwrap());

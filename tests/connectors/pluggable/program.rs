@@ -580,7 +580,8 @@ impl InputBinding for Bell {
         if request.metadata().get("x-component-instance").is_some_and(|it| it == "queue") {
             return Ok(Response::new(backlog(request.into_inner(), self.0.clone())));
         }
-        let (mut requests, log) = (request.into_inner(), self.0.clone());
+        let mut requests = request.into_inner();
+        let log = self.0.clone();
         drop(Handle::current().spawn(async move {
             while let Ok(Some(answer)) = requests.message().await {
                 let text = String::from_utf8_lossy(&answer.response_data).into_owned();

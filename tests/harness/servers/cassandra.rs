@@ -28,10 +28,13 @@ impl Cassandra {
     /// # Errors
     /// When they cannot be started.
     pub fn start(count: u8) -> Result<Self> {
-        let (port, storage_port, jars) = (ports::free(), ports::free(), tools::cassandra()?);
+        let port = ports::free();
+        let storage_port = ports::free();
+        let jars = tools::cassandra()?;
         let mut nodes = Vec::new();
         for number in 0..count {
-            let (folder, address) = (Folder::new("cassandra")?, Self::address(number));
+            let folder = Folder::new("cassandra")?;
+            let address = Self::address(number);
             let token = i128::from(i64::MIN) + 1 + (i128::from(number) << 64) / i128::from(count);
             let seeds = format!(
                 "[{{class_name: org.apache.cassandra.locator.SimpleSeedProvider, parameters: [{{seeds: '{}'}}]}}]",

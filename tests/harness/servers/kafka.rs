@@ -202,7 +202,8 @@ impl Kafka {
         let listeners = each(&place, LISTENERS.len());
         let protocols =
             each(&|i| format!("{}:{}", LISTENERS[i].0, LISTENERS[i].1), LISTENERS.len());
-        let (copies, needed) = (self.brokers.len(), self.brokers.len().div_ceil(2));
+        let copies = self.brokers.len();
+        let needed = self.brokers.len().div_ceil(2);
         let user = USER.0;
         let path = |name: &str| folder.join(name).display().to_string();
         let mut lines = vec![
@@ -261,7 +262,8 @@ impl Kafka {
 
 /// The settings of the listeners that have a login.
 fn logins() -> Vec<String> {
-    let ((user, password), mut lines) = (USER, Vec::new());
+    let (user, password) = USER;
+    let mut lines = Vec::new();
     for listener in ["login", "both"] {
         let module = "org.apache.kafka.common.security";
         lines.push(format!(

@@ -30,8 +30,11 @@ impl Kubernetes {
     /// # Errors
     /// When it cannot be started.
     pub fn start() -> Result<Self> {
-        let (folder, data) = (Folder::new("kubernetes")?, Folder::new("kubernetes-etcd")?);
-        let (port, clients, peers) = (ports::free(), ports::free(), ports::free());
+        let folder = Folder::new("kubernetes")?;
+        let data = Folder::new("kubernetes-etcd")?;
+        let port = ports::free();
+        let clients = ports::free();
+        let peers = ports::free();
         let url = |port| format!("http://127.0.0.1:{port}");
         let mut etcd = Command::new(tools::kubernetes("etcd")?);
         etcd.args([

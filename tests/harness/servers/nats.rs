@@ -98,7 +98,8 @@ impl Nats {
         connection.set_read_timeout(Some(Duration::from_secs(10)))?;
         let mut lines = BufReader::new(connection.try_clone()?).lines();
         // Tests that share a server must not get each other's answers.
-        let (inbox, length) = (connection.local_addr()?.port(), body.len());
+        let inbox = connection.local_addr()?.port();
+        let length = body.len();
         write!(
             connection,
             "CONNECT {{\"verbose\":false}}\r\nSUB answer.{inbox} 1\r\n\
@@ -117,7 +118,8 @@ impl Nats {
     pub fn cluster() -> Result<Vec<Self>> {
         let routes = [(); 3].map(|()| format!("nats://127.0.0.1:{}", ports::free()));
         let start = |(at, own): (usize, &String)| {
-            let (name, all) = (at.to_string(), routes.join(","));
+            let name = at.to_string();
+            let all = routes.join(",");
             Self::start(&[
                 "-n",
                 &name,

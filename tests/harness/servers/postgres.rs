@@ -51,7 +51,8 @@ impl Postgres {
         let data = data.to_string_lossy().into_owned();
         run(&mut program("initdb", &["-D", &data, "-U", "postgres", "-A", "trust", "--no-sync"])?)?;
         std::fs::write(folder.join("data/pg_hba.conf"), ACCESS)?;
-        let (key, certificate) = (format!("{data}/server.key"), format!("{data}/server.crt"));
+        let key = format!("{data}/server.key");
+        let certificate = format!("{data}/server.crt");
         let mut make = as_owner("openssl");
         make.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "30", "-subj"]);
         make.args(["/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]);
@@ -111,7 +112,8 @@ impl Postgres {
     /// # Errors
     /// When it does not answer in time; the error holds its log.
     pub fn restart(&mut self) -> Result<()> {
-        let (data, port) = (self.folder.join("data"), self.port.to_string());
+        let data = self.folder.join("data");
+        let port = self.port.to_string();
         let mut command = program("postgres", &["-p", &port, "-c", "listen_addresses=127.0.0.1"])?;
         command.args([
             "-c",

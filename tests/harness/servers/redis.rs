@@ -187,7 +187,8 @@ impl Sentinel {
     /// # Errors
     /// When it cannot be started.
     pub fn start(primary: &Redis) -> Result<Self> {
-        let (folder, port) = (Folder::new("sentinel")?, ports::free());
+        let folder = Folder::new("sentinel")?;
+        let port = ports::free();
         let settings = format!(
             "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\n\
              sentinel down-after-milliseconds main 500\nsentinel failover-timeout main 3000\n",

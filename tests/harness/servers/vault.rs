@@ -26,7 +26,8 @@ impl Vault {
     pub fn start() -> Result<Self> {
         // Vault also listens on the next port.
         let port = loop {
-            let (port, next) = (ports::free(), ports::free());
+            let port = ports::free();
+            let next = ports::free();
             if next == port + 1 {
                 break port;
             }

@@ -22,7 +22,8 @@ fn beside(start: Start, members: &[Member]) -> Start {
 
 #[test]
 fn a_host_is_evicted_when_its_token_is_revoked_or_expires() -> Result<()> {
-    let (members, names) = (three()?, ["node", "south-1", "east", "brief"]);
+    let members = three()?;
+    let names = ["node", "south-1", "east", "brief"];
     let apps = names.into_iter().map(app).collect::<Result<Vec<_>>>()?;
     let nodes = form(&members, |_| sidecar("node").app_port(apps[0].port))?;
     let _leader = formed(&members);
@@ -30,10 +31,12 @@ fn a_host_is_evicted_when_its_token_is_revoked_or_expires() -> Result<()> {
     let host = |at: usize, token: &str| {
         beside(sidecar(names[at]).app_port(apps[at].port), &members).flag("--cluster-secret", token)
     };
-    let (south_token, brief_token) = (token("south-1", "90d")?, token("brief", "10s")?);
+    let south_token = token("south-1", "90d")?;
+    let brief_token = token("brief", "10s")?;
     // On a slow machine its token may expire before it is ready.
     let brief = host(3, &brief_token).launch()?;
-    let (south, east) = (host(1, &south_token).ready()?, host(2, &token("east", "3d")?).ready()?);
+    let south = host(1, &south_token).ready()?;
+    let east = host(2, &token("east", "3d")?).ready()?;
     set(&south, "k", &json!(1))?;
     for (by, name) in
         [(&south, "east"), (&east, "south-1"), (&south, "node"), (&nodes[1], "south-1")]
@@ -72,7 +75,8 @@ fn a_host_is_evicted_when_its_token_is_revoked_or_expires() -> Result<()> {
 
 #[test]
 fn the_secret_changes_without_a_failed_request() -> Result<()> {
-    let (members, callee) = (three()?, app("shop")?);
+    let members = three()?;
+    let callee = app("shop")?;
     let start = |at: usize| {
         let start = sidecar("shop").app_port(callee.port);
         match members.get(at) {

@@ -95,8 +95,8 @@ fn inject_faults(
     cut: &relay::Cut,
     rounds: u64,
 ) -> Result<Vec<Duration>> {
-    let (mut random, mut failovers) =
-        (Stream::named(std::process::id().into(), "faults"), Vec::new());
+    let mut random = Stream::named(std::process::id().into(), "faults");
+    let mut failovers = Vec::new();
     for round in 0..rounds {
         let leader = formed(members);
         thread::sleep(Duration::from_millis(100 + random.below(200)));
@@ -132,7 +132,9 @@ fn inject_faults(
 #[expect(clippy::print_stdout, reason = "the figures of `cargo xtask torture`")]
 fn the_history_is_linearizable() -> Result<()> {
     let rounds = std::env::var("OUTRIGGER_ROUNDS").map_or(Ok(5), |text| text.parse())?;
-    let (mut members, cut, history) = (three()?, relay::Cut::default(), History::default());
+    let mut members = three()?;
+    let cut = relay::Cut::default();
+    let history = History::default();
     for member in &mut members {
         member.address = relay::start(member.address.clone(), cut.clone())?;
     }
@@ -147,8 +149,8 @@ fn the_history_is_linearizable() -> Result<()> {
         striking.join().ok().context("a panic")?
     });
     nodes.iter().for_each(Node::assert_no_panic);
-    let (failovers, mut connection) =
-        (failovers.unwrap(), Connection::open(members[0].ports.http)?);
+    let failovers = failovers.unwrap();
+    let mut connection = Connection::open(members[0].ports.http)?;
     (0..=history.tick() / EVENTS_PER_LIST)
         .try_for_each(|key| history.read(&mut connection, key).map(drop))?;
     let lists = history.lists.into_inner()?;

@@ -57,11 +57,13 @@ pub(super) fn start(behind: String, cut: Cut) -> Result<String> {
 
 fn connect(client: TcpStream, behind: &str, cut: &Cut) -> Result<()> {
     let relay = client.local_addr()?;
-    let (target, source) = (relay.to_string(), (client.peer_addr()?.port(), relay.port()));
+    let target = relay.to_string();
+    let source = (client.peer_addr()?.port(), relay.port());
     let server = TcpStream::connect(behind)?;
     for (mut from, mut to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
         to.set_nodelay(true)?;
-        let (cut, target) = (cut.clone(), target.clone());
+        let cut = cut.clone();
+        let target = target.clone();
         thread::Builder::new().spawn(move || {
             let mut bytes = [0; 16 * 1024];
             while let Ok(length @ 1..) = from.read(&mut bytes) {

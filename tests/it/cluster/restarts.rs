@@ -13,7 +13,8 @@ use std::sync::{Arc, RwLock};
 
 #[test]
 fn events_in_flight_stay_with_their_handlers() -> Result<()> {
-    let (members, gate) = (three()?, Arc::new(RwLock::new(())));
+    let members = three()?;
+    let gate = Arc::new(RwLock::new(()));
     let closed = gate.write();
     let slow = || {
         let gate = Arc::clone(&gate);
@@ -25,14 +26,16 @@ fn events_in_flight_stay_with_their_handlers() -> Result<()> {
             Reply::verdict("SUCCESS")
         })
     };
-    let (apps, mut nodes) = ([slow()?, slow()?], form(&members, |_| sidecar("node"))?);
+    let apps = [slow()?, slow()?];
+    let mut nodes = form(&members, |_| sidecar("node"))?;
     let _leader = formed(&members);
     let store = format!("outrigger://{}", addresses(&members));
     let host = |app: &App| {
         let start = sidecar("shop").app_port(app.port).flag("--store", &store);
         start.flag("--cluster-secret", SECRET).ready()
     };
-    let (hosts, mut count) = ([host(&apps[0])?, host(&apps[1])?], 0);
+    let hosts = [host(&apps[0])?, host(&apps[1])?];
+    let mut count = 0;
     let mut publish = || {
         count += 1;
         hosts[0].post("/v1.0/publish/pubsub/t", &json!(count)).ok()

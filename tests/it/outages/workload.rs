@@ -77,7 +77,8 @@ impl Ledger {
 
     /// What has not worked for these instances at some time `since`.
     pub(super) fn troubles(&self, instances: &[&str], since: Duration) -> BTreeSet<String> {
-        let (records, mut troubles) = (self.records(), BTreeSet::new());
+        let records = self.records();
+        let mut troubles = BTreeSet::new();
         for (at, instance, block, why) in &records.failures {
             if *at >= since && instances.contains(&&**instance) {
                 troubles.insert(format!("{block} at {instance}: {why}"));
@@ -151,7 +152,8 @@ fn expect(response: Result<Response>, statuses: &[u16]) -> Result<Response> {
 
 impl Instance {
     pub(super) fn new(name: &str, app: &'static str, ledger: &Arc<Ledger>) -> Arc<Self> {
-        let (name, ledger) = (name.to_owned(), Arc::clone(ledger));
+        let name = name.to_owned();
+        let ledger = Arc::clone(ledger);
         Arc::new(Self { name, app, ledger, is_active: false.into(), is_over: false.into() })
     }
 
@@ -161,8 +163,8 @@ impl Instance {
             let instance = Arc::clone(self);
             thread::Builder::new().spawn(move || instance.keep_using(block, request))?;
         }
-        let (instance, runtime) =
-            (Arc::clone(self), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+        let instance = Arc::clone(self);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         thread::Builder::new().spawn(move || {
             while !instance.is_over.load(Ordering::Relaxed) {
                 drop(runtime.block_on(instance.worker().start(Default::default())));
@@ -237,8 +239,8 @@ impl Instance {
 
     fn write_fenced(&self, count: &mut u64) -> Result<()> {
         *count += 1;
-        let (known, owner) =
-            (self.ledger.records().fencing_token, format!("{}-{count}", self.name));
+        let known = self.ledger.records().fencing_token;
+        let owner = format!("{}-{count}", self.name);
         let lock = json!({ "resourceId": "till", "lockOwner": owner, "expiryInSeconds": 2 });
         let granted = expect(send("POST", "/v1.0-alpha1/lock/lockstore", &[], &lock), &[200])?;
         let Some(token) = granted.json()["fencingToken"].as_u64() else { return Ok(()) };
@@ -266,8 +268,8 @@ impl Instance {
     }
 
     fn receive(&self, event: &Value) {
-        let (key, number) =
-            (event[0].as_str().unwrap_or_default(), event[1].as_u64().unwrap_or_default());
+        let key = event[0].as_str().unwrap_or_default();
+        let number = event[1].as_u64().unwrap_or_default();
         let name = |number| format!("event {key} {number} for {}", self.app);
         let is_in_order =
             number == 0 || self.ledger.records().executions.contains(&name(number - 1));

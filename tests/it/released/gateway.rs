@@ -9,8 +9,10 @@ use serde_json::json;
 
 #[test]
 fn a_key_and_a_rollout_are_whole() -> Result<()> {
-    let (folder, port) = (unpack("gateway/data")?, ports::free());
-    let (data, key) = (folder.join("data"), std::fs::read_to_string(folder.join("key"))?);
+    let folder = unpack("gateway/data")?;
+    let port = ports::free();
+    let data = folder.join("data");
+    let key = std::fs::read_to_string(folder.join("key"))?;
     let routes = guarded("mine", r#"{apiKey: {}, allow: '"write" in request.claims.roles'}"#);
     let gateway = Start::gateway(port, &routes).data(&data).ready()?;
     let rollout = gateway.get("/v1.0-alpha1/rollouts/shop")?.json();

@@ -9,7 +9,8 @@ use std::fs;
 
 #[test]
 fn shards_and_a_site_are_whole() -> Result<()> {
-    let (folder, port) = (unpack("spread/data")?, ports::free().to_string());
+    let folder = unpack("spread/data")?;
+    let port = ports::free().to_string();
     let resources = fs::read_to_string(released("spread/resources.yaml"))?.replace("21739", &port);
     let eu = Start::sidecar("shop")
         .resource("all.yaml", &resources)

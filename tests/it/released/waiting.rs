@@ -16,7 +16,8 @@ fn made() -> Result<Value> {
 }
 
 fn with_worker(folder: &Folder, namespace: Option<&str>) -> Result<Node> {
-    let (python, worker) = (tools::python()?, released("waiting/worker.py"));
+    let python = tools::python()?;
+    let worker = released("waiting/worker.py");
     let mut start = Start::run("shop", &[python.as_os_str(), worker.as_os_str()]);
     if let Some(namespace) = namespace {
         start = start.environment("NAMESPACE", namespace);
@@ -55,7 +56,8 @@ fn workflows_go_on() -> Result<()> {
     for (id, expected) in made()?["statuses"].as_object().context("no statuses")? {
         assert_eq!(status(&without_worker, id)?, *expected, "{id}");
     }
-    let (shop, prod) = (with_worker(&folder, None)?, with_worker(&folder, Some("prod"))?);
+    let shop = with_worker(&folder, None)?;
+    let prod = with_worker(&folder, Some("prod"))?;
     for id in ["ended", "timer", "pending"] {
         completes(&shop, id, &Value::Null)?;
     }
@@ -85,7 +87,8 @@ fn workflows_go_on() -> Result<()> {
 
 #[test]
 fn jobs_and_delayed_events_go_on() -> Result<()> {
-    let (folder, made) = (unpack("waiting/data")?, made()?);
+    let folder = unpack("waiting/data")?;
+    let made = made()?;
     let app = App::start(|incoming| match incoming.path.as_str() {
         "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["later"])),
         _ => Reply::json(&json!({})),

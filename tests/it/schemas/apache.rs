@@ -28,7 +28,8 @@ async fn verdict(pair: &[Vec<String>; 2]) -> Result<(&'static str, String)> {
         for (index, text) in texts.iter().enumerate() {
             let is_own = index + 1 == texts.len();
             let subject = if is_own { "own".to_owned() } else { format!("part-{side}-{index}") };
-            let (text, kind) = (text.clone(), Kind::Avro);
+            let text = text.clone();
+            let kind = Kind::Avro;
             let new = NewSchema { kind, text, references: references.clone(), upcast: None };
             match registry.register(&subject, &new).await {
                 Err(SchemaError::Invalid(why)) => return Ok(("invalid", why)),
@@ -59,7 +60,8 @@ async fn avro_verdicts_are_apaches() -> Result<()> {
     let apaches = String::from_utf8(java.stdout)?;
     ensure!(apaches.lines().count() == pairs.len());
 
-    let (mut tally, mut differences) = (BTreeMap::<&str, u64>::new(), Vec::new());
+    let mut tally = BTreeMap::<&str, u64>::new();
+    let mut differences = Vec::new();
     for (seed, (pair, apache)) in pairs.iter().zip(apaches.lines()).enumerate() {
         let (mut ours, why) = verdict(pair).await?;
         if apache == OPEN_DEFAULT {

@@ -13,7 +13,8 @@ const REGISTRY: &str = "/v1.0-alpha1/schema-registry";
 
 #[test]
 fn confluents_serializers_work() -> Result<()> {
-    let (python, app) = (tools::python()?, tools::root().join("tests/apps/python/schemas_app.py"));
+    let python = tools::python()?;
+    let app = tools::root().join("tests/apps/python/schemas_app.py");
     let start = Start::run("shop", &[python.as_os_str(), app.as_os_str()]);
     let mut node = start.environment("PYTHONDONTWRITEBYTECODE", "1").launch()?;
     let status = node.wait(Duration::from_secs(120))?;
@@ -153,10 +154,8 @@ fn a_tombstone_passes_the_schema_of_a_compacted_topic() -> Result<()> {
 fn of_a_delete_and_a_new_reference_at_once_one_succeeds() -> Result<()> {
     let node = Start::sidecar("shop").components().ready()?;
     for round in 0..40 {
-        let (used, user) = (
-            format!("{REGISTRY}/subjects/a{round}"),
-            format!("{REGISTRY}/subjects/b{round}/versions"),
-        );
+        let used = format!("{REGISTRY}/subjects/a{round}");
+        let user = format!("{REGISTRY}/subjects/b{round}/versions");
         node.post(
             &format!("{used}/versions"),
             &json!({ "schema": r#"{"type": "fixed", "name": "Id", "size": 8}"# }),

@@ -91,7 +91,8 @@ impl Model {
     /// Namespaces share simple names, except with types that have no namespace: their name would be ambiguous.
     fn free_name(&mut self) -> (&'static str, String) {
         loop {
-            let (namespace, name) = (self.random.pick(&NAMESPACES), format!("T{}", self.below(6)));
+            let namespace = self.random.pick(&NAMESPACES);
+            let name = format!("T{}", self.below(6));
             if self.is_free(namespace, &name, usize::MAX) {
                 return (namespace, name);
             }
@@ -147,7 +148,8 @@ impl Model {
     }
 
     fn decimal(&mut self) -> Kind {
-        let (precision, scale) = (4 + self.below(2), self.below(2));
+        let precision = 4 + self.below(2);
+        let scale = self.below(2);
         let kind = json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale });
         Kind::Plain(kind, json!("\u{0}"))
     }
@@ -170,8 +172,9 @@ impl Model {
     }
 
     fn add_field(&mut self, index: usize) {
-        let (name, kind, has_default) =
-            (self.random.pick(&FIELDS), self.kind(0), self.random.chance(500));
+        let name = self.random.pick(&FIELDS);
+        let kind = self.kind(0);
+        let has_default = self.random.chance(500);
         if let Shape::Record(fields) = &mut self.types[index].shape
             && fields.iter().all(|field| field.name != name)
         {
@@ -203,7 +206,8 @@ impl Model {
     }
 
     fn edit_fields(&mut self, fields: &mut Vec<Field>) {
-        let (at, name) = (self.below(fields.len()), self.random.pick(&FIELDS));
+        let at = self.below(fields.len());
+        let name = self.random.pick(&FIELDS);
         match self.below(10) {
             0 => drop(fields.remove(at)),
             1 => fields.reverse(),

@@ -63,7 +63,8 @@ impl CopyableDisk {
     /// Copies the disk as a power cut now would leave it.
     fn cut(&self) -> Result<PathBuf> {
         let cut = self.home.join("sea/cut");
-        let (disk, copy) = (self.disk(), cut.to_string_lossy());
+        let disk = self.disk();
+        let copy = cut.to_string_lossy();
         run("cp", &["--reflink=always", &disk.to_string_lossy(), &copy])?;
         Ok(cut)
     }

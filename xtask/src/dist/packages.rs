@@ -28,7 +28,8 @@ const COPIED: [(&str, &str); 4] = [
 
 /// `companion` is the folder with that program and its licences.
 pub(super) fn write(binary: &Path, companion: Option<&Path>) -> Result<()> {
-    let (out, root) = (shell::target()?.join("packages"), shell::target()?.join("package-root"));
+    let out = shell::target()?.join("packages");
+    let root = shell::target()?.join("package-root");
     recreate(&out)?;
     recreate(&root)?;
     lay_out(binary, &root.join("usr"))?;

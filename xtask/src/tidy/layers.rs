@@ -94,7 +94,8 @@ fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
     if OUTSIDE.contains(&to.as_str()) {
         return Some(format!("crate `{from}` uses `{to}`, which only checks the house"));
     }
-    let (from_layer, to_layer) = (table.get(from)?, table.get(to)?);
+    let from_layer = table.get(from)?;
+    let to_layer = table.get(to)?;
     if to_layer == DEVELOPMENT_LAYER {
         return (!development && from_layer != DEVELOPMENT_LAYER)
             .then(|| format!("crate `{from}` uses `{to}` outside its tests"));

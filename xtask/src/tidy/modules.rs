@@ -66,7 +66,8 @@ fn declared_by(path: &Path) -> (String, PathBuf, Vec<PathBuf>) {
 }
 
 fn declares(text: &str, name: &str) -> bool {
-    let (plain, with_body) = (format!("mod {name};"), format!("mod {name} {{"));
+    let plain = format!("mod {name};");
+    let with_body = format!("mod {name} {{");
     text.lines().map(str::trim).any(|line| {
         !line.starts_with("//") && (line.ends_with(&plain) || line.ends_with(&with_body))
     })

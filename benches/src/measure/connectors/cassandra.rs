@@ -9,10 +9,11 @@ use scylla::client::session_builder::SessionBuilder;
 use std::sync::Arc;
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let (runtime, server) = (runtime()?, Cassandra::start(1)?);
+    let runtime = runtime()?;
+    let server = Cassandra::start(1)?;
     let _inside = runtime.enter();
-    let (world, address) =
-        (TokioWorld::new(), format!("{}:{}", Cassandra::address(0), server.port));
+    let world = TokioWorld::new();
+    let address = format!("{}:{}", Cassandra::address(0), server.port);
     let store = open_state(&world, "state.cassandra", "hosts", &address)?;
     let ours = writes(&world, &store);
     runtime.block_on(ours("first".to_owned()))?;

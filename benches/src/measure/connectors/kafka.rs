@@ -47,7 +47,9 @@ pub(super) fn run(runtime: &Runtime, world: &Arc<TokioWorld>) -> Result<Vec<Figu
     let broker = component(world, "pubsub.kafka", &entries, |settings, context| {
         pubsub::open("pubsub.kafka", settings, context)
     })?;
-    let (mut ours, mut plain, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut plain = Vec::new();
+    let mut ratios = Vec::new();
     for round in 0..ROUNDS {
         ours.push(runtime.block_on(consume(&*broker, &format!("ours-{round}")))?);
         plain.push(runtime.block_on(consume_plainly(&kafka, &format!("plain-{round}")))?);
@@ -67,7 +69,8 @@ pub(super) fn run(runtime: &Runtime, world: &Arc<TokioWorld>) -> Result<Vec<Figu
 fn sends(producer: FutureProducer) -> Arc<Operation> {
     let turn = AtomicI32::new(0);
     operation(move |_| {
-        let (partition, producer) = (turn.fetch_add(1, Relaxed) % PARTITIONS, producer.clone());
+        let partition = turn.fetch_add(1, Relaxed) % PARTITIONS;
+        let producer = producer.clone();
         async move {
             let record = FutureRecord::<(), _>::to(TOPIC).payload(VALUE).partition(partition);
             producer.send(record, Duration::ZERO).await.map_err(|(error, _)| error)?;
@@ -93,7 +96,8 @@ async fn fill(kafka: &Kafka) -> Result<()> {
 /// Messages a second that a new group reads and settles, from its first message on.
 async fn consume(broker: &dyn ExternalBroker, group: &str) -> Result<f64> {
     let reader = broker.read(BACKLOG_TOPIC, group, "measured").await?;
-    let (mut begun, mut count) = (None, 0);
+    let mut begun = None;
+    let mut count = 0;
     while count < BACKLOG {
         let messages = reader.next(READ_MAX).await.map_err(|why| anyhow!(why))?;
         begun.get_or_insert_with(Instant::now);

@@ -120,10 +120,8 @@ impl Commands for Command {
                 }
             }
             ActorCommand::Call { actor_type, id, method, data: given, runtime } => {
-                let (client, body) = (
-                    runtime.client(&context)?,
-                    given.as_deref().map(data).transpose()?.unwrap_or_default(),
-                );
+                let client = runtime.client(&context)?;
+                let body = given.as_deref().map(data).transpose()?.unwrap_or_default();
                 let call = InvokeActor::call(&client, [&actor_type, &id, &method]);
                 let call = if body.is_empty() {
                     call
@@ -139,8 +137,9 @@ impl Commands for Command {
                 return state([&actor_type, &id], key, &client_args, &context).await;
             }
             ActorCommand::Reminders { actor_type, id, client_args } => {
-                let (client, mut reminders, mut after) =
-                    (client_args.runtime.client(&context)?, Vec::new(), None);
+                let client = client_args.runtime.client(&context)?;
+                let mut reminders = Vec::new();
+                let mut after = None;
                 loop {
                     let query = ReminderSelection { id: id.clone().into(), after: after.into() };
                     let page = ListActorReminders::call(&client, [&actor_type])
@@ -164,7 +163,9 @@ async fn state(
     client_args: &ClientArgs,
     context: &Context,
 ) -> Outcome {
-    let (client, mut entries, mut after) = (client_args.runtime.client(context)?, Vec::new(), None);
+    let client = client_args.runtime.client(context)?;
+    let mut entries = Vec::new();
+    let mut after = None;
     if let Some(key) = key {
         let Some(value) =
             GetActorState::call(&client, [actor_type, id, &key]).send("actor state").await?

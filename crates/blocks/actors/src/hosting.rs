@@ -84,7 +84,8 @@ impl Actors {
         types: BTreeMap<String, TypeSettings>,
         stop: CancellationToken,
     ) {
-        let (shared, instance) = (&self.shared, format!("{} {instance}", self.shared.app));
+        let shared = &self.shared;
+        let instance = format!("{} {instance}", self.shared.app);
         shared.doubts.fetch_add(1, Relaxed);
         let hosting = |(name, settings): (String, TypeSettings)| {
             let of = Arc::clone(
@@ -93,12 +94,10 @@ impl Actors {
                     .or_insert_with_key(|name| ActorType::new(shared, name)),
             );
             self.standby.iter().for_each(|standby| of.slots.follow_standby(standby.clone()));
-            let (app, instance, stop, firing) = (
-                Arc::clone(&app),
-                instance.clone(),
-                stop.clone(),
-                Arc::new(Semaphore::new(FIRING_MAX)),
-            );
+            let app = Arc::clone(&app);
+            let instance = instance.clone();
+            let stop = stop.clone();
+            let firing = Arc::new(Semaphore::new(FIRING_MAX));
             (
                 of,
                 Arc::new(Hosting {
@@ -152,8 +151,10 @@ impl Actors {
         app: (Arc<dyn App>, &str),
         types: BTreeMap<String, TypeSettings>,
     ) {
-        let (world, ended) = (self.shared.world(), CancellationToken::new());
-        let (stopped, hosted) = (world.mono(), locked(&self.types).clone());
+        let world = self.shared.world();
+        let ended = CancellationToken::new();
+        let stopped = world.mono();
+        let hosted = locked(&self.types).clone();
         let has_turn = |of: &Arc<ActorType>| {
             let open = |_: &Arc<str>, actor: &Actor| {
                 actor.turn().filter(|it| !it.is_late && it.since <= stopped).map(drop)
@@ -188,7 +189,8 @@ impl Actors {
 
     /// Notes that `instance` hosts actors, and deletes the activations of those that have not for long.
     async fn note_instance(&self, instance: &str) -> Result<(), StoreFault> {
-        let (space, now) = (&self.shared.space, self.shared.space.now());
+        let space = &self.shared.space;
+        let now = self.shared.space.now();
         let mut gone = Scan::new(
             &*space.snapshot(Level::Linearizable).await?,
             &INSTANCES,
@@ -220,8 +222,8 @@ impl Actors {
 impl ActorType {
     /// Stores that the app hosts this type, and learns which actors `instance` may have in memory: none if it `is_new`.
     async fn recall(self: &Arc<Self>, instance: &str, is_new: bool) -> Result<(), StoreFault> {
-        let (space, range) =
-            (&self.shared.space, ACTIVATIONS.range(&(instance.to_owned(), self.stored.clone())));
+        let space = &self.shared.space;
+        let range = ACTIVATIONS.range(&(instance.to_owned(), self.stored.clone()));
         let key = TYPES.key(&(self.shared.app.clone(), self.stored.clone()));
         let mut writes =
             vec![Write::Put { key, value: Nothing {}.encode_record(), expires_at: None }];
@@ -232,7 +234,8 @@ impl ActorType {
             });
         }
         space.write_making_room(writes).await?;
-        let (snapshot, now) = (space.snapshot(Level::Linearizable).await?, self.world().mono());
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let now = self.world().mono();
         let mut rows = Scan::new(&*snapshot, &ACTIVATIONS, range);
         while let Some(row) = rows.next().await?.filter(|_| !Bug::ForgetActivations.is_planted()) {
             self.visit(&row.key.2).with(|actor| {
@@ -252,7 +255,8 @@ impl ActorType {
             else {
                 return;
             };
-            let (leave, handovers) = (stop.child_token(), TaskTracker::new());
+            let leave = stop.child_token();
+            let handovers = TaskTracker::new();
             let left = async {
                 stop.run_until_cancelled(Box::pin(self.slots.until_relieved())).await;
                 leave.cancel();
@@ -266,8 +270,10 @@ impl ActorType {
                 .unwrap_or_default();
             };
             let own = |slot: Slot| {
-                let (this, hosting, leave, handover) =
-                    (Arc::clone(self), Arc::clone(hosting), leave.clone(), handovers.token());
+                let this = Arc::clone(self);
+                let hosting = Arc::clone(hosting);
+                let leave = leave.clone();
+                let handover = handovers.token();
                 async move {
                     Box::pin(this.own(&slot, hosting, &leave)).await;
                     drop(handover);
@@ -284,10 +290,12 @@ impl ActorType {
 
     /// Deactivates the actors of the owned slots that have had no turn for `idle`, at most a twentieth of that time late.
     async fn deactivate_idle(self: &Arc<Self>, idle: Duration) -> Infallible {
-        let (world, mut pause) = (self.world(), idle);
+        let world = self.world();
+        let mut pause = idle;
         loop {
             world.sleep(pause.max(idle / 20).max(Duration::from_millis(10))).await;
-            let (now, mut due) = (world.mono(), Vec::new());
+            let now = world.mono();
+            let mut due = Vec::new();
             pause = idle;
             for tenure in (0..SLOTS).filter_map(|slot| self.tenure(slot)) {
                 due.extend(self.select(tenure.slot.number, |id, actor| {

@@ -46,8 +46,9 @@ pub(crate) fn asked(
     if matches!(request, Request::Method(_)) || cause == Some(Cause::Moved) {
         return;
     }
-    let (families, app, actor_type): (&Families, _, _) =
-        (metrics.families(), metrics.labels(), &Arc::<str>::from(actor_type));
+    let families: &Families = metrics.families();
+    let app = metrics.labels();
+    let actor_type = &Arc::<str>::from(actor_type);
     match (request, cause) {
         (Request::Reminder(..), _) => {
             families.reminders.of(app, [actor_type.into(), cause.is_none().into()]).add(1)

@@ -204,8 +204,9 @@ impl ActorType {
                     continue;
                 }
                 let place = Arc::clone(&tenure.hosting.firing).acquire_owned().await;
-                let (this, tenure, firing) =
-                    (Arc::clone(self), Arc::clone(tenure), Arc::clone(&firing));
+                let this = Arc::clone(self);
+                let tenure = Arc::clone(tenure);
+                let firing = Arc::clone(&firing);
                 self.shared.spawn("actor reminder", async move {
                     let entering = this.visit(&key.3).enter(
                         tenure,

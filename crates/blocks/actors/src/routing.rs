@@ -72,7 +72,8 @@ impl Actors {
         (member, peers): (String, Arc<dyn Peers>),
         lease: Duration,
     ) -> Self {
-        let (app, namespace) = (storage_name(namespace, app), namespace.to_owned());
+        let app = storage_name(namespace, app);
+        let namespace = namespace.to_owned();
         let shared = Arc::new(Shared {
             space,
             namespace,
@@ -159,11 +160,13 @@ impl Actors {
     }
 
     async fn route(&self, message: &Message) -> Result<Response, ActorError> {
-        let (world, slot) = (self.shared.world(), slot_of(&message.id));
+        let world = self.shared.world();
+        let slot = slot_of(&message.id);
         let mut pauses = PAUSES;
         let mut failed = None::<(Mono, Mono)>;
         loop {
-            let (began, mut wait) = (world.mono(), HOST_WAITS.1);
+            let began = world.mono();
+            let mut wait = HOST_WAITS.1;
             let result =
                 if self.hosted(&message.actor_type).is_some_and(|of| of.tenure(slot).is_some()) {
                     self.send(&self.shared.member, message).await
@@ -205,7 +208,8 @@ impl Actors {
         since: Option<Mono>,
         wait: &mut Duration,
     ) -> Result<Response, ActorError> {
-        let (world, actor_type) = (self.shared.world(), &message.actor_type);
+        let world = self.shared.world();
+        let actor_type = &message.actor_type;
         let owners = self.owners(actor_type, since).await.map_err(ActorError::of_store)?;
         let Some(member) = owners.by_slot.get(&slot_of(&message.id)) else {
             if owners.status.slots.is_empty() {
@@ -261,7 +265,8 @@ impl Actors {
         actor_type: &str,
         since: Option<Mono>,
     ) -> Result<Arc<Owners>, StoreFault> {
-        let (world, placement) = (self.shared.world(), self.placement(actor_type));
+        let world = self.shared.world();
+        let placement = self.placement(actor_type);
         let asked = world.mono();
         let mut known = placement.known.lock().await;
         if let Some((_, owners)) =
@@ -271,7 +276,8 @@ impl Actors {
         } else if world.mono().since(asked) > HOST_WAITS.0 {
             return Err(StoreFault::Elapsed);
         }
-        let (at, status) = (world.mono(), placement.slots.status().await?);
+        let at = world.mono();
+        let status = placement.slots.status().await?;
         let by_slot =
             status.slots.iter().filter_map(|it| Some((it.slot.slot, it.member.clone()?))).collect();
         Ok(Arc::clone(&known.insert((at, Arc::new(Owners { status, by_slot }))).1))

@@ -237,11 +237,13 @@ impl ActorType {
 
     /// Counts the active actors, and describes up to `limit` of them: those with the longest turns first.
     pub(crate) fn report(&self, limit: usize) -> Report {
-        let (mut report, mut idle, now) = (Report::default(), Vec::new(), self.world().mono());
+        let mut report = Report::default();
+        let mut idle = Vec::new();
+        let now = self.world().mono();
         for partition in &self.partitions {
             for (id, actor) in &locked(partition).actors {
-                let (waiting, timers) =
-                    (actor.busy.as_ref().map_or(0, |it| it.waiting), actor.timer_count());
+                let waiting = actor.busy.as_ref().map_or(0, |it| it.waiting);
+                let timers = actor.timer_count();
                 report.waiting += waiting;
                 report.timers += timers;
                 report.active += u32::from(actor.tenure.is_some());

@@ -71,7 +71,8 @@ impl Tenure {
         body: impl Fn(Tx) -> F,
     ) -> Result<Option<T>, StoreFault> {
         let (ownership, _stays) = self.ownership(id).await;
-        let (ownership, body) = (&ownership, &body);
+        let ownership = &ownership;
+        let body = &body;
         let owned = |tx: Tx| async move {
             if ownership.holds(&tx).await? { body(tx).await.map(Some) } else { Ok(None) }
         };
@@ -145,8 +146,9 @@ impl ActorType {
         self.partition(slot.number).tenure = Some(Arc::clone(&tenure));
 
         let retired = CancellationToken::new();
-        let (this, own, done) =
-            (Arc::clone(self), Arc::clone(&tenure), retired.clone().drop_guard());
+        let this = Arc::clone(self);
+        let own = Arc::clone(&tenure);
+        let done = retired.clone().drop_guard();
         self.shared.spawn("actors of a slot", async move {
             own.closed.cancelled().await;
             this.retire_all(&own).await;
@@ -215,7 +217,8 @@ impl ActorType {
             return;
         }
         let session = self.slots.open_session().await;
-        let (mut claims, turns) = (tenure.claims.write().await, running());
+        let mut claims = tenure.claims.write().await;
+        let turns = running();
         let until_ms = lasts.map(|it| self.shared.space.now().plus(it - HANDOVER_WAIT).0);
         let key = |id: &str| (self.stored.clone(), tenure.slot.number, id.to_owned());
         let body = async |tx: Tx| {
@@ -247,7 +250,8 @@ impl ActorType {
                 (Arc::clone(id), Ownership::Claim(key.clone(), committed.revision))
             }),
         );
-        let (this, tenure) = (Arc::clone(self), Arc::clone(tenure));
+        let this = Arc::clone(self);
+        let tenure = Arc::clone(tenure);
         self.shared.spawn("claims of actors", async move {
             let releases = made.iter().map(|(id, key)| async {
                 this.retire(id, &tenure).await;

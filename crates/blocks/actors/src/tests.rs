@@ -118,8 +118,10 @@ impl Shop {
     }
 
     fn host(&self, settings: TypeSettings) -> CancellationToken {
-        let (own, stop) = (self.own.upgrade().unwrap(), CancellationToken::new());
-        let (types, stopped) = ([(CART.0.to_owned(), settings)].into(), stop.clone());
+        let own = self.own.upgrade().unwrap();
+        let stop = CancellationToken::new();
+        let types = [(CART.0.to_owned(), settings)].into();
+        let stopped = stop.clone();
         self.actors.shared.spawn("host", async move {
             own.actors.host((Arc::clone(&own) as _, "here"), types, stopped).await
         });
@@ -221,7 +223,8 @@ async fn an_actor_is_reset_after_a_failed_write_and_an_uncertain_one_is_waited_f
     assert_eq!(shop.write(Ok(())).await, Err(Cause::NotActive));
     shop.ask("0").await.unwrap();
     for (is_uncertain, seconds) in [(false, 0), (true, 5)] {
-        let (world, _) = (shop.actors.shared.world(), shop.seen());
+        let world = shop.actors.shared.world();
+        drop(shop.seen());
         let start = world.mono();
         assert_eq!(
             (shop.write(Err(is_uncertain)).await, shop.ask("0").await),
@@ -298,12 +301,11 @@ async fn a_runtime_that_restarts_resets_the_actors_of_its_app_unless_that_is_new
 async fn a_turn_keeps_its_actor_for_the_drain_time() {
     for (drain, seconds, can_write) in [(None, 100, true), (Some(20 * SECOND), 20, false)] {
         let first = Shop::new(None);
-        let (stop, second) = (
-            first.host(TypeSettings { drain, ..TypeSettings::default() }),
-            Shop::new(Some(&first.actors.shared.space)),
-        );
+        let stop = first.host(TypeSettings { drain, ..TypeSettings::default() });
+        let second = Shop::new(Some(&first.actors.shared.space));
         first.ask("0").await.unwrap();
-        let (world, start) = (first.actors.shared.world(), first.actors.shared.world().mono());
+        let world = first.actors.shared.world();
+        let start = first.actors.shared.world().mono();
         let moving = async {
             stop.cancel();
             second.host(TypeSettings::default());
@@ -343,7 +345,8 @@ async fn a_turn_keeps_its_actor_for_the_drain_time() {
 #[tokio::test(start_paused = true)]
 async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_named() {
     let shop = Shop::new(None);
-    let (stop, running) = (shop.host(TypeSettings::default()), ["shop".to_owned()].into());
+    let stop = shop.host(TypeSettings::default());
+    let running = ["shop".to_owned()].into();
     let found = async || {
         let found = problems::problems(&shop.actors.shared.space, &Apps::default(), &running)
             .await
@@ -396,8 +399,8 @@ async fn times_count_as_one_only_if_they_are_over_a_second_late() {
 #[tokio::test(start_paused = true)]
 async fn a_type_that_no_app_hosts_is_refused_soon() {
     let shop = Shop::new(None);
-    let (start, error) =
-        (shop.actors.shared.world().mono(), shop.actors.call(CART, call("0")).await.unwrap_err());
+    let start = shop.actors.shared.world().mono();
+    let error = shop.actors.call(CART, call("0")).await.unwrap_err();
     assert!(
         error.text.contains("'Cart/7'")
             && shop.actors.shared.world().mono().since(start) < 6 * SECOND,
@@ -420,7 +423,8 @@ async fn a_reset_ends_the_timers_that_have_no_name_of_their_own() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_deactivation_is_waited_for_and_not_repeated() {
-    let (shop, stuck) = (Shop::started(TypeSettings::default()), ("Cart", "stuck"));
+    let shop = Shop::started(TypeSettings::default());
+    let stuck = ("Cart", "stuck");
     shop.actors.call(stuck, call("0")).await.unwrap();
     shop.actors.note_refused_write(stuck);
     let start = shop.actors.shared.world().mono();
@@ -444,7 +448,8 @@ async fn a_deactivation_that_hangs_is_given_up_after_ten_minutes_and_tried_again
 
 #[tokio::test(start_paused = true)]
 async fn an_app_that_closes_the_connection_for_unknown_methods_keeps_its_actors() {
-    let (shop, curt) = (Shop::started(TypeSettings::default()), ("Cart", "curt"));
+    let shop = Shop::started(TypeSettings::default());
+    let curt = ("Cart", "curt");
     shop.actors.call(curt, call("crash")).await.unwrap_err();
     shop.actors.call(curt, call("0")).await.unwrap();
     assert_eq!(shop.seen(), "crash outrigger-activate outrigger-activate deactivate 0");

@@ -98,10 +98,8 @@ impl ActorType {
                 {
                     return Err(Cause::Claimed.because(&claim.member));
                 }
-                let (what, wait) = (
-                    format!("the method {}", call.method),
-                    Wait::Behind(Duration::from_millis(call.patience_ms)),
-                );
+                let what = format!("the method {}", call.method);
+                let wait = Wait::Behind(Duration::from_millis(call.patience_ms));
                 visit.enter(tenure, (what, &call.chain), wait).await?
             }
         };
@@ -174,8 +172,8 @@ impl Visit {
         (what, chain): (String, &str),
         wait: Wait,
     ) -> Result<Turn, ActorError> {
-        let (world, lock) =
-            (self.of.world(), self.with(|actor| Arc::clone(&actor.busy().turn_lock)));
+        let world = self.of.world();
+        let lock = self.with(|actor| Arc::clone(&actor.busy().turn_lock));
         let lock = match Arc::clone(&lock).try_lock_owned() {
             Ok(lock) if tenure.inherited(&self.id).is_none() => lock,
             free => {
@@ -189,8 +187,8 @@ impl Visit {
         } else {
             chain.to_owned()
         };
-        let (since, open_to) =
-            (world.mono(), if is_reentrant { chain.clone() } else { String::new() });
+        let since = world.mono();
+        let open_to = if is_reentrant { chain.clone() } else { String::new() };
         // Under the lock of the table, so that a handover sees every turn that has begun.
         self.with(|actor| {
             let is_late = tenure.closed.is_cancelled();
@@ -310,7 +308,9 @@ impl Turn {
 
     /// Makes a request that belongs to a deactivation. An error of the app still shows that it has handled the request.
     async fn ask_for_reset(&self, request: Request<'_>) -> Result<(), ActorError> {
-        let (world, r#type, id) = (self.shared().world(), &self.visit.of.name, &*self.visit.id);
+        let world = self.shared().world();
+        let r#type = &self.visit.of.name;
+        let id = &*self.visit.id;
         match within(world, Deadline::after(world, ABANDONED_FOR), self.ask(request)).await {
             Ok(Err(error)) if error.cause() != Cause::Failed => Err(error),
             Ok(_) => Ok(()),
@@ -346,7 +346,8 @@ impl Turn {
     }
 
     async fn reset(&self, is_moving: bool) -> Result<(), ActorError> {
-        let (r#type, id) = (&self.visit.of.name, &*self.visit.id);
+        let r#type = &self.visit.of.name;
+        let id = &*self.visit.id;
         let mut result = if self.is_confirmed() { Ok(()) } else { self.probe().await };
         self.visit.with(|actor| actor.tenure = None);
         if result.is_ok() {
@@ -371,7 +372,8 @@ impl Turn {
 
     async fn ask(&self, request: Request<'_>) -> Result<Reply, ActorError> {
         let _in_flight = InFlight::new(self.shared().world(), "a turn of an actor");
-        let (Visit { of, id, .. }, doubts) = (&self.visit, &self.shared().doubts);
+        let Visit { of, id, .. } = &self.visit;
+        let doubts = &self.shared().doubts;
         let before = doubts.load(Relaxed);
         self.is_unanswered.store(true, Relaxed);
         let result = self.tenure.hosting.app.call((&of.name, id), request, &self.chain).await;

@@ -157,7 +157,8 @@ impl Root {
 
     /// The absolute paths of all files below a folder, as a JSON array.
     fn list(&self, name: &str) -> io::Result<Bytes> {
-        let (mut files, mut folders) = (Vec::new(), vec![PathBuf::from(name)]);
+        let mut files = Vec::new();
+        let mut folders = vec![PathBuf::from(name)];
         while let Some(folder) = folders.pop() {
             let ResolvedPath { folder: parent, name, relative } =
                 self.locate(&folder.to_string_lossy(), false)?;
@@ -186,7 +187,9 @@ impl Root {
     /// Resolves `name` from the root. With `make`, missing parent folders are created.
     fn locate(&self, name: &str, make: bool) -> io::Result<ResolvedPath> {
         let mut left: VecDeque<OsString> = parts(Path::new(name)).collect();
-        let (mut open, mut relative, mut links) = (Vec::<OwnedFd>::new(), PathBuf::new(), 0);
+        let mut open = Vec::<OwnedFd>::new();
+        let mut relative = PathBuf::new();
+        let mut links = 0;
         while let Some(part) = left.pop_front() {
             if part == ".." {
                 open.pop();
@@ -348,7 +351,8 @@ mod tests {
     #[tokio::test]
     async fn nothing_outside_is_touched() {
         let files = Files::new();
-        let (root, outside) = (&files.root().path, files.outside());
+        let root = &files.root().path;
+        let outside = files.outside();
         symlink(outside, root.join("up")).unwrap();
         symlink("../secret", root.join("link")).unwrap();
         symlink("loop", root.join("loop")).unwrap();

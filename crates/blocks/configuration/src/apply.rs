@@ -73,7 +73,8 @@ impl Store {
         if signature.author.len().max(signature.note.len()) > NOTE_BYTES_MAX {
             return Err(ApplyError::NoteTooLong);
         }
-        let (mut seen, mut sum) = (BTreeSet::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut sum = 0;
         for Change { key, action, .. } in changes {
             self.current_key(key)?;
             if !seen.insert(key) {

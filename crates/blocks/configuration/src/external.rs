@@ -124,7 +124,8 @@ impl AnyStore {
             Err(GetError::AnswerTooLarge) if keys.is_empty() => BTreeMap::new(),
             seen => seen?,
         };
-        let (keys, watch) = (keys.to_vec(), Some(watch));
+        let keys = keys.to_vec();
+        let watch = Some(watch);
         let follower = ExternalFollower { store, world, keys, watch, seen, to_read: None };
         Ok(AnyFollower::External(Box::new(follower)))
     }
@@ -180,7 +181,8 @@ impl AnyFollower {
                 Self::Embedded(Box::new(follower))
             }
             AnyStore::External { store, world } => {
-                let (watch, to_read) = (None, None);
+                let watch = None;
+                let to_read = None;
                 Self::External(Box::new(ExternalFollower {
                     store,
                     world,

@@ -53,7 +53,8 @@ impl Store {
     pub fn follow_from_nothing(&self, keys: &[String]) -> Follower {
         // Watch before reading, so that a change during the read is not missed.
         let watch = self.space().watch(self.range());
-        let (store, keys) = (self.clone(), keys.to_vec());
+        let store = self.clone();
+        let keys = keys.to_vec();
         Follower { store, keys, watch, seen: BTreeMap::new(), read: None, has_unread: true }
     }
 }
@@ -110,8 +111,11 @@ impl Follower {
             (self.read, self.has_unread) = (Some(position), false);
             return Ok(BTreeMap::new());
         }
-        let (seen, mut changed) = (&self.seen, BTreeMap::new());
-        let (mut reported, mut present, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let seen = &self.seen;
+        let mut changed = BTreeMap::new();
+        let mut reported = Vec::new();
+        let mut present = Vec::new();
+        let mut bytes = 0;
         let complete = self.store.visit(&keys, |key, current| {
             let CurrentVersion { version, revision, bytes: size } = current;
             // The deletion of a key whose value was never reported is not reported either.

@@ -132,7 +132,8 @@ fn bytes(key: &str, version: &Version) -> usize {
 /// Keeps `shared` current, until the store is too large.
 async fn copy(store: Store, shared: SharedValues) {
     let read_all = || async {
-        let (mut follower, mut values) = (store.follow_from_nothing(&[]), Values::default());
+        let mut follower = store.follow_from_nothing(&[]);
+        let mut values = Values::default();
         while follower.has_unread() {
             if !values.apply(follower.read_changes().await?, &follower) {
                 return Ok(None);

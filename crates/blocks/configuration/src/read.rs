@@ -76,7 +76,8 @@ impl Store {
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         for (key, stored) in keys.iter().zip(&stored) {
             let Some(value) = snapshot.get(stored).await? else { continue };
-            let (revision, bytes) = (value.revision, value.bytes.len());
+            let revision = value.revision;
+            let bytes = value.bytes.len();
             if !each(key.clone(), self.observed(CURRENT.decode(value.bytes)?, revision, bytes)) {
                 return Ok(false);
             }

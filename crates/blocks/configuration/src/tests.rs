@@ -228,7 +228,8 @@ async fn versions_are_stamped_and_advance_the_readers_clock() {
         let world: Arc<dyn World> = world.clone();
         Store::new(Space::new(space.clone(), world), "test")
     };
-    let (here, there) = (SimWorld::new(1), SimWorld::new(2));
+    let here = SimWorld::new(1);
+    let there = SimWorld::new(2);
     let made = apply(&at(&here), &[Change::set("a", "1")]).await.unwrap();
     let stamp = made["a"].stamp;
     assert_eq!(here.hybrid().unwrap().last(), stamp);
@@ -283,7 +284,8 @@ proptest! {
         runtime.block_on(async {
             let store = fresh();
             let mut follower = store.follow(&[]).await.unwrap();
-            let (mut known, mut model) = (BTreeMap::new(), BTreeMap::new());
+            let mut known = BTreeMap::new();
+            let mut model = BTreeMap::new();
             for step in steps.into_iter().chain([Step::Apply(vec![(9, Some(1))]), Step::Poll]) {
                 match step {
                     Step::Apply(changes) => {

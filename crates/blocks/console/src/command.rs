@@ -78,8 +78,8 @@ impl Commands for Command {
         match args.subcommand {
             None => open(args.app_id.as_deref(), args.print, &context).await?,
             Some(ConsoleCommand::Token { name, role, lifetime, revoke, client_args, .. }) => {
-                let (client, format) =
-                    (client_args.runtime.client(&context)?, client_args.output.format());
+                let client = client_args.runtime.client(&context)?;
+                let format = client_args.output.format();
                 match name {
                     None => {
                         let tokens =

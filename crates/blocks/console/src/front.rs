@@ -72,7 +72,8 @@ impl Console {
     /// Makes the token for the person who has started the process. It is not stored, so it also works without the store. Only
     /// the first call returns one.
     pub fn terminal_token(&self, world: &dyn World) -> Option<String> {
-        let (secret, now) = (new_secret()?, world.wall());
+        let secret = new_secret()?;
+        let now = world.wall();
         let token = Token::new("terminal", Role::Write, now.0, now.plus(TERMINAL_TOKEN_TIME).0);
         self.terminal.set((hash(&secret), token)).ok().map(|()| secret)
     }
@@ -113,7 +114,8 @@ impl Console {
             .ok_or_else(|| Fault::new(&catalogue::NO_RUNTIME, "this runtime is stopping"))?;
         let token = self.authenticate(host, head).await?;
         if rest == "session" {
-            let (version, trace_url) = (env!("CARGO_PKG_VERSION"), &self.options.trace_url);
+            let version = env!("CARGO_PKG_VERSION");
+            let trace_url = &self.options.trace_url;
             return json(
                 &serde_json::json!({ "name": token.name, "role": token.role(), "version": version, "traceUrl": trace_url }),
             );
@@ -122,7 +124,8 @@ impl Console {
         let (app, route_path) = rest.split_at(rest.find('/').ok_or_else(not_found)?);
         let (route, role) = console_route(host, &head.method, route_path).ok_or_else(not_found)?;
         if token.role() < role {
-            let (has, needs) = (serde_json::json!(token.role()), serde_json::json!(role));
+            let has = serde_json::json!(token.role());
+            let needs = serde_json::json!(role);
             let message = format!(
                 "{} needs the role {needs}, and the token of {} has {has}",
                 route.name, token.name

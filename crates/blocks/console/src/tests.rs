@@ -19,7 +19,8 @@ fn space() -> Space {
 #[tokio::test(start_paused = true)]
 async fn a_token_works_until_it_expires_or_is_revoked() {
     let tokens = Tokens::new(space());
-    let (world, now) = (&**tokens.space.world(), tokens.space.now().0);
+    let world = &**tokens.space.world();
+    let now = tokens.space.now().0;
     let deadline = Deadline::after(world, Duration::from_secs(600));
     let [ann, bob, unknown] = [(); 3].map(|()| new_secret().unwrap());
     for (secret, name) in [(&ann, "ann"), (&bob, "bob")] {

@@ -84,7 +84,8 @@ pub fn seal(
     cipher: Cipher,
     key_name: &str,
 ) -> Result<(Bytes, Segments), CryptoError> {
-    let (mut data_key, mut prefix) = ([0; KEY_BYTES], [0; PREFIX_BYTES]);
+    let mut data_key = [0; KEY_BYTES];
+    let mut prefix = [0; PREFIX_BYTES];
     rand::fill(&mut data_key)
         .and_then(|()| rand::fill(&mut prefix))
         .map_err(|_| CryptoError::Cipher)?;
@@ -272,7 +273,8 @@ impl fmt::Debug for Segments {
 }
 
 fn derived(data_key: &[u8], salt: &[u8], info: &[u8]) -> Result<[u8; KEY_BYTES], CryptoError> {
-    let (mut key, extracted) = ([0; KEY_BYTES], Salt::new(HKDF_SHA256, salt).extract(data_key));
+    let mut key = [0; KEY_BYTES];
+    let extracted = Salt::new(HKDF_SHA256, salt).extract(data_key);
     let filled = extracted.expand(&[info], HKDF_SHA256).and_then(|derived| derived.fill(&mut key));
     filled.map(|()| key).map_err(|_| CryptoError::Cipher)
 }

@@ -28,7 +28,8 @@ impl KeyFolder {
 
 impl Keys for KeyFolder {
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Key, CryptoError>> {
-        let (name, folder) = (name.to_owned(), self.0.clone());
+        let name = name.to_owned();
+        let folder = self.0.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let missing = |reason: &str| CryptoError::Key(format!("the key {name:?} {reason}"));
             if name.contains("..") {

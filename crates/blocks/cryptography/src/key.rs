@@ -127,7 +127,8 @@ impl Key {
         let key = match jwk.kty.as_str() {
             "oct" => Self::of(Material::Secret(number(&jwk.k)?)),
             "RSA" if jwk.d.is_empty() => {
-                let (n, e) = (number(&jwk.n)?, number(&jwk.e)?);
+                let n = number(&jwk.n)?;
+                let e = number(&jwk.e)?;
                 Self::public(&rsa_der::public(&rsa_der::numbers([&*n, &*e])))?
             }
             "RSA" => {

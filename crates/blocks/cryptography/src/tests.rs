@@ -43,7 +43,8 @@ fn decrypted(
 ) -> (Vec<u8>, Result<(), CryptoError>) {
     let mut plain = Vec::new();
     let mut work = || {
-        let (mut pieces, mut start) = (document.chunks(step), BytesMut::new());
+        let mut pieces = document.chunks(step);
+        let mut start = BytesMut::new();
         let head = loop {
             if let Some(head) = Head::take(FORMAT, &mut start)? {
                 break head;
@@ -83,7 +84,9 @@ fn documents_of_the_reference_implementation_decrypt() {
 
 #[test]
 fn every_length_round_trips() {
-    let (secret, public, private) = (key("secret.key"), key("public.pem"), key("private.pem"));
+    let secret = key("secret.key");
+    let public = key("public.pem");
+    let private = key("private.pem");
     for length in [0, 1, SEGMENT - 1, SEGMENT, SEGMENT + 1, 2 * SEGMENT, 200_000] {
         let plain = letters(length);
         for cipher in [Cipher::AesGcm, Cipher::ChaCha20Poly1305] {
@@ -99,7 +102,8 @@ fn every_length_round_trips() {
 
 #[test]
 fn tampering_or_truncation_yields_whole_segments_and_an_error() {
-    let (secret, plain) = (key("secret.key"), letters(2 * SEGMENT + 100));
+    let secret = key("secret.key");
+    let plain = letters(2 * SEGMENT + 100);
     let document = encrypted(&plain, &secret, Wrapping::Aes, Cipher::AesGcm);
     let head = document.len() - plain.len() - 3 * 16;
     let fails = |document: &[u8], what: &str| {

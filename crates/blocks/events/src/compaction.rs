@@ -35,7 +35,8 @@ pub(crate) async fn keep_newest(
     let newest: BTreeMap<&str, usize> = keyed.collect();
     let rows: Vec<Bytes> = newest.keys().map(|key| row(names, key)).collect();
     let before = snapshot.get_many(&rows).await?;
-    let (mut writes, mut staying) = (Vec::new(), BTreeSet::new());
+    let mut writes = Vec::new();
+    let mut staying = BTreeSet::new();
     for ((index, row), before) in newest.into_values().zip(rows).zip(before) {
         let removes = Message::decode_record(leaving[index].value.bytes.clone())
             .is_ok_and(|message| message.removes);

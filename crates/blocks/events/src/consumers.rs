@@ -290,7 +290,8 @@ pub(crate) struct ReadyMessages {
 
 impl Consumers {
     pub(crate) fn join(&mut self, subscriber: Arc<Subscriber>) {
-        let (leaving, uncommitted) = (None, Vec::new());
+        let leaving = None;
+        let uncommitted = Vec::new();
         self.entries.push(Entry {
             subscriber,
             in_flight: 0,
@@ -596,7 +597,8 @@ mod tests {
 
     #[test]
     fn consumers_take_turns_within_their_credit() {
-        let (one, two) = (subscriber(3, None), subscriber(1, None));
+        let one = subscriber(3, None);
+        let two = subscriber(1, None);
         let mut consumers = Consumers::default();
         consumers.join(Arc::clone(&one));
         consumers.join(Arc::clone(&two));

@@ -72,14 +72,19 @@ impl Notes {
     /// Removes the notes from `metadata` and returns them; `None` if there are none.
     pub(crate) fn take(metadata: &mut BTreeMap<String, String>) -> Option<Self> {
         let mut text = |name| metadata.remove(name);
-        let (topic, group, event) = (text(TOPIC)?, text(GROUP)?, text(ID)?);
-        let (cause, reason) = (text(CAUSE)?, text(REASON).unwrap_or_default());
+        let topic = text(TOPIC)?;
+        let group = text(GROUP)?;
+        let event = text(ID)?;
+        let cause = text(CAUSE)?;
+        let reason = text(REASON).unwrap_or_default();
         let mut number = |name| text(name).and_then(|text| text.parse().ok());
-        let (at, first_at) = (number(TIME).unwrap_or_default(), number(FIRST_TIME));
+        let at = number(TIME).unwrap_or_default();
+        let first_at = number(FIRST_TIME);
         let attempts = number(ATTEMPTS).unwrap_or_default();
         let first_reason = text(FIRST_REASON).unwrap_or_else(|| reason.clone());
         let attempts = u32::try_from(attempts).unwrap_or(u32::MAX);
-        let (at, first_at) = (Wall(at), first_at.map(Wall));
+        let at = Wall(at);
+        let first_at = first_at.map(Wall);
         Some(Self { cause, reason, first_reason, first_at, topic, group, event, attempts, at })
     }
 }
@@ -242,7 +247,8 @@ mod tests {
         let message =
             Message { data: vec![1; MESSAGE_BYTES_MAX - 16].into(), ..Message::default() };
         let value = message.encode_record();
-        let (name, reason) = ("n".repeat(NAME_BYTES_MAX), "\u{fc}".repeat(REASON_BYTES_MAX));
+        let name = "n".repeat(NAME_BYTES_MAX);
+        let reason = "\u{fc}".repeat(REASON_BYTES_MAX);
         let letter = write(&value, provenance(Cause::Exhausted, &reason, &name), Wall(u64::MAX));
         assert!(letter.len() <= value.len() + NOTES_BYTES_MAX);
         // A second move replaces the notes instead of adding to them.

@@ -301,7 +301,8 @@ impl Broker {
         let space = &self.shared.space;
         let now = space.world().wall();
         let body = async |tx: Tx| {
-            let (mut moved, mut stayed) = (0, 0);
+            let mut moved = 0;
+            let mut stayed = 0;
             let trim = tx.get_raw(&keys.trim).await?;
             let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose()?;
             let mut trim = trim.unwrap_or_default();
@@ -349,7 +350,8 @@ impl Broker {
                 moved += 1;
             }
             if trim.weight != weight {
-                let (key, value) = (keys.trim.clone(), trim.encode_record());
+                let key = keys.trim.clone();
+                let value = trim.encode_record();
                 tx.write(Write::Put { key, value, expires_at: None });
             }
             if *action == DeadLetterAction::Discard {

@@ -252,9 +252,12 @@ impl Names {
         envelope.set_text("topic", origin.topic);
         envelope.set_text("pubsubname", origin.broker);
         // Keep the event's own trace context: ours would take it out of its trace.
-        let (traced, own) = (envelope.has("traceparent"), envelope.text("traceparent"));
-        let (parent, state) = (origin.trace_parent, origin.trace_state);
-        let (time, expiration) = (rfc3339(origin.time), origin.expires_at.map(rfc3339));
+        let traced = envelope.has("traceparent");
+        let own = envelope.text("traceparent");
+        let parent = origin.trace_parent;
+        let state = origin.trace_state;
+        let time = rfc3339(origin.time);
+        let expiration = origin.expires_at.map(rfc3339);
         for (name, text) in [
             ("id", Some(origin.id)),
             ("source", Some(self.source(origin))),

@@ -49,8 +49,8 @@ impl Broker {
     ) -> Result<Vec<Write>, PublishError> {
         let world = &**self.space().world();
         let plain = |it| NewMessage { expires_at: None, not_before: None, once: None, ..it };
-        let (messages, now) =
-            (messages.into_iter().map(plain).collect(), logical::stamp(world, world.wall()));
+        let messages = messages.into_iter().map(plain).collect();
+        let now = logical::stamp(world, world.wall());
         let mut prepared =
             Prepared::new(self.name(), topic, None, messages, (now, false), |_| None)?;
         let writes = std::mem::take(&mut prepared.writes);
@@ -89,7 +89,8 @@ impl Broker {
         topic: &str,
         stamps: &[Stamp],
     ) -> Result<Vec<Delivery>, StoreFault> {
-        let (prefix, topic) = (TopicKeys::new(self.name(), topic).messages, Arc::from(topic));
+        let prefix = TopicKeys::new(self.name(), topic).messages;
+        let topic = Arc::from(topic);
         let keys: Vec<_> = stamps.iter().map(|stamp| stamped(&prefix, *stamp)).collect();
         let read = |(stamp, value): (&Stamp, Option<outrigger_keyspace::Value>)| {
             let missing = || {
@@ -152,7 +153,8 @@ impl Broker {
         stamp: Stamp,
         deadline: Deadline,
     ) -> Result<Handling, StoreFault> {
-        let (space, keys) = (self.space(), GroupKeys::new(self.name(), topic, group));
+        let space = self.space();
+        let keys = GroupKeys::new(self.name(), topic, group);
         let wanted = [keys.cursor, stamped(&keys.attempts, stamp)];
         let [mut moves, mut retries] = wanted.clone().map(|key| space.watch(KeyRange::prefix(key)));
         loop {

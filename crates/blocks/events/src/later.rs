@@ -104,7 +104,8 @@ impl Delayed {
     /// Moves due messages until it is stopped. `writes` stores a batch of them, each with its topic, in their next place.
     pub(crate) async fn run(&self, writes: impl Fn(Vec<(String, Message)>) -> Vec<Write>) {
         let moving = async {
-            let (world, prefix) = (&**self.space.world(), (self.name.clone(),));
+            let world = &**self.space.world();
+            let prefix = (self.name.clone(),);
             let mut timers = Timers::new(&self.space, &LATER, &prefix, TimeUnit::Millis);
             loop {
                 timers.due(Limit { rows: 1, ..BATCH }, |_| false).await;
@@ -128,7 +129,8 @@ impl Delayed {
     ) -> Result<(), TransactError<StoreFault>> {
         let mut due = self.due(self.space.world().wall());
         let page = tx.scan(&due, BATCH.rows, Direction::Forward).await?;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for entry in page.entries {
             if bytes > BATCH.bytes {
                 break;
@@ -153,7 +155,8 @@ impl Delayed {
 
     /// Takes over the overdue messages under the name `unscoped` that may be of any namespace, until it is stopped.
     pub(crate) async fn adopt(&self, unscoped: &str) {
-        let (from, world) = (Self::new(self.space.clone(), unscoped), &**self.space.world());
+        let from = Self::new(self.space.clone(), unscoped);
+        let world = &**self.space.world();
         loop {
             let pause = until_done(world, "delayed messages", || {
                 self.adopt_overdue(&from, |it| !it.is_scoped)
@@ -212,7 +215,8 @@ impl Delayed {
 
     async fn follow_first_due(&self) {
         let prefix = (self.name.clone(),);
-        let (later, outgoing) = (LATER.range(&prefix), OUTGOING.range(&prefix));
+        let later = LATER.range(&prefix);
+        let outgoing = OUTGOING.range(&prefix);
         let mut changes = [&later, &outgoing].map(|range| self.space.watch(range.clone()));
         let first_due = || async {
             let snapshot = self.space.snapshot(Level::Linearizable).await?;
@@ -237,7 +241,8 @@ impl Delayed {
 
     /// Waits until a message is due within `lead`, or with `is_any` false until none is.
     pub(crate) async fn until_due_within(&self, lead: Duration, is_any: bool) {
-        let (world, mut changes) = (self.space.world(), self.first_due.subscribe());
+        let world = self.space.world();
+        let mut changes = self.first_due.subscribe();
         loop {
             let due = changes.borrow_and_update().unwrap_or(NEVER);
             let wait = due.since(world.wall()).saturating_sub(lead);
@@ -333,7 +338,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 fn append(shared: &Shared, batch: Vec<(String, Message)>) -> Vec<Write> {
     let world = &**shared.space.world();
     let now = logical::stamp(world, world.wall());
-    let (mut topics, mut writes) = (BTreeMap::new(), Vec::new());
+    let mut topics = BTreeMap::new();
+    let mut writes = Vec::new();
     for (topic, mut message) in batch.into_iter().filter(|(topic, _)| shared.keeps(topic)) {
         // The retention of a topic without groups counts from this time.
         message.published_at_ms = now.wall().0;

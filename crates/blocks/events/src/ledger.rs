@@ -208,7 +208,9 @@ impl Ledger {
                 self.cursor_dirty = true;
                 continue;
             }
-            let (failed, deferred, since) = (0, None, now);
+            let failed = 0;
+            let deferred = None;
+            let since = now;
             let urgent = is_urgent(&value);
             self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
         }
@@ -391,7 +393,8 @@ impl Ledger {
 
     /// Queues the list of the group's members for the next commit.
     pub(crate) fn set_members(&mut self, members: &Members) {
-        let (key, value) = (self.keys.members.clone(), members.encode_record());
+        let key = self.keys.members.clone();
+        let value = members.encode_record();
         self.push_light(vec![Write::Put { key, value, expires_at: None }], None);
     }
 
@@ -410,7 +413,8 @@ impl Ledger {
     pub(crate) fn plan(&mut self, room: bool, limit: usize) -> Plan {
         let mut plan = Plan { covers: self.verdict_count, makes_room: true, ..Plan::default() };
         // On copies: the messages of the changes are settled only if the commit succeeds.
-        let (mut settled, mut count) = (self.settled.clone(), self.settled_count);
+        let mut settled = self.settled.clone();
+        let mut count = self.settled_count;
         let mut unread: Vec<Span> = self.restored.iter().copied().collect();
         if let Some(changes) = &mut self.changes {
             changes.take(room, limit, &mut plan);
@@ -432,7 +436,8 @@ impl Ledger {
             let runs = pack(floor, spans);
             let cursor =
                 Cursor { floor: floor.into(), runs, settled: count, ..self.spill_summary() };
-            let (key, value) = (self.keys.cursor.clone(), cursor.encode_record());
+            let key = self.keys.cursor.clone();
+            let value = cursor.encode_record();
             plan.writes.push(Write::Put { key, value, expires_at: None });
         }
         plan

@@ -66,7 +66,8 @@ async fn write(
         None => Ok(None),
     });
     let known = try_join_all(known).await?;
-    let (mut places, mut writes) = (Vec::with_capacity(keys.len()), Vec::new());
+    let mut places = Vec::with_capacity(keys.len());
+    let mut writes = Vec::new();
     let mut seen = HashMap::new();
     for (((write, once), key), known) in
         prepared.writes.iter().zip(&prepared.ids).zip(keys).zip(known)

@@ -194,8 +194,11 @@ impl Prepared {
             return Err(PublishError::BulkTooMany { count: messages.len() });
         }
         let keys = known.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
-        let (mut writes, mut ids) = (Vec::with_capacity(messages.len() + 2), Vec::new());
-        let (mut bytes, mut any_urgent, mut uploads) = (0, false, Vec::new());
+        let mut writes = Vec::with_capacity(messages.len() + 2);
+        let mut ids = Vec::new();
+        let mut bytes = 0;
+        let mut any_urgent = false;
+        let mut uploads = Vec::new();
         for (index, mut message) in messages.into_iter().enumerate() {
             let id = message.once.as_ref().map_or("", |once| &once.id);
             for (what, text) in [("key", &*message.key), ("id", id)] {

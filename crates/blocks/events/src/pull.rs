@@ -215,7 +215,8 @@ impl Puller {
             state.update_limit();
         }
         if joined.replace(Arc::clone(&handle)).is_none() {
-            let (puller, world) = (Arc::downgrade(self), Arc::clone(&self.leases.world));
+            let puller = Arc::downgrade(self);
+            let world = Arc::clone(&self.leases.world);
             let leaving = async move {
                 loop {
                     world.sleep(IDLE_TIMEOUT).await;

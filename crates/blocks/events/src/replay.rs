@@ -149,7 +149,8 @@ impl Broker {
     ) -> Result<Replayed, GroupError> {
         check_name("topic", topic)?;
         check_name("group", group)?;
-        let (shared, space) = (&self.shared, &self.shared.space);
+        let shared = &self.shared;
+        let space = &self.shared.space;
         let of_topic = TopicKeys::new(&shared.name, topic);
         let of_group = GroupKeys::new(&shared.name, topic, group);
         let (floor, offset) = loop {

@@ -38,7 +38,8 @@ impl Shared {
     ) -> Result<SubscriptionHandle, SubscribeError> {
         let mut pauses = HELD_PAUSES;
         loop {
-            let (consumer, survivor) = (Arc::clone(unsettled) as _, Arc::clone(unsettled) as _);
+            let consumer = Arc::clone(unsettled) as _;
+            let survivor = Arc::clone(unsettled) as _;
             let subscriber = self.subscriber(options.clone(), consumer, Some(survivor));
             let refused = match self.join_holder(Arc::clone(&subscriber), unsettled).await? {
                 Holder::Joined(handle) => return Ok(handle),
@@ -73,7 +74,8 @@ impl Shared {
         let Some(held) = Held::by_another(claim.as_ref(), peers.own()) else {
             return Ok(Holder::Free(None));
         };
-        let (joining, unsettled) = (Arc::clone(&subscriber), Arc::clone(unsettled));
+        let joining = Arc::clone(&subscriber);
+        let unsettled = Arc::clone(unsettled);
         Ok(match member::join(peers, &held, &self.name, joining, unsettled, &self.space).await {
             Ok(handle) => Holder::Joined(handle),
             Err(Refused::NotThere(reason)) => {
@@ -141,7 +143,8 @@ fn join(
         drop(running.commands.send(command));
         return Some(running.commands.clone());
     }
-    let ((commands, inbox), counters) = (commands(), Arc::<Counters>::default());
+    let (commands, inbox) = commands();
+    let counters = Arc::<Counters>::default();
     let app = match &command {
         Command::Join { subscriber, .. } => subscriber.options.app.clone(),
         _ => String::new(),

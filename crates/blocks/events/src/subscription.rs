@@ -217,7 +217,8 @@ impl SubscriptionHandle {
 
     /// [`SubscriptionHandle::stop`] for a handle that is shared.
     pub(crate) async fn drain(&self, grace: Duration) -> Left {
-        let (world, mut left) = (&*self.world, self.leave());
+        let world = &*self.world;
+        let mut left = self.leave();
         let mut answer = within(world, Deadline::after(world, grace), &mut left).await;
         if answer.is_err() {
             self.take_back();

@@ -351,8 +351,9 @@ async fn count(
         let namespace = message.metadata.remove(NAMESPACE);
         let letters =
             by_group.entry((namespace.clone(), notes.group.clone())).or_insert_with(|| {
-                let (broker, topic, newest) =
-                    (broker.to_owned(), topic.to_owned(), Notes::default());
+                let broker = broker.to_owned();
+                let topic = topic.to_owned();
+                let newest = Notes::default();
                 DeadLetters {
                     broker,
                     topic,

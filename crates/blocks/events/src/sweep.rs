@@ -53,7 +53,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut next_round = world.sleep(settings.sweep_pause);
     // Requests from before this line signal nothing; the first round takes them.
     let mut requested = shared.to_sweep.subscribe();
-    let (mut left, mut rest) = (None, world.sleep(Duration::ZERO));
+    let mut left = None;
+    let mut rest = world.sleep(Duration::ZERO);
     loop {
         let mut is_round = false;
         tokio::select! {
@@ -368,7 +369,8 @@ async fn delete_front(
     trim: &mut Trim,
 ) -> Result<Vec<Write>, StoreError> {
     let Some(last) = leaving.last() else { return Ok(Vec::new()) };
-    let (floor, last) = (Stamp::from(trim.floor), stamp_of(&last.key)?);
+    let floor = Stamp::from(trim.floor);
+    let last = stamp_of(&last.key)?;
     let urgent = keys.urgent_through(last);
     let any_urgent = !snapshot.scan(&urgent, 1, Direction::Forward).await?.entries.is_empty();
     let mut writes = Vec::new();

@@ -183,7 +183,8 @@ pub(crate) struct TopicKeys {
 
 impl TopicKeys {
     pub(crate) fn new(broker: &str, topic: &str) -> Self {
-        let (broker, topic) = (broker.to_owned(), topic.to_owned());
+        let broker = broker.to_owned();
+        let topic = topic.to_owned();
         let pair = (broker, topic);
         let partition = (pair.0.clone(), pair.1.clone(), PARTITION);
         Self {
@@ -245,7 +246,9 @@ pub(crate) struct GroupKeys {
 
 impl GroupKeys {
     pub(crate) fn new(broker: &str, topic: &str, group: &str) -> Self {
-        let (broker, topic, group) = (broker.to_owned(), topic.to_owned(), group.to_owned());
+        let broker = broker.to_owned();
+        let topic = topic.to_owned();
+        let group = group.to_owned();
         let whole = (broker.clone(), topic.clone(), PARTITION, group.clone());
         Self {
             group: GROUPS.key(&(broker, topic, group)),

@@ -172,7 +172,8 @@ impl Forward<'_> {
     }
 
     pub(crate) fn timeouts(&self, is_stream: bool) -> Timeouts {
-        let (host, spec) = (self.x.host, &self.rule.spec);
+        let host = self.x.host;
+        let spec = &self.rule.spec;
         let mut timeouts = Timeouts::stream(host.settings.stream_idle_timeout);
         if let Some(time) = spec.timeout.filter(|it| !it.is_zero()) {
             timeouts = timeouts.end_by(Deadline::after(&*host.world, time));
@@ -206,7 +207,8 @@ impl Forward<'_> {
         &'a self,
         call: OutsideCall<'a>,
     ) -> impl Future<Output = Result<Reply, Refusal>> + use<'a> {
-        let (host, trace) = (self.x.host, &self.x.trace);
+        let host = self.x.host;
+        let trace = &self.x.trace;
         async move {
             if is_of_runtime(call.path) {
                 return Err(Refusal::no_route());
@@ -223,8 +225,8 @@ impl Forward<'_> {
     }
 
     async fn upgrade(self, upgrading: Upgrading) -> Result<Reply, Refusal> {
-        let (protocol, mut headers) =
-            (HeaderValue::from_static("websocket"), std::mem::take(&mut self.head.headers));
+        let protocol = HeaderValue::from_static("websocket");
+        let mut headers = std::mem::take(&mut self.head.headers);
         headers.insert(marks::UPGRADE, protocol.clone());
         let (mut received, frames) = later_body();
         let wait = [self.rule.spec.backend_timeout, self.rule.spec.timeout]

@@ -74,8 +74,9 @@ impl Block for GatewayBlock {
             let previous =
                 current.lock().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(gateway));
             if previous.is_none() {
-                let (keys, own, stop) =
-                    (Keys::of(host).ok().cloned(), Arc::downgrade(host), stop.clone());
+                let keys = Keys::of(host).ok().cloned();
+                let own = Arc::downgrade(host);
+                let stop = stop.clone();
                 let following = async move {
                     let keys =
                         futures_util::future::OptionFuture::from(keys.as_deref().map(Keys::follow));

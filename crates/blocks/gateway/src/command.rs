@@ -78,8 +78,8 @@ impl Commands for Command {
                 return diff(&old, &new, output.format());
             }
             Self::ApiKey(KeyCommand::Create { name, roles, subject, lifetime, args }) => {
-                let (client, new) =
-                    (args.runtime.client(&context)?, NewApiKey { subject, roles, lifetime });
+                let client = args.runtime.client(&context)?;
+                let new = NewApiKey { subject, roles, lifetime };
                 let made =
                     CreateApiKey::call(&client, [&name]).json(&new).send("the API key").await?;
                 if args.output.format() == OutputFormat::Table {

@@ -83,7 +83,8 @@ impl Composition {
         remove_headers(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
         forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
         let time = forward.rule.spec.timeout.filter(|it| !it.is_zero()).unwrap_or(RESPOND_WITHIN);
-        let (forward, deadline) = (&forward, Deadline::after(&*forward.x.host.world, time));
+        let deadline = Deadline::after(&*forward.x.host.world, time);
+        let forward = &forward;
         let scope = |parts: &BTreeMap<String, Json>| {
             Json::Object(
                 [
@@ -93,9 +94,10 @@ impl Composition {
                 .into(),
             )
         };
-        let (mut waiting, mut running) =
-            (self.spec.parts.iter().collect::<Vec<_>>(), FuturesUnordered::new());
-        let (mut parts, mut missing) = (BTreeMap::new(), Vec::new());
+        let mut waiting = self.spec.parts.iter().collect::<Vec<_>>();
+        let mut running = FuturesUnordered::new();
+        let mut parts = BTreeMap::new();
+        let mut missing = Vec::new();
         loop {
             for part in
                 waiting.extract_if(.., |it| it.after.iter().all(|name| parts.contains_key(name)))
@@ -142,7 +144,8 @@ async fn get(
     target: Result<String, String>,
     deadline: Deadline,
 ) -> Result<Json, Refusal> {
-    let (host, bad) = (forward.x.host, || failed(part, StatusCode::BAD_GATEWAY));
+    let host = forward.x.host;
+    let bad = || failed(part, StatusCode::BAD_GATEWAY);
     let lacking = || {
         Refusal::new(
             &codes::REQUEST,
@@ -154,8 +157,8 @@ async fn get(
         .map_err(|_| if part.after.is_empty() { lacking() } else { bad() })?;
     let (path, query) =
         target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
-    let (path, timeouts) =
-        (&canonical(path).map_err(|_| bad())?, Timeouts::until(deadline).end_by(deadline));
+    let path = &canonical(path).map_err(|_| bad())?;
+    let timeouts = Timeouts::until(deadline).end_by(deadline);
     let timeouts = forward
         .rule
         .spec

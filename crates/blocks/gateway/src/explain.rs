@@ -47,7 +47,8 @@ fn listed(
     entry: &Entry,
     verdict: String,
 ) -> ListedRule {
-    let (spec, rule) = (&entry.spec, &entry.rule);
+    let spec = &entry.spec;
+    let rule = &entry.rule;
     let path = match spec.kind {
         PathMatch::Exact => spec.path.clone(),
         PathMatch::Prefix => format!("{}/...", spec.path),
@@ -113,7 +114,8 @@ fn outcome(
     path: CanonicalPath,
     mut headers: HeaderMap,
 ) -> Result<Explained, Refusal> {
-    let (rule, filters) = (&entry.rule, &entry.rule.spec.filters);
+    let rule = &entry.rule;
+    let filters = &entry.rule.spec.filters;
     let path = filters::rewrite(
         path,
         &entry.spec.path,
@@ -194,10 +196,8 @@ impl Table {
         url: &Uri,
         headers: HeaderMap,
     ) -> Result<Explained, String> {
-        let (host, is_secure) = (
-            url.host().unwrap_or("localhost").to_ascii_lowercase(),
-            url.scheme_str() == Some("https"),
-        );
+        let host = url.host().unwrap_or("localhost").to_ascii_lowercase();
+        let is_secure = url.scheme_str() == Some("https");
         let has_scheme =
             |it: &&SocketAddr| self.ports[it].values().any(|it| it.is_secure() == is_secure);
         let mut ports = self

@@ -79,10 +79,8 @@ pub(crate) fn redirect(
         .filter(|it| ![("http", 80), ("https", 443)].contains(&(scheme, *it)))
         .map(|it| format!(":{it}"))
         .unwrap_or_default();
-    let (host, query) = (
-        to.hostname.as_deref().unwrap_or(authority.host()),
-        query.map(|it| format!("?{it}")).unwrap_or_default(),
-    );
+    let host = to.hostname.as_deref().unwrap_or(authority.host());
+    let query = query.map(|it| format!("?{it}")).unwrap_or_default();
     let mut reply = Reply::new(body::empty());
     *reply.status_mut() = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
     let location =

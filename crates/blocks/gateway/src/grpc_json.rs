@@ -144,8 +144,8 @@ impl Forward<'_> {
             return Ok(json(status.http(), body::full(content)));
         }
         let mut shown = prefixed(METADATA, &head.headers);
-        let (is_stream, mut messages) =
-            (call.is_stream, Messages { call, body, ending: head.headers });
+        let is_stream = call.is_stream;
+        let mut messages = Messages { call, body, ending: head.headers };
         let mut reply = match messages.next().await {
             Err(status) => json(
                 status.http(),

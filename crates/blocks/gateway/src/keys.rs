@@ -107,11 +107,11 @@ impl Keys {
 
     /// Keeps the keys in memory up to date.
     pub(crate) async fn follow(&self) -> Infallible {
-        let (world, mut changes) =
-            (&**self.space.world(), self.space.watch(KEYS.range(&self.namespace)));
+        let world = &**self.space.world();
+        let mut changes = self.space.watch(KEYS.range(&self.namespace));
         loop {
-            let (before, all) =
-                (self.known.load_full(), until_done(world, "API keys", || self.all()).await);
+            let before = self.known.load_full();
+            let all = until_done(world, "API keys", || self.all()).await;
             let known = |(name, StoredKey { hash, subject, roles, expires_ms, .. })| {
                 let new =
                     || Arc::new(Identity::of(json!({"sub": subject, "roles": roles, "key": name})));

@@ -56,12 +56,11 @@ pub(crate) fn served(
         .of(app, [label.clone(), status.as_u16().into(), code.unwrap_or_default().into()])
         .add(1);
     families.latency.of(app, [label]).observe(took);
-    let (method, path) = (head.method.as_str(), head.uri.path());
+    let method = head.method.as_str();
+    let path = head.uri.path();
     if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
-        let (trace_id, duration_us) = (
-            format!("{:032x}", trace.context.trace_id),
-            u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
-        );
+        let trace_id = format!("{:032x}", trace.context.trace_id);
+        let duration_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let request_id = x.request_id.as_ref().and_then(|(_, id)| id.to_str().ok());
         tracing::info!(target: "outrigger::api", trace_id, request_id, client = %x.visitor.sender.address, method, path, route, code = status.as_u16(), error = code, duration_us, "gateway called");
     }

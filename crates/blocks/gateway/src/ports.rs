@@ -146,11 +146,9 @@ impl Gateway {
                 continue;
             };
             tracing::info!(target: "outrigger::notice", "the gateway listens at http{}://{address}", if self.tls.config(address).is_some() { "s" } else { "" });
-            let (requests, own, all) = (
-                Arc::new(Served { host: Arc::clone(host), address: *address }),
-                port.stop.clone(),
-                stop.clone(),
-            );
+            let requests = Arc::new(Served { host: Arc::clone(host), address: *address });
+            let own = port.stop.clone();
+            let all = stop.clone();
             let mut served = serve_clients(host, requests, Listener::Tcp(listener), own.clone());
             let until_stopped = async move {
                 if all.run_until_cancelled(&mut served).await.is_none() {

@@ -54,7 +54,8 @@ fn malformed(detail: impl ToString) -> Refusal {
 
 fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusal> {
     let mut hosts = head.headers.get_all(header::HOST).iter();
-    let (named, is_single) = (hosts.next(), hosts.next().is_none());
+    let named = hosts.next();
+    let is_single = hosts.next().is_none();
     let value = match head.uri.authority() {
         Some(authority) => HeaderValue::try_from(authority.as_str()).ok(),
         None => named.cloned(),
@@ -133,7 +134,8 @@ pub(crate) async fn answer(
     (port, client): (SocketAddr, &Client),
     request: Request<Body>,
 ) -> Reply {
-    let (started, (mut head, mut body)) = (Started::now(&*host.world), request.into_parts());
+    let started = Started::now(&*host.world);
+    let (mut head, mut body) = request.into_parts();
     let sampling = Sampling { overrules_callers: true, ..host.settings.sampling_rate.get() };
     let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let is_grpc =
@@ -205,8 +207,8 @@ impl<'a> Exchange<'a> {
                 "the connection was made for another host",
             ));
         }
-        let (query, has_policies) =
-            (head.uri.query().unwrap_or_default(), !table.named.policies.is_empty());
+        let query = head.uri.query().unwrap_or_default();
+        let has_policies = !table.named.policies.is_empty();
         let asked = Asked {
             method: &head.method,
             host: &name,

@@ -106,7 +106,8 @@ impl Table {
         let mut table = Self::default();
         let mut names = BTreeSet::new();
         for (resource @ GatewayResource { head, kind, origin, .. }, spec) in specs() {
-            let (name, failed) = (head.name.clone(), |why| refused(origin, why));
+            let name = head.name.clone();
+            let failed = |why| refused(origin, why);
             if !names.insert((*kind, &head.name)) {
                 return Err(failed(format!("there are two of the kind {kind} called {name}")));
             }
@@ -283,7 +284,8 @@ impl Site {
         routes: &[Compiled<'a>],
         unused: &mut BTreeSet<&'a String>,
     ) -> Self {
-        let (mut hosts, own) = (Hosts::default(), pattern(&listener.hostname));
+        let mut hosts = Hosts::default();
+        let own = pattern(&listener.hostname);
         let covers = |wide: &str, narrow: &str| {
             wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
         };

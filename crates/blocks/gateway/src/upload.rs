@@ -66,7 +66,8 @@ fn guard(
     place: Option<OwnedSemaphorePermit>,
 ) -> (Body, Ending) {
     let ending = Ending::default();
-    let (world, timer) = (Arc::clone(&host.world), LazyTimer::default());
+    let world = Arc::clone(&host.world);
+    let timer = LazyTimer::default();
     let guarded = Guarded {
         body,
         world,
@@ -101,7 +102,8 @@ pub(crate) fn discard(world: &Arc<dyn World>, body: Body) {
     if body.is_end_stream() {
         return;
     }
-    let (mut body, own) = (Limited::new(body, DISCARDED_MAX), Arc::clone(world));
+    let mut body = Limited::new(body, DISCARDED_MAX);
+    let own = Arc::clone(world);
     let reading = async move {
         let all = async { while let Some(Ok(_)) = body.frame().await {} };
         within(&*own, Deadline::after(&*own, PATIENCE), all).await.unwrap_or_default();
@@ -161,7 +163,8 @@ impl http_body::Body for Guarded {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let (now, this) = (self.world.mono(), self.get_mut());
+        let now = self.world.mono();
+        let this = self.get_mut();
         if let Some(refusal) = this.ending.get() {
             return this.end(refusal.clone());
         }

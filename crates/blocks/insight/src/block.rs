@@ -127,7 +127,8 @@ impl Block for InsightBlock {
         let process = host.metrics.node();
         let bytes = process.part().get().map_or(0, |HistorySize(bytes)| *bytes);
         let insight: &Arc<Insight> = process.part().get_or_init(|| {
-            let (recorder, slos) = (Recorder::new(space.clone(), bytes), Slos::new(space.clone()));
+            let recorder = Recorder::new(space.clone(), bytes);
+            let slos = Slos::new(space.clone());
             Arc::new(Insight { recorder, slos, served: Mutex::default() })
         });
         if bytes > 0 {

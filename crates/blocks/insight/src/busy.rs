@@ -10,7 +10,8 @@ use outrigger_server::observation::EdgeKind::{Activity, Delivery, Job, Workflow}
 /// Whether the app with this storage name has done so in this minute or the last.
 pub(crate) async fn is_busy(space: &Space, app: &str) -> Result<bool, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let (from_ms, mut is_busy) = (MINUTES.start_of(space.now().0.saturating_sub(60_000)), false);
+    let from_ms = MINUTES.start_of(space.now().0.saturating_sub(60_000));
+    let mut is_busy = false;
     let look = |_, owner: &str, edge: &Edge| {
         is_busy |= owner == app && matches!(edge.kind(), Delivery | Job | Workflow | Activity);
     };

@@ -10,7 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 /// The upper bounds of the buckets in microseconds: 1, 2, 3 and 5 times each power of ten, from 0.1 ms to 5,000 s. One more
 /// bucket holds the rest. Stored histograms depend on them.
 pub(crate) const BOUNDS_US: [u64; 32] = {
-    let (mut bounds, mut index) = ([0; 32], 0);
+    let mut bounds = [0; 32];
+    let mut index = 0;
     while index < 32 {
         bounds[index as usize] = [100, 200, 300, 500][index as usize % 4] * 10_u64.pow(index / 4);
         index += 1_u32;
@@ -148,7 +149,8 @@ impl Naming<'_> {
         let watches =
             |it: &&Objective| it.watches(self.app, edge.kind(), &edge.target, &edge.operation);
         let mut paths = self.objectives.iter().filter(watches).filter_map(Objective::path);
-        let (path, start) = (paths.next()?, edge.operation.find('/')?);
+        let path = paths.next()?;
+        let start = edge.operation.find('/')?;
         paths.all(|other| other == path).then(|| format!("{}{path}", &edge.operation[..start]))
     }
 }

@@ -28,7 +28,8 @@ type Name = (String, EdgeKind, String, String);
 type Sums = BTreeMap<Name, Counts>;
 
 pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
-    let (snapshot, Wall(now_ms)) = (space.snapshot(Level::Linearizable).await?, space.now());
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let Wall(now_ms) = space.now();
     let (mut long, _) = sums(&*snapshot, apps, HOURS, now_ms.saturating_sub(IN_A_ROW_MS)).await?;
     if long.is_empty() {
         return Ok(Vec::new());
@@ -45,9 +46,11 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
     }
     let degraded: Vec<_> = recent.iter().filter_map(|edge| degraded(edge, now_ms)).collect();
     let found = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
-        let (recent, last) = (recent.remove(key).unwrap_or_default(), long.last_failure.as_ref()?);
-        let (failed, total, in_a_row) =
-            (recent.failed.iter().sum::<u64>(), recent.total(), long.failed_in_a_row);
+        let recent = recent.remove(key).unwrap_or_default();
+        let last = long.last_failure.as_ref()?;
+        let failed = recent.failed.iter().sum::<u64>();
+        let total = recent.total();
+        let in_a_row = long.failed_in_a_row;
         let quiet_ms = now_ms.saturating_sub(last.time_ms);
         let usual_pause_ms = last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
         // Where failures and successes alternate, a few failures in a row are chance.
@@ -100,8 +103,10 @@ fn whole(app: &str, kind: EdgeKind, target: &str) -> Name {
 
 /// The problem of an edge whose calls often get a substitute.
 fn degraded((name, recent): (&Name, &Counts), now_ms: u64) -> Option<ListedProblem> {
-    let ((app, kind, target, operation), last) = (name, recent.last_degraded.as_ref()?);
-    let (count, total) = (recent.degraded.iter().sum::<u64>(), recent.total());
+    let (app, kind, target, operation) = name;
+    let last = recent.last_degraded.as_ref()?;
+    let count = recent.degraded.iter().sum::<u64>();
+    let total = recent.total();
     let goes_on = count == total || now_ms.saturating_sub(last.time_ms) <= RECENT_MS;
     (count >= FAILURES_MIN && count * ONE_IN >= total && goes_on).then(|| {
         let what = format!("{}, and gets substitutes", title(app, *kind, target, operation));
@@ -125,7 +130,8 @@ async fn sums(
     step: Resolution,
     from_ms: u64,
 ) -> Result<(Sums, BTreeMap<Name, u64>), StoreFault> {
-    let (mut sums, mut totals) = (Sums::new(), BTreeMap::new());
+    let mut sums = Sums::new();
+    let mut totals = BTreeMap::new();
     let add = |_, app: &str, edge: &Edge| {
         // Jobs and input bindings report their failures themselves.
         if apps.contains(app) && !matches!(edge.kind(), EdgeKind::Job | EdgeKind::Trigger) {

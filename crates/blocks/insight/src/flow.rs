@@ -40,7 +40,8 @@ pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<EventFlow> {
         let flow = events
             .entry(event.clone())
             .or_insert_with(|| EventFlow { event: event.clone(), ..EventFlow::default() });
-        let (total, failed) = (edge.counts.total(), edge.counts.failed.iter().sum());
+        let total = edge.counts.total();
+        let failed = edge.counts.failed.iter().sum();
         let mut entry = FlowApp { app: app.clone(), total, failed, after: Vec::new() };
         if edge.kind() == EdgeKind::Publish {
             entry.after.extend(causes.remove(&(app.clone(), event)).unwrap_or_default());

@@ -158,10 +158,12 @@ pub(crate) async fn read(
 /// Removes the intervals that are too old, and further ones from the oldest on until all fit in `bytes_max`. The newest stays.
 pub(crate) async fn trim(space: &Space, bytes_max: u64) -> Result<(), StoreFault> {
     let trimming = async {
-        let (snapshot, mut writes) = (space.snapshot(Level::Local).await?, Vec::new());
+        let snapshot = space.snapshot(Level::Local).await?;
+        let mut writes = Vec::new();
         for step in RESOLUTIONS {
             let oldest_ms = step.start_of(space.now().0.saturating_sub(step.kept_ms()));
-            let (all, mut bytes) = (intervals(&*snapshot, step).await?, 0);
+            let all = intervals(&*snapshot, step).await?;
+            let mut bytes = 0;
             let last_removed = all.iter().rev().enumerate().find(|(index, one)| {
                 bytes += one.bytes;
                 one.start_ms < oldest_ms || *index > 0 && bytes > bytes_max / 8 * step.eighths

@@ -111,7 +111,9 @@ impl Recorder {
 
     /// Collects and writes counts for ever. `processes` tells how many share the store.
     pub(crate) async fn run(&self, processes: impl Fn() -> u32) {
-        let (world, mut next_write, mut next_trim) = (self.world(), Mono(0), Mono(0));
+        let world = self.world();
+        let mut next_write = Mono(0);
+        let mut next_trim = Mono(0);
         let mut next_read = Mono(0);
         self.observed.notified().await;
         loop {
@@ -165,7 +167,8 @@ impl Recorder {
 
     /// Moves the counts of the apps to the interval of `time_ms`. Returns whether there were any.
     fn collect(&self, time_ms: u64) -> bool {
-        let (mut unwritten, mut any) = (lock(&self.unwritten), false);
+        let mut unwritten = lock(&self.unwritten);
+        let mut any = false;
         for counter in lock(&self.apps).iter() {
             let taken = std::mem::take(&mut lock(&counter.edges).0);
             if !taken.is_empty() {
@@ -215,7 +218,8 @@ impl Recorder {
 
     /// The time in microseconds since 1970.
     pub(crate) fn now_us(&self) -> u64 {
-        let (now, mut anchor) = ((self.world().wall(), self.world().mono()), lock(&self.anchor));
+        let now = (self.world().wall(), self.world().mono());
+        let mut anchor = lock(&self.anchor);
         let from = |(wall, mono): (Wall, Mono)| wall.0 * 1_000 + micros(now.1.since(mono));
         // The wall clock may have been set.
         if from(*anchor).abs_diff(now.0.0 * 1_000) > 5_000 {
@@ -230,8 +234,8 @@ impl AppObserver {
     fn with_watched_path<'a>(&self, seen: &Observation<'a>) -> Option<Observation<'a>> {
         let operation =
             seen.path.filter(|it| it.trim_matches('/') != seen.operation.trim_matches('/'))?;
-        let (own, objectives) =
-            (Observation { operation, path: None, ..*seen }, self.0.objectives());
+        let own = Observation { operation, path: None, ..*seen };
+        let objectives = self.0.objectives();
         let [mut target, mut path, mut pattern] = Default::default();
         push_target(&mut target, seen);
         push_operation(&mut path, &own);
@@ -278,14 +282,16 @@ impl Observer for AppObserver {
             if let Some(edge) = edges.get_mut(key.as_str()) {
                 return count(edge, seen, ring.is_some(), &recorder.space);
             }
-            let (target, operation) = (&key[1..split], &key[split + 1..]);
+            let target = &key[1..split];
+            let operation = &key[split + 1..];
             let is_watched = || {
                 let naming = Naming { app: &counter.app, objectives: &recorder.objectives() };
                 naming.keeps(edges.len(), seen.kind, target, operation)
             };
             if edges.len() < limit || is_watched() {
                 let is_partial = edges.len() >= EDGES_MAX.0 && operation != OTHER && !is_watched();
-                let (target, operation) = (target.to_owned(), operation.to_owned());
+                let target = target.to_owned();
+                let operation = operation.to_owned();
                 let shared_prefix = seen.shared_prefix.map(ToOwned::to_owned);
                 let mut edge = Edge {
                     kind: seen.kind.into(),
@@ -338,7 +344,8 @@ fn push_operation(out: &mut String, seen: &Observation<'_>) {
 }
 
 fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space) {
-    let (counts, count) = (&mut edge.counts, u64::from(seen.count));
+    let counts = &mut edge.counts;
+    let count = u64::from(seen.count);
     if count == 0 {
         return;
     }

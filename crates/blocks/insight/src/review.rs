@@ -125,7 +125,8 @@ fn chains(trace: &Trace, findings: &mut Findings) {
     for chain in chains {
         let apps: Vec<&str> =
             [&*chain[0].app].into_iter().chain(chain.iter().map(|call| &*call.target)).collect();
-        let (route, first) = (apps.join(" -> "), apps[0]);
+        let route = apps.join(" -> ");
+        let first = apps[0];
         if apps.iter().collect::<BTreeSet<_>>().len() < apps.len() {
             findings.add(
                 "deep-chain",
@@ -226,7 +227,8 @@ fn calls(edges: &[(String, Edge)], findings: &mut Findings) {
     for (app, _) in edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Activity) {
         served.remove(app.as_str());
     }
-    let (mut untimed, mut traced) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, (u64, u64)>::new());
+    let mut untimed = BTreeMap::<_, u64>::new();
+    let mut traced = BTreeMap::<_, (u64, u64)>::new();
     for (app, Edge { target, operation, counts, .. }) in
         edges.iter().filter(|(_, it)| it.kind() == EdgeKind::Call)
     {

@@ -63,7 +63,8 @@ impl Spans {
 
     /// Remembers which traces are not kept at `now_us`.
     pub(crate) fn note_thinning(&self, now_us: u64) {
-        let (mut until_us, thinning) = (self.thinned(), self.thinning.load(Relaxed) as usize);
+        let mut until_us = self.thinned();
+        let thinning = self.thinning.load(Relaxed) as usize;
         let length = until_us.len().max(thinning);
         until_us.resize(length, 0);
         until_us[..thinning].fill(now_us);

@@ -43,8 +43,9 @@ pub(crate) fn answer(recorder: &Recorder, query: &SpanQuery) -> Result<OwnSpans,
 /// traces that match.
 pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, Fault> {
     if !query.traces.is_empty() {
-        let (mut left, mut total): (HashMap<&str, usize>, _) =
-            (query.traces.iter().map(|id| (&**id, SPANS_MAX)).collect(), 0);
+        let mut left: HashMap<&str, usize> =
+            query.traces.iter().map(|id| (&**id, SPANS_MAX)).collect();
+        let mut total = 0;
         return Ok(recorder.spans.select(|span| {
             let left =
                 left.get_mut(&*span.trace_id).filter(|left| **left > 0 && total < RETURNED_MAX);
@@ -56,7 +57,8 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
         * least_ms
             .unwrap_or(Ok(0.0))
             .map_err(|_| malformed("minMs must be a number of milliseconds"))?;
-    let (selection, is_failed) = (query.selection()?, query.failed.get() == Some("true"));
+    let selection = query.selection()?;
+    let is_failed = query.failed.get() == Some("true");
     let mut found = recorder.spans.select(|span| {
         selection.has(&span.app, span.kind, &span.target, &span.operation)
             && query
@@ -75,7 +77,8 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
 fn newest(spans: &mut Vec<Span>, is_sample: bool) {
     spans.sort_by_key(|span| std::cmp::Reverse(span.start_us + span.duration_us));
     let repeated = if is_sample { repeated(spans) } else { Vec::new() };
-    let (mut traces, mut of_edge) = (BTreeSet::new(), BTreeMap::<_, usize>::new());
+    let mut traces = BTreeSet::new();
+    let mut of_edge = BTreeMap::<_, usize>::new();
     spans.retain(|span| {
         let taken = of_edge
             .entry((span.app.clone(), span.kind, span.target.clone(), span.operation.clone()))
@@ -90,7 +93,8 @@ fn newest(spans: &mut Vec<Span>, is_sample: bool) {
 
 /// For each edge, enough spans of the first trace that may be chatty on it to show that. Later requests would hide a rare one.
 fn repeated(spans: &[Span]) -> Vec<Span> {
-    let (mut of_trace, mut found) = (HashMap::<_, Vec<&Span>>::new(), BTreeMap::new());
+    let mut of_trace = HashMap::<_, Vec<&Span>>::new();
+    let mut found = BTreeMap::new();
     for span in spans.iter().filter(|span| span.kind == EdgeKind::Call) {
         let edge = (&span.app, &span.target, &span.operation);
         let same = of_trace.entry((edge, &span.trace_id)).or_default();
@@ -151,7 +155,8 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
     spans.sort_by_key(|span| (span.start_us, std::cmp::Reverse(span.duration_us)));
     let is_cut = spans.len() >= SPANS_MAX;
     spans.truncate(SPANS_MAX);
-    let (mut parents, mut guessed) = (vec![None; spans.len()], vec![false; spans.len()]);
+    let mut parents = vec![None; spans.len()];
+    let mut guessed = vec![false; spans.len()];
     for (index, span) in spans.iter().enumerate() {
         let is_below = |one, other| {
             std::iter::successors(Some(one), |at: &usize| parents[*at]).any(|at| at == other)

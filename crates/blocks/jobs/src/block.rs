@@ -52,7 +52,8 @@ impl Block for JobsBlock {
     }
 
     fn start(&self, host: &Arc<Host>, health: HealthWatch) {
-        let (running, stop) = (Running::of(host), CancellationToken::new());
+        let running = Running::of(host);
+        let stop = CancellationToken::new();
         running.tasks.spawn(
             &*host.world,
             "jobs",

@@ -49,7 +49,8 @@ impl Jobs {
     ) -> Result<Option<Vec<(String, Job)>>, StoreFault> {
         let body = async |tx: Tx| {
             let is_owner = fence.holds(&tx).await? && sessions.peek(&tx, &claim.session).await?;
-            let (mut claimed, mut bytes) = (Vec::new(), 0);
+            let mut claimed = Vec::new();
+            let mut bytes = 0;
             let reads: Vec<_> = due.iter().map(|timer| self.read(&tx, &timer.key.2)).collect();
             let mut jobs = stream::iter(reads).buffered(READS_MAX);
             for Row { key: timer @ (_, time_ms, name), .. } in due {

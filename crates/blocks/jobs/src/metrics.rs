@@ -16,7 +16,8 @@ outrigger_server::families! {
 
 pub(crate) fn job_done(metrics: &AppMetrics, ok: bool, took: Duration) {
     let families: &Families = metrics.families();
-    let (app, operation) = (metrics.labels(), "job_trigger_op");
+    let app = metrics.labels();
+    let operation = "job_trigger_op";
     families.job.of(app, [ok.into()]).add(1);
     let by_result = if ok { &families.job_success } else { &families.job_failure };
     by_result.of(app, [operation.into()]).add(1);

@@ -265,7 +265,8 @@ impl Jobs {
             range = range.after(&JOBS.key(&self.key(after)));
         }
         let mut scan = Scan::new(&*snapshot, &JOBS, range);
-        let (mut jobs, mut bytes) = (Vec::<(String, Job)>::new(), 0);
+        let mut jobs = Vec::<(String, Job)>::new();
+        let mut bytes = 0;
         while let Some(row) = scan.next().await?.filter(|row| row.key.1.starts_with(prefix)) {
             if jobs.len() == LIST_MAX || bytes >= LIST_BYTES_MAX {
                 let next = jobs.last().map(|(last, _)| last.clone());

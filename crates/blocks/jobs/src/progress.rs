@@ -135,8 +135,10 @@ impl Job {
         let Some(last) = self.last_call(result, now) else {
             return Some(Self { claim: None, ..self });
         };
-        let (attempt, may_retry) = (last.attempt, matches!(result, Err(CallFailure::Failed(_))));
-        let (mut run, policy) = (self.current_run(), self.failure_policy.unwrap_or_default());
+        let attempt = last.attempt;
+        let may_retry = matches!(result, Err(CallFailure::Failed(_)));
+        let mut run = self.current_run();
+        let policy = self.failure_policy.unwrap_or_default();
         let job = Self { claim: None, last: Some(last), ..self };
         let retry_ms = now.0.saturating_add(policy.pause_ms.max(1)).min(RUNNING - 1);
         let has_retries = policy.retries.is_none_or(|retries| attempt <= retries);

@@ -191,9 +191,12 @@ impl Runner {
             unless(&slot.draining, until_done(self.world(), STORE, ensure)).await;
         }
         while let Some(session) = unless(&slot.draining, self.slots.open_session()).await {
-            let (slot, leave, calls) = (slot.clone(), leave.clone(), TaskTracker::new());
+            let slot = slot.clone();
+            let leave = leave.clone();
+            let calls = TaskTracker::new();
             let owner = Arc::new(Owner { slot, session, leave, calls });
-            let (runner, kept) = (Arc::clone(&self), Arc::clone(&owner));
+            let runner = Arc::clone(&self);
+            let kept = Arc::clone(&owner);
             self.spawn("job session", async move {
                 runner.slots.keep_session(&kept.session, kept.calls.wait()).await;
             });
@@ -236,7 +239,9 @@ impl Runner {
 
     /// Claims jobs as they become due, and starts their calls. Returns when the slot drains or the session is lost.
     async fn dispatch(self: &Arc<Self>, owner: &Arc<Owner>) {
-        let (world, mut timers, mut is_first) = (self.world(), self.timers(), true);
+        let world = self.world();
+        let mut timers = self.timers();
+        let mut is_first = true;
         // A job that makes up all missed times stays due earlier than any other. After a call, it lets the others pass.
         let mut had_a_turn = BTreeSet::new();
         loop {
@@ -254,9 +259,11 @@ impl Runner {
             };
             let due = unless(&owner.slot.draining, unless(&owner.leave, due)).await;
             let Some(due) = due.flatten() else { return };
-            let (session, fence) = (owner.session.clone(), &owner.slot.fence);
+            let session = owner.session.clone();
+            let fence = &owner.slot.fence;
             let claim = Claim { session, id: world.random(), since_ms: world.wall().0 };
-            let (sessions, is_first) = (self.slots.sessions(), std::mem::take(&mut is_first));
+            let sessions = self.slots.sessions();
+            let is_first = std::mem::take(&mut is_first);
             let claiming = Claiming { due: &due, claim: &claim, fence, sessions, is_first };
             let mut is_repeat = false;
             let commit = || self.jobs.claim(claiming, std::mem::replace(&mut is_repeat, true));

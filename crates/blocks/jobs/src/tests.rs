@@ -38,7 +38,8 @@ struct App {
 impl App {
     fn new(world: &Arc<SimWorld>) -> Arc<Self> {
         let (calls, fails, takes, waits, calls_max, is_away) = Default::default();
-        let (world, is_healthy) = (Arc::clone(world), watch::Sender::new(true));
+        let world = Arc::clone(world);
+        let is_healthy = watch::Sender::new(true);
         let times = Mutex::default();
         Arc::new(Self { world, calls, times, fails, takes, waits, calls_max, is_away, is_healthy })
     }
@@ -111,7 +112,9 @@ impl Setup {
 
     fn process_of(&self, app: &Arc<App>) -> (CancellationToken, TaskHandle) {
         let stop = CancellationToken::new();
-        let (jobs, app, token) = (self.jobs.clone(), Arc::clone(app), stop.clone());
+        let jobs = self.jobs.clone();
+        let app = Arc::clone(app);
+        let token = stop.clone();
         let running = async move { jobs.run(app, token).await };
         (stop, self.app.world.spawn("jobs", Box::pin(running)))
     }
@@ -155,7 +158,8 @@ fn every(schedule: &str) -> NewJob {
 #[tokio::test(start_paused = true)]
 async fn only_one_of_several_processes_calls_the_app() {
     let setup = Setup::new();
-    let (first, _second) = (setup.process(), setup.process());
+    let first = setup.process();
+    let _second = setup.process();
     setup.jobs.add("a", NewJob { repeats: Some(5), ..every("@every 10s") }, false).await.unwrap();
     setup.pass(25).await;
     assert_eq!(setup.calls().len(), 2);

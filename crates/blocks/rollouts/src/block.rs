@@ -86,7 +86,8 @@ impl Block for RolloutsBlock {
             let Ok(rollouts) = Rollouts::of(host) else { return Ok(Vec::new()) };
             let problems =
                 rollouts.all().await?.0.into_iter().filter_map(|((namespace, id), it)| {
-                    let (app, since) = (storage_name(&namespace, &id), Wall(it.since_ms));
+                    let app = storage_name(&namespace, &id);
+                    let since = Wall(it.since_ms);
                     let is_listed = it.phase() == Phase::RolledBack
                         && apps.contains(&app)
                         && rollouts.0.now().since(since) < LISTED_FOR;

@@ -94,7 +94,8 @@ pub(crate) struct AppArgs {
 
 impl Commands for Command {
     async fn run(self, context: Context) -> Outcome {
-        let (Self::Rollout(command), what) = (self, "the rollout");
+        let Self::Rollout(command) = self;
+        let what = "the rollout";
         let client = |at: &AppArgs| at.args.runtime.client(&context);
         let (status, at) = match *command {
             RolloutCommand::Start {
@@ -166,7 +167,9 @@ async fn follow(
 ) -> Result<RolloutStatus, Failure> {
     let began = context.world.mono();
     let is_over = || wait.is_some_and(|it| context.world.mono().since(began) >= it);
-    let (mut told, mut answered, mut awaited) = (String::new(), None, None);
+    let mut told = String::new();
+    let mut answered = None;
+    let mut awaited = None;
     loop {
         // Each time anew, since the runtime that has answered may be of the version that is being replaced.
         match async {

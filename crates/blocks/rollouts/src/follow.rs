@@ -131,7 +131,8 @@ impl Follower {
     }
 
     pub(crate) async fn run(&self) -> Infallible {
-        let (world, mut changes) = (&*self.host.world, self.rollouts.0.watch(ROLLOUTS.range(&())));
+        let world = &*self.host.world;
+        let mut changes = self.rollouts.0.watch(ROLLOUTS.range(&()));
         let reading = async {
             loop {
                 let beyond_border = Placement::watch_neighbours(
@@ -156,7 +157,8 @@ impl Follower {
     }
 
     async fn take_part(&self) -> Infallible {
-        let (world, mut own) = (&*self.host.world, self.own.subscribe());
+        let world = &*self.host.world;
+        let mut own = self.own.subscribe();
         let mut turn = Turn {
             instance: world.random(),
             steady_since: world.mono(),
@@ -188,7 +190,8 @@ impl Follower {
     }
 
     async fn report_and_judge(&self, rollout: &Rollout, turn: &mut Turn) -> Result<(), StoreFault> {
-        let (host, now) = (&self.host, self.host.world.mono());
+        let host = &self.host;
+        let now = self.host.world.mono();
         let is_due = turn.reported.as_ref().is_none_or(|(at, _)| now.since(*at) >= PAUSES.1);
         let is_ready = host.health.is_ready()
             && host.app.as_ref().is_none_or(|it| it.is_healthy() && it.closed_since().is_none());

@@ -49,10 +49,8 @@ impl Rollouts {
     pub(crate) async fn read(&self, app: &App) -> Result<Option<(Rollout, Seen)>, StoreFault> {
         let snapshot = self.0.snapshot(Level::Linearizable).await?;
         let Some(found) = snapshot.get(&ROLLOUTS.key(app)).await? else { return Ok(None) };
-        let (rollout, reports) = (
-            ROLLOUTS.decode(found.bytes)?,
-            Scan::new(&*snapshot, &REPORTS, REPORTS.range(app)).rows().await?,
-        );
+        let rollout = ROLLOUTS.decode(found.bytes)?;
+        let reports = Scan::new(&*snapshot, &REPORTS, REPORTS.range(app)).rows().await?;
         let seen = rollout.seen(reports.iter().map(|it| &it.value));
         Ok(Some((rollout, seen)))
     }
@@ -88,7 +86,8 @@ impl Rollouts {
             .0;
         if let Some(new) = new.filter(|new| is_done && old.is_none_or(|old| old.round != new.round))
         {
-            let (phase, percent) = (new.phase(), new.percent());
+            let phase = new.phase();
+            let percent = new.percent();
             tracing::info!(
                 app = app.1,
                 version = new.version,

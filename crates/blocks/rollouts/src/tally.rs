@@ -63,7 +63,8 @@ impl Tally {
 
     /// The round and its outcomes.
     pub(crate) fn read(&self) -> (u64, Counts) {
-        let (state, now) = (self.state(), self.world.mono());
+        let state = self.state();
+        let now = self.world.mono();
         let mut counts = state.counts.clone();
         for (source, began) in state.open.select(|it| Some(*it)) {
             counts.change(source, |it| it.record_open(now.since(began)));

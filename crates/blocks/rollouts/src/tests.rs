@@ -67,8 +67,8 @@ fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_away() {
 
 /// A step of ten minutes after 200 seconds, in which `is_ready` says when the old and the new version are.
 fn after_absences(is_ready: impl Fn(u64) -> [bool; 2]) -> Rollout {
-    let (mut rollout, mut all) =
-        (Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 10)]) }, reports(0, 0));
+    let mut rollout = Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 10)]) };
+    let mut all = reports(0, 0);
     for second in 1..200 {
         let ready = all.iter_mut().zip(is_ready(second)).filter(|(_, is_ready)| *is_ready);
         ready.for_each(|(report, _)| report.ready_ms = second * 1_000);
@@ -92,8 +92,8 @@ fn a_crash_loop_goes_back_and_one_restart_or_an_outage_of_both_only_takes_time()
 
 #[test]
 fn a_step_waits_for_outcomes_and_a_page_ends_it() {
-    let (stepping, now) =
-        (Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 5)]) }, Wall(60 * MINUTE));
+    let stepping = Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 5)]) };
+    let now = Wall(60 * MINUTE);
     let seen = stepping.seen(&reports(0, now.0));
     assert_eq!(
         stepping.next(&seen, now, None, true),
@@ -206,7 +206,8 @@ fn a_topic_of_one_version_neither_hides_failures_nor_counts_as_slow() {
 fn baking_begins_again_after_a_reboot_of_all() {
     let baking = Rollout { phase: Phase::Baking.into(), ..plan(&[(0.0, 1)]) };
     let next = |first_until| {
-        let ([_, mut first], [_, mut second]) = (reports(0, first_until), reports(0, 11 * MINUTE));
+        let [_, mut first] = reports(0, first_until);
+        let [_, mut second] = reports(0, 11 * MINUTE);
         (first.counts.calls.count, second.started_ms) = (200, 10 * MINUTE);
         baking.next(&baking.seen([&second, &first]), Wall(11 * MINUTE), None, false)
     };
@@ -232,7 +233,8 @@ fn a_replaced_version_comes_before_one_that_has_failed() {
 async fn the_report_of_an_absent_instance_outlasts_the_note_of_its_absence() {
     let world = outrigger_sim::SimWorld::new(1);
     let rollouts = Rollouts(Space::new(Memory::new(world.clone()), world));
-    let (app, stepping) = (Default::default(), plan(&[(5.0, 5)]));
+    let app = Default::default();
+    let stepping = plan(&[(5.0, 5)]);
     let absent = Rollout { is_absent: true, ..stepping.clone() };
     rollouts.replace(&app, None, Some(&stepping)).await.unwrap();
     rollouts.report(&app, 7, &reports(0, MINUTE)[1]).await.unwrap();

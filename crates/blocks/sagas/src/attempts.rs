@@ -133,7 +133,8 @@ impl Walk<'_> {
         act: &Act<'_>,
         work: &dyn Fn(&Json) -> Result<Work, String>,
     ) -> (Progress, Tally) {
-        let (facts, mut tally) = (self.facts, Tally::default());
+        let facts = self.facts;
+        let mut tally = Tally::default();
         let tries = facts.tries.get(act.name).map_or(&[][..], Vec::as_slice);
         let timeout_us = in_micros(act.timeout.unwrap_or(TIMEOUT));
         let due_us = self.due_us(act, tries, timeout_us).min(act.limit_us);
@@ -251,7 +252,9 @@ impl Walk<'_> {
         (due_us, timeout_us): (u64, u64),
     ) -> Option<End<Json>> {
         let End { position, at_us, result } = attempt.end.as_ref()?;
-        let (position, at_us, facts) = (*position, *at_us, self.facts);
+        let position = *position;
+        let at_us = *at_us;
+        let facts = self.facts;
         let fails_if = act.action.and_then(|it| it.fails_if.as_ref());
         let scope = || self.scopes[act.scope].clone();
         let (Ok(_), Some(Target::Publish { reply_topic: Some(_), reply_when, .. })) =
@@ -267,14 +270,16 @@ impl Walk<'_> {
         let horizon = skip.map_or(self.horizon, |(_, at)| at.min(self.horizon));
         for reply in facts.events.iter().filter(|it| it.name == name && it.position < horizon) {
             let event = parsed(reply.data.as_ref());
-            let (output, scope) = (event["data"].clone(), scope().with("event", event));
+            let output = event["data"].clone();
+            let scope = scope().with("event", event);
             let scope = scope.with("output", output.clone());
             let result = match reply_when.as_ref().map_or(Ok(true), |when| when.holds(&scope)) {
                 Ok(true) => judged(fails_if, || scope, output),
                 Ok(false) => continue,
                 Err(why) => Err(Failure(FailureKind::Unknown, why)),
             };
-            let (position, at_us) = (position.max(reply.position), at_us.max(reply.at_us));
+            let position = position.max(reply.position);
+            let at_us = at_us.max(reply.at_us);
             return Some(End { position, at_us, result });
         }
         let mut timer = format!("{name} ({})", index + 1);

@@ -152,7 +152,8 @@ impl Sagas {
             self.cache().insert(version.clone(), Arc::new(definition.clone()));
             versions.insert(name.to_owned(), version);
         }
-        let (stored, space) = (CancellationToken::new(), self.0.space.clone());
+        let stored = CancellationToken::new();
+        let space = self.0.space.clone();
         self.0.workflows.extension(EXTENSION).define(versions.clone(), stored.clone());
         self.spawn(async move {
             preparation.await;
@@ -220,7 +221,8 @@ impl Sagas {
         let (result, failure_details) = match self.perform(&request).await {
             Ok(output) => (Some(output.to_string()), None),
             Err(Failure(kind, why)) => {
-                let (error_type, error_message) = (kind.name(), format!("{why:.1000}"));
+                let error_type = kind.name();
+                let error_message = format!("{why:.1000}");
                 (
                     None,
                     Some(pb::TaskFailureDetails {
@@ -235,8 +237,8 @@ impl Sagas {
                 )
             }
         };
-        let (instance_id, task_id) =
-            (request.workflow_instance.unwrap_or_default().instance_id, request.task_id);
+        let instance_id = request.workflow_instance.unwrap_or_default().instance_id;
+        let task_id = request.task_id;
         let response = pb::ActivityResponse {
             instance_id,
             task_id,
@@ -262,7 +264,8 @@ impl Sagas {
                 "the runtime that made the attempt was lost".to_owned(),
             ));
         }
-        let (world, timeout) = (self.world(), Duration::from_millis(task.timeout_ms));
+        let world = self.world();
+        let timeout = Duration::from_millis(task.timeout_ms);
         let timeout =
             task.until_ms.map_or(timeout, |until| Wall(until).since(world.wall()).min(timeout));
         if timeout.is_zero() {
@@ -271,10 +274,8 @@ impl Sagas {
                 "its time was over before it began".to_owned(),
             ));
         }
-        let (instance, deadline) = (
-            request.workflow_instance.clone().unwrap_or_default(),
-            Deadline::after(world, timeout),
-        );
+        let instance = request.workflow_instance.clone().unwrap_or_default();
+        let deadline = Deadline::after(world, timeout);
         let attempt = Attempt {
             instance: &instance.instance_id,
             run: instance.execution_id.as_deref().unwrap_or_default(),

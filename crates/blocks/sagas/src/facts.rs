@@ -77,7 +77,8 @@ pub(crate) fn parsed(text: Option<&String>) -> Json {
 impl Facts {
     pub(crate) fn of<'a>(history: impl IntoIterator<Item = &'a Bytes>) -> Self {
         // The name, and the index among its attempts, of each task and timer by number.
-        let (mut facts, mut numbered) = (Self::default(), BTreeMap::new());
+        let mut facts = Self::default();
+        let mut numbered = BTreeMap::new();
         let events = history.into_iter().filter_map(|it| HistoryEvent::decode(it.clone()).ok());
         for (position, event) in events.enumerate() {
             facts.next_number = facts.next_number.max(event.event_id + 1);
@@ -118,12 +119,13 @@ impl Facts {
                 self.first_undo = self.first_undo.or(it.name.ends_with(UNDO).then_some(position));
                 let tries = self.tries.entry(it.name.clone()).or_default();
                 numbered.insert(event.event_id, (it.name, tries.len()));
-                let (key, task) = (it.task_execution_id, it.input.unwrap_or_default());
+                let key = it.task_execution_id;
+                let task = it.input.unwrap_or_default();
                 tries.push(Try { position, at_us, key, task, end: None });
             }
             Some(EventType::TimerCreated(it)) => {
-                let (name, due_us) =
-                    (it.name.unwrap_or_default(), it.fire_at.as_ref().map_or(0, micros));
+                let name = it.name.unwrap_or_default();
+                let due_us = it.fire_at.as_ref().map_or(0, micros);
                 numbered.insert(event.event_id, (name.clone(), 0));
                 self.timers.insert(name, Timer { due_us, fired: None, seen_us: 0 });
             }

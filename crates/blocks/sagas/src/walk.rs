@@ -210,7 +210,8 @@ impl<'a> Walk<'a> {
             Err(why) => return self.invalid(&format!("{name}:when"), place, &why),
         }
         if let Some(locks) = &step.locks {
-            let (name, timeout) = (format!("{name}:lock"), locks.wait.or(Some(LOCK_WAIT)));
+            let name = format!("{name}:lock");
+            let timeout = locks.wait.or(Some(LOCK_WAIT));
             let act = Act { timeout, ..self.plain(&name, place) };
             if let stop @ (Progress::Waiting | Progress::Failed) =
                 self.act(&act, &|scope| Work::lock(locks, scope)).0
@@ -218,7 +219,8 @@ impl<'a> Walk<'a> {
                 return stop;
             }
         }
-        let (before, mut may_have_effect) = (self.begun.len(), false);
+        let before = self.begun.len();
+        let mut may_have_effect = false;
         let progress = match &step.kind {
             StepKind::Act(action) => {
                 let mut act = Act {
@@ -330,7 +332,8 @@ impl<'a> Walk<'a> {
         fails_if: Option<&Template>,
         place: Place<'_>,
     ) -> Progress {
-        let (facts, fired) = (self.facts, self.fired(name));
+        let facts = self.facts;
+        let fired = self.fired(name);
         let before = fired.filter(|_| !self.is_past_pivot).unwrap_or(self.horizon);
         let is_meant = |name: &str| name.to_lowercase() == signal.to_lowercase();
         let mut failure = None;
@@ -470,8 +473,9 @@ impl<'a> Walk<'a> {
     /// Sets the status to a failure of an action that cannot be given up. One that needs an operator comes first.
     pub(crate) fn note(&mut self, name: &str, why: &str, at_us: u64, needs_operator: bool) {
         if !self.status.needs_operator {
-            let (step, cause, since) =
-                (name.to_owned(), why.to_owned(), clock::rfc3339(Wall(at_us / 1_000)));
+            let step = name.to_owned();
+            let cause = why.to_owned();
+            let since = clock::rfc3339(Wall(at_us / 1_000));
             let is_pivot = !self.is_past_pivot && !name.ends_with(UNDO);
             self.status =
                 Status { step, cause, needs_operator, is_pivot, is_overdue: false, since };
@@ -489,7 +493,8 @@ impl<'a> Walk<'a> {
             return timer.due_us;
         }
         let origin = origin.or(Some(Origin::CreateTimer(Default::default())));
-        let (fire_at, name) = (Some(timestamp(due_us.min(NEVER_US))), Some(name.to_owned()));
+        let fire_at = Some(timestamp(due_us.min(NEVER_US)));
+        let name = Some(name.to_owned());
         self.wanted.push(WorkflowActionType::CreateTimer(pb::CreateTimerAction {
             fire_at,
             name,

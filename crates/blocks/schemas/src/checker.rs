@@ -269,8 +269,8 @@ impl Checker {
     async fn fill(self: Arc<Self>, topic: String) {
         drop(self.subject_promptly(&topic).await);
         let is_cached = self.stored.cached(&topic).is_ok();
-        let (world, is_filling) =
-            (Arc::clone(self.registry().space.world()), Arc::clone(&self.is_filling));
+        let world = Arc::clone(self.registry().space.world());
+        let is_filling = Arc::clone(&self.is_filling);
         // The pause spares a store that is away, and must not keep it open.
         drop(self);
         if !is_cached {
@@ -303,7 +303,8 @@ impl Checker {
 
 impl Subjects {
     fn new(registry: Registry) -> Self {
-        let (start, end) = (VERSIONS.range(&()).start, LEVELS.range(&()).start);
+        let start = VERSIONS.range(&()).start;
+        let end = LEVELS.range(&()).start;
         let changes = registry.space.watch(KeyRange::new(start, end));
         let cache = SubjectCache { changes, generation: 0, subjects: HashMap::new() };
         Self { registry, cache: Mutex::new(cache) }

@@ -96,7 +96,8 @@ fn choose(
         Some(None) => Some(current(all).last()),
     };
     let one = one.map(|one| one.ok_or(SchemaError::NoVersion)).transpose()?;
-    let (named, version) = (one.map_or(all, std::slice::from_ref), one.map(|(number, _)| *number));
+    let named = one.map_or(all, std::slice::from_ref);
+    let version = one.map(|(number, _)| *number);
     let live: Vec<_> = current(named).cloned().collect();
     match (is_permanent, live.is_empty()) {
         (false, false) => Ok(live),
@@ -113,7 +114,8 @@ fn uses(versions: &[(u32, Version)], id: u32) -> usize {
 
 async fn erase_schema(tx: &Tx, id: u32) -> Result<(), TransactError<SchemaError>> {
     let Some((schema, _)) = tx.get(&SCHEMAS, &(id,)).await? else { return Ok(()) };
-    let (kind, Schema { text, references, .. }) = (schema.kind(), schema);
+    let kind = schema.kind();
+    let Schema { text, references, .. } = schema;
     let digest = (NewSchema { kind, text, references, upcast: None }.digest(),);
     if tx.get(&DIGESTS, &digest).await?.is_some_and(|(known, _)| known == Id { id }) {
         tx.delete(&DIGESTS, &digest);

@@ -57,7 +57,8 @@ impl Drop for LastKnown {
 /// Keeps `copy` current, until it is full.
 async fn follow(store: Space, copy: Space, is_complete: Arc<AtomicBool>) {
     let mut changes = store.watch(VERSIONS.range(&()));
-    let (mut new_schemas, mut revision) = (SCHEMAS.range(&()), 0);
+    let mut new_schemas = SCHEMAS.range(&());
+    let mut revision = 0;
     loop {
         let update = || async {
             let snapshot = store.snapshot(Level::Linearizable).await?;

@@ -334,7 +334,8 @@ impl Registry {
 
     async fn history(&self, subject: &str) -> Result<Vec<(u32, Version)>, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let (mut scan, mut all) = (Scan::new(&*snapshot, &VERSIONS, of(subject)), Vec::new());
+        let mut scan = Scan::new(&*snapshot, &VERSIONS, of(subject));
+        let mut all = Vec::new();
         while let Some(Row { key: (_, number), value, .. }) = scan.next().await? {
             all.push((number, value));
         }
@@ -355,8 +356,8 @@ impl Registry {
     /// When the store cannot be read.
     pub async fn list_with(&self, deleted: bool) -> Result<Vec<(String, u32, u32)>, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let (mut scan, mut found) =
-            (Scan::new(&*snapshot, &VERSIONS, VERSIONS.range(&())), Vec::new());
+        let mut scan = Scan::new(&*snapshot, &VERSIONS, VERSIONS.range(&()));
+        let mut found = Vec::new();
         while let Some(Row { key: (subject, number), value, .. }) = scan.next().await? {
             if (deleted && !value.is_erased) || !value.is_deleted {
                 found.push((subject, number, value.id));

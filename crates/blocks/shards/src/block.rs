@@ -44,9 +44,11 @@ impl ShardedComponent {
     }
 
     fn start(&self, name: &str, host: &Arc<Host>) -> DropGuard {
-        let (store, name, stop) =
-            (Arc::clone(&self.store), name.to_owned(), CancellationToken::new());
-        let (own, guard) = (Arc::downgrade(host), stop.clone().drop_guard());
+        let store = Arc::clone(&self.store);
+        let name = name.to_owned();
+        let stop = CancellationToken::new();
+        let own = Arc::downgrade(host);
+        let guard = stop.clone().drop_guard();
         let held = held_store(host).cloned();
         let working = async move {
             let moving = async {
@@ -69,7 +71,9 @@ impl ShardedComponent {
     }
 
     fn problems(&self, name: &str, host: &Host) -> Vec<ListedProblem> {
-        let (store, app, mut all) = (&self.store, host.storage_name(), Vec::new());
+        let store = &self.store;
+        let app = host.storage_name();
+        let mut all = Vec::new();
         let problem = |severity, kind, what: String| {
             ListedProblem::new(severity, kind, &app, what)
                 .next(command_line("shard status", &[name], Some(&app)))

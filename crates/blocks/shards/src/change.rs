@@ -284,7 +284,8 @@ impl Sharded {
             refused(format!("first add {name:.100} to the setting shards of every runtime"))
         })?;
         let at = next.shards.iter().position(|it| it.name == name).unwrap_or_else(|| {
-            let (weight, epoch_min) = (weight.unwrap_or(of_setting), next.epoch - 1);
+            let weight = weight.unwrap_or(of_setting);
+            let epoch_min = next.epoch - 1;
             next.shards.push(Shard { name: name.to_owned(), weight, epoch_min, is_leaving: false });
             next.shards.len() - 1
         });
@@ -334,7 +335,8 @@ impl Sharded {
         for other in &self.map().await?.shards {
             self.read_guard(&other.name).await?;
         }
-        let (guard, map) = (self.read_guard(shard).await?, &*self.map().await?);
+        let guard = self.read_guard(shard).await?;
+        let map = &*self.map().await?;
         let epoch_min = map
             .shard(shard)
             .ok_or_else(|| refused(format!("{shard} is none of the shards")))?
@@ -345,8 +347,8 @@ impl Sharded {
         }
         if changes && !is_dry_run {
             let phase = Phase::Sweeping(map.shards.iter().map(|it| it.name.clone()).collect());
-            let (first, mut next) =
-                (&map.shards[0].name, Map { epoch: map.epoch + 1, phase, ..map.clone() });
+            let first = &map.shards[0].name;
+            let mut next = Map { epoch: map.epoch + 1, phase, ..map.clone() };
             // Only this store gets that epoch. So the one that it replaces is refused, if another runtime still reaches it.
             next.shards
                 .iter_mut()
@@ -376,8 +378,8 @@ fn plan(next: &Map, units: &Units, survey: Option<&Survey>, changes: bool) -> Sh
     let has_shares = survey.is_some() || next.layout.strategy == Strategy::Hash;
     let percent = |share: f64| has_shares.then_some((share * 1_000.0).round() / 10.0);
     let shard = |it: &Shard| {
-        let ((before, after), size) =
-            (units.shares(&it.name), survey.and_then(|survey| survey.sizes.get(&it.name)));
+        let (before, after) = units.shares(&it.name);
+        let size = survey.and_then(|survey| survey.sizes.get(&it.name));
         PlannedShard {
             shard: it.name.clone(),
             keys: size.map(|it| it.0),

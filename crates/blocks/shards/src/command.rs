@@ -140,8 +140,8 @@ impl Commands for Command {
                 return Ok(ExitCode::SUCCESS);
             }
             ShardCommand::Where { at, key } => {
-                let (client, query) =
-                    (at.args.runtime.client(&context)?, ShardQuery { key: Some(key).into() });
+                let client = at.args.runtime.client(&context)?;
+                let query = ShardQuery { key: Some(key).into() };
                 let place = GetShards::call(&client, [&at.store])
                     .query(&query)
                     .send("the shards")
@@ -167,8 +167,10 @@ impl Commands for Command {
             ShardCommand::Unpin { how, pattern } => (how, MapChange::Unpin { pattern }),
             ShardCommand::Accept { how, shard } => (how, MapChange::Accept { shard }),
         };
-        let (at, query) = (&how.store, ChangeQuery { dry_run: Some(how.dry_run).into() });
-        let (client, format) = (at.args.runtime.client(&context)?, at.args.output.format());
+        let at = &how.store;
+        let query = ChangeQuery { dry_run: Some(how.dry_run).into() };
+        let client = at.args.runtime.client(&context)?;
+        let format = at.args.output.format();
         let plan = ChangeShards::call(&client, [&at.store])
             .query(&query)
             .json(&change)

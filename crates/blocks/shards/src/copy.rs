@@ -88,7 +88,9 @@ impl Sharded {
     ) -> Result<Option<u64>, GetError> {
         keys.sort_unstable();
         keys.dedup();
-        let (mut rest, mut at_once, mut copied) = (&keys[..], COPIED_AT_ONCE, 0);
+        let mut rest = &keys[..];
+        let mut at_once = COPIED_AT_ONCE;
+        let mut copied = 0;
         while !rest.is_empty() {
             let (some, later) = rest.split_at(at_once.min(rest.len()));
             let Some(guard) = self.guard(target, map).await? else { return Ok(None) };

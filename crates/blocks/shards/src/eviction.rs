@@ -20,7 +20,8 @@ impl Sharded {
     /// An existing store becomes the first shard whatever its settings, and operators change them.
     pub(crate) async fn watch_eviction(&self) -> Infallible {
         loop {
-            let (known, mut found) = (self.evicting(), BTreeMap::new());
+            let known = self.evicting();
+            let mut found = BTreeMap::new();
             for (shard, _, store) in &self.settings.stores {
                 let Some(store) = store.guarded() else { continue };
                 let Some(why) = store.evicts().await else { continue };

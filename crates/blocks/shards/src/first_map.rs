@@ -52,7 +52,8 @@ impl Sharded {
         &self,
         found: &[Result<Option<(Map, String)>, GetError>],
     ) -> Result<(), GetError> {
-        let (stores, key) = (&self.settings.stores, &self.guard_key);
+        let stores = &self.settings.stores;
+        let key = &self.guard_key;
         let mut maps = stores
             .iter()
             .zip(found)

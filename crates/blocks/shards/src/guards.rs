@@ -187,7 +187,8 @@ impl Sharded {
         shard: &str,
         (map, etag): (Map, String),
     ) -> Result<(u64, Arc<str>), GetError> {
-        let (mut known, guard) = (self.known(), (map.epoch, Arc::<str>::from(etag)));
+        let mut known = self.known();
+        let guard = (map.epoch, Arc::<str>::from(etag));
         match &known.map {
             Some(own) if own.id != map.id => {
                 return Err(unusable(format!("{shard} is a shard of another store")));
@@ -260,7 +261,8 @@ impl Sharded {
 
     async fn offer(&self, shard: &str, map: &Map) -> Result<Option<Arc<str>>, GetError> {
         self.store(shard)?;
-        let (_turn, mut failures) = (self.turns[shard].lock().await, 0);
+        let _turn = self.turns[shard].lock().await;
+        let mut failures = 0;
         let epoch_min = map.shard(shard).map_or(0, |it| it.epoch_min);
         loop {
             if let Some(etag) = self.known_guard(shard, map) {

@@ -76,8 +76,9 @@ impl Sharded {
             self.prefix.stored(prefix)
         };
         let mut parts = after.unwrap_or_default().splitn(3, ' ');
-        let (given, name, inner) =
-            (parts.next().unwrap_or_default(), parts.next().unwrap_or_default(), parts.next());
+        let given = parts.next().unwrap_or_default();
+        let name = parts.next().unwrap_or_default();
+        let inner = parts.next();
         loop {
             let map = &self.map().await?;
             self.check_actors_placed(map, [&*prefix])?;
@@ -126,7 +127,9 @@ impl Sharded {
         pass: &str,
         page: Vec<Listed>,
     ) -> Result<Vec<Listed>, GetError> {
-        let (mut entries, mut leaving, mut arrived) = (Vec::new(), Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut leaving = Vec::new();
+        let mut arrived = Vec::new();
         for Listed { key, item } in page {
             let Some(shard_key) = self.prefix.placed(&key, map.places_actors) else { continue };
             let place = map.layout.place(shard_key);

@@ -17,7 +17,8 @@ pub(crate) fn record<'a>(
     shards: impl Iterator<Item = &'a String>,
     map: &Map,
 ) {
-    let (families, app): (&Families, _) = (metrics.families(), metrics.labels());
+    let families: &Families = metrics.families();
+    let app = metrics.labels();
     families
         .moving
         .of(app, [LabelValue::shared(store)])

@@ -61,7 +61,8 @@ impl Sharded {
 
     /// Follows the map, and moves keys whenever it says so and no other runtime does.
     pub async fn keep_moving(&self) -> Infallible {
-        let (mover, mut seen) = (self.world.random() >> 11, (None, self.world.mono()));
+        let mover = self.world.random() >> 11;
+        let mut seen = (None, self.world.mono());
         loop {
             let began = self.world.wall();
             let result = Box::pin(self.work(mover, &mut seen)).await;
@@ -167,7 +168,8 @@ impl Run<'_> {
 
     /// Returns how many keys it has handled.
     async fn pass(&mut self, shard: &str, prefix: &str) -> Result<Option<u64>, GetError> {
-        let (store, mut handled) = (self.store, 0);
+        let store = self.store;
+        let mut handled = 0;
         let is_of_markers = prefix != store.prefix.0;
         let mut after = self.progress.after.take();
         loop {
@@ -206,7 +208,8 @@ impl Run<'_> {
     }
 
     async fn copy(&self, source: &str, entries: Vec<Listed>) -> Result<Option<u64>, GetError> {
-        let (Self { store, map, .. }, mut groups) = (self, BTreeMap::<&str, Vec<String>>::new());
+        let Self { store, map, .. } = self;
+        let mut groups = BTreeMap::<&str, Vec<String>>::new();
         for Listed { key, .. } in entries {
             if let Some(shard_key) = store
                 .prefix
@@ -241,10 +244,9 @@ impl Run<'_> {
             .filter(|it| are_markers || has_left(it))
             .map(|it| Change::Delete(Delete::new(it.key)))
             .collect();
+        let count = changes.len() as u64;
         // While a shard is away, the old keys may be the only ones that are left.
-        let (count, true, Some(guard)) =
-            (changes.len() as u64, store.spread(map).await?, store.guard(shard, map).await?)
-        else {
+        let (true, Some(guard)) = (store.spread(map).await?, store.guard(shard, map).await?) else {
             return Ok(None);
         };
         Ok((count == 0
@@ -256,7 +258,8 @@ impl Run<'_> {
     }
 
     async fn save(&mut self) -> Result<(), GetError> {
-        let (store, first) = (self.store, &self.map.shards[0].name);
+        let store = self.store;
+        let first = &self.map.shards[0].name;
         let changes = vec![Change::Set(json(&store.progress_key(), &self.progress))];
         if let Some(guard) = store.guard(first, self.map).await? {
             store.commit((first, &guard), changes, store.deadline()).await.map_err(unwritten)?;

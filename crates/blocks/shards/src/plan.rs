@@ -28,7 +28,8 @@ impl Units {
     ) -> Self {
         let mut starts: BTreeSet<_> =
             layout.ranges.iter().map(|it| &*it.keys).chain(cut).map(str::to_owned).collect();
-        let (all, mut part) = (costs.into_iter().flatten().map(|(_, cost)| cost).sum::<f64>(), 0.0);
+        let all = costs.into_iter().flatten().map(|(_, cost)| cost).sum::<f64>();
+        let mut part = 0.0;
         match layout.strategy {
             Strategy::Hash => starts = (0..SLOTS).map(slot).collect(),
             Strategy::Range => {
@@ -69,7 +70,8 @@ impl Units {
 
     /// The share of all costs that moves from one shard to another.
     pub(crate) fn moves(&self) -> BTreeMap<(String, String), f64> {
-        let (all, mut moves) = (self.cost(|_| true).max(f64::MIN_POSITIVE), BTreeMap::new());
+        let all = self.cost(|_| true).max(f64::MIN_POSITIVE);
+        let mut moves = BTreeMap::new();
         for unit in self.0.iter().filter(|it| it.shard != it.place.shard) {
             *moves.entry((unit.place.shard.clone(), unit.shard.clone())).or_default() +=
                 unit.cost / all;
@@ -79,8 +81,8 @@ impl Units {
 
     /// Gives each shard the share of its weight, unless all are within `tolerance` of it. Only those that have too much give.
     pub(crate) fn balance(&mut self, shards: &[Shard], tolerance: f64) {
-        let (all, weights) =
-            (self.cost(|_| true), shards.iter().map(|it| f64::from(it.weight)).sum::<f64>());
+        let all = self.cost(|_| true);
+        let weights = shards.iter().map(|it| f64::from(it.weight)).sum::<f64>();
         let goal = |shard: &Shard| all * f64::from(shard.weight) / weights;
         let mut lacks: Vec<_> = shards
             .iter()
@@ -111,7 +113,8 @@ impl Units {
                         .max_by(|one, other| lacks[*one].total_cmp(&lacks[*other]))
                         .unwrap_or(from);
                 }
-                let (surplus, lack) = (-lacks[from], lacks[to]);
+                let surplus = -lacks[from];
+                let lack = lacks[to];
                 let helps = if is_strict {
                     surplus.min(lack) >= unit.cost / 2.0 && is_taker[to]
                 } else {
@@ -176,8 +179,8 @@ mod tests {
                 units.balance(&shards, 0.0);
                 let share = f64::from(shard(number).weight)
                     / f64::from(shards.iter().map(|it| it.weight).sum::<u32>());
-                let (moved, got) =
-                    (units.moves().values().sum::<f64>(), units.shares(&number.to_string()).1);
+                let moved = units.moves().values().sum::<f64>();
+                let got = units.shares(&number.to_string()).1;
                 assert!(
                     moved <= 1.1 * share && got >= 0.9 * share,
                     "{strategy:?} {number}: {moved} and {got} for {share}"

@@ -137,7 +137,8 @@ impl Sharded {
             return Ok(None);
         };
         let Some(unmoved) = self.unmoved(map, shard, keys).await? else { return Ok(None) };
-        let (old, mut all) = (self.at_sources(map, &unmoved).await?, Vec::new());
+        let old = self.at_sources(map, &unmoved).await?;
+        let mut all = Vec::new();
         for key in keys {
             let (item, layout) = if unmoved.contains(key) {
                 (old.get(key).cloned(), before)
@@ -292,8 +293,8 @@ impl Sharded {
         changes: Vec<Change>,
         deadline: Deadline,
     ) -> Result<bool, ApplyError> {
-        let (guard, store) =
-            (&*self.guard_key, self.guarded(shard).map_err(GetError::before_write)?);
+        let guard = &*self.guard_key;
+        let store = self.guarded(shard).map_err(GetError::before_write)?;
         let applied = match self.store(shard) {
             Ok(plain)
                 if Bug::GuardWithoutLock.is_planted()

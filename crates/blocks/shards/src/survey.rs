@@ -42,19 +42,20 @@ pub(crate) struct Survey {
 impl Sharded {
     /// Reads all keys.
     pub(crate) async fn survey(&self, map: &Map) -> Result<Survey, GetError> {
-        let (mut survey, mut samples, mut halvings) = (Survey::default(), Vec::new(), 0);
+        let mut survey = Survey::default();
+        let mut samples = Vec::new();
+        let mut halvings = 0;
         for shard in map.shards.iter().map(|it| &it.name) {
-            let (size, mut after) = (survey.sizes.entry(shard.clone()).or_default(), None);
+            let size = survey.sizes.entry(shard.clone()).or_default();
+            let mut after = None;
             loop {
                 let page = self.page(shard, &self.prefix.0, after.as_deref()).await?;
                 for entry in &page.entries {
                     let Some(shard_key) = self.prefix.placed(&entry.key, map.places_actors) else {
                         continue;
                     };
-                    let (bytes, rank) = (
-                        entry.key.len() + entry.item.data.len(),
-                        self.world.random().trailing_zeros(),
-                    );
+                    let bytes = entry.key.len() + entry.item.data.len();
+                    let rank = self.world.random().trailing_zeros();
                     *size = (size.0 + 1, size.1 + bytes as u64);
                     samples.extend(
                         (rank >= halvings).then(|| (rank, shard_key.to_owned(), bytes as f64)),

@@ -78,8 +78,9 @@ impl ReplicatedComponent {
         (prefix, conflict_topic): (String, Option<(String, String)>),
         whole: String,
     ) -> Self {
-        let (started, stop, stopped) =
-            (site.world().mono(), CancellationToken::new(), CancellationToken::new());
+        let started = site.world().mono();
+        let stop = CancellationToken::new();
+        let stopped = CancellationToken::new();
         let shared = Shared {
             site,
             network,
@@ -97,7 +98,8 @@ impl ReplicatedComponent {
 
 impl Shared {
     async fn work(self: Arc<Self>, host: Weak<Host>) {
-        let (site, store) = (&*self.site, &self.site.settings.store);
+        let site = &*self.site;
+        let store = &self.site.settings.store;
         self.warn_of_former_keys().await;
         let links = |slot: Slot| {
             let own = Arc::clone(&self);
@@ -109,7 +111,8 @@ impl Shared {
             }
         };
         let announcements = |slot: Slot| {
-            let (own, host) = (Arc::clone(&self), Weak::clone(&host));
+            let own = Arc::clone(&self);
+            let host = Weak::clone(&host);
             async move {
                 let Some(topic) = &own.conflict_topic else { return };
                 slot.draining
@@ -143,7 +146,8 @@ impl Shared {
 
     /// A component whose type was changed does not see the keys that it had.
     async fn warn_of_former_keys(&self) {
-        let (site, store) = (&self.site, &self.site.settings.store);
+        let site = &self.site;
+        let store = &self.site.settings.store;
         let former = Store::new(site.space.clone(), store).list(&self.prefix, None, 1).await;
         if former.is_ok_and(|it| !it.entries.is_empty())
             && site
@@ -169,8 +173,9 @@ impl Shared {
 
     /// Notes whether another runtime has other settings for the same data. Any of them may be the one that makes the connections.
     async fn compare(&self, slots: &Slots) -> Infallible {
-        let (own, store, site) =
-            (self.topology(), &self.site.settings.store, &self.site.settings.site);
+        let own = self.topology();
+        let store = &self.site.settings.store;
+        let site = &self.site.settings.site;
         loop {
             let members = slots.status().await.unwrap_or_default().members;
             let others = members
@@ -204,11 +209,9 @@ impl Shared {
     }
 
     fn problems(&self, host: &Host) -> Vec<ListedProblem> {
-        let (store, app, status) = (
-            &*self.site.settings.store,
-            host.storage_name(),
-            self.status.lock().unwrap_or_else(PoisonError::into_inner),
-        );
+        let store = &*self.site.settings.store;
+        let app = host.storage_name();
+        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
         let peers = status
             .iter()
             .flat_map(|it| &it.peers)

@@ -69,12 +69,14 @@ impl Commands for Command {
         let Self::Site(given) = self;
         let (Status { at } | Conflicts { at } | Promote { at, .. } | Reset { at, .. }) =
             &given.command;
-        let (client, format, store) =
-            (&at.args.runtime.client(&context)?, at.args.output.format(), &*at.store);
+        let client = &at.args.runtime.client(&context)?;
+        let format = at.args.output.format();
+        let store = &*at.store;
         match &given.command {
             Status { .. } => print(format, &GetSite::call(client, [store]).send("the site").await?),
             Conflicts { .. } => {
-                let (mut all, mut after) = (Vec::new(), None);
+                let mut all = Vec::new();
+                let mut after = None;
                 loop {
                     let query = ConflictQuery { after: after.into() };
                     let page = ListConflicts::call(&at.args.runtime.client(&context)?, [store])

@@ -43,8 +43,8 @@ impl Site {
             }
             Ok(Floor { position: self.log_end(&tx, id).await?, vector: view.vector })
         };
-        let (mut position, mut rest) =
-            (self.run(moment).await?.position, Some(VERSIONS.range(&self.name)));
+        let mut position = self.run(moment).await?.position;
+        let mut rest = Some(VERSIONS.range(&self.name));
         link.send(Body::Copy(true)).await?;
         while let Some(range) = &rest {
             let page = self
@@ -53,15 +53,16 @@ impl Site {
             rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
             let mut sent = Versions::default();
             for row in page.entries {
-                let ((_, kind, key, member, _), stored) =
-                    (VERSIONS.decode_key(&row.key)?, VERSIONS.decode(row.value.bytes)?);
+                let (_, kind, key, member, _) = VERSIONS.decode_key(&row.key)?;
+                let stored = VERSIONS.decode(row.value.bytes)?;
                 sent.rows.push(Row { kind: kind.into(), key, member });
                 sent.versions
                     .push(Stored { origin: stored.origin.stored_at(row.value.revision), ..stored });
             }
             link.send(Body::Versions(sent)).await?;
         }
-        let (end, mut has_more) = (self.run(moment).await?, !Bug::CopyWithoutReplay.is_planted());
+        let end = self.run(moment).await?;
+        let mut has_more = !Bug::CopyWithoutReplay.is_planted();
         while has_more {
             let span = (position, Some(end.position.stamp()));
             let batch;
@@ -90,7 +91,8 @@ impl Site {
     ) -> Result<Infallible, SiteError> {
         let token = self.world().random();
         self.run(|tx, view| async move {
-            let (now, mut state) = (self.space.now(), view.state);
+            let now = self.space.now();
+            let mut state = view.state;
             let is_running = |it: &&Copying| {
                 it.merging.is_some()
                     || it.peer != peer && now.since(Wall(it.at_ms)) < ABANDONED_AFTER
@@ -134,7 +136,8 @@ impl Site {
 
     async fn stage(&self, tx: Tx, view: View, (id, token): (u64, u64), body: &Body) -> Step<()> {
         view.expect(id)?;
-        let (mut state, now) = (view.state, self.space.now());
+        let mut state = view.state;
+        let now = self.space.now();
         let Some(copy) = state.copy.as_mut().filter(|it| it.token == token && it.merging.is_none())
         else {
             return abort(SiteError::link("another copy has begun"));
@@ -143,8 +146,8 @@ impl Site {
         match body {
             Body::Versions(Versions { rows, versions }) => {
                 for (row, it) in rows.iter().zip(versions) {
-                    let (key, expires_at) =
-                        (self.key(&STAGED, row, it.origin.id), it.content.expires_at_ms.map(Wall));
+                    let key = self.key(&STAGED, row, it.origin.id);
+                    let expires_at = it.content.expires_at_ms.map(Wall);
                     tx.write(Write::Put { key, value: it.encode_record(), expires_at });
                 }
             }
@@ -187,7 +190,8 @@ impl Site {
                 let Some(copy) = view.state.copy.filter(|it| it.merging.is_some()) else {
                     return Ok(None);
                 };
-                let (mut rows, mut last) = (Vec::new(), None::<Row>);
+                let mut rows = Vec::new();
+                let mut last = None::<Row>;
                 for table in [&VERSIONS, &STAGED] {
                     let range = self.after(table, table.range(&self.name), copy.merged.as_ref());
                     let (some, has_more) = self.scan(&tx, table, &range, MERGED_AT_ONCE).await?;
@@ -215,7 +219,8 @@ impl Site {
         let (true, Some(theirs)) = (view.state.copy.as_ref() == Some(copy), &copy.merging) else {
             return Ok(());
         };
-        let (origins, is_union) = (&view.origins(), Bug::MergeAsUnion.is_planted());
+        let origins = &view.origins();
+        let is_union = Bug::MergeAsUnion.is_planted();
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
         let mut own = self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), origins).await?;
         for row in rows {

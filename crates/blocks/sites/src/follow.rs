@@ -38,7 +38,8 @@ impl Site {
         peer: &Hello,
         id: u64,
     ) -> Result<Infallible, SiteError> {
-        let (world, view) = (self.world(), self.look().await?);
+        let world = self.world();
+        let view = self.look().await?;
         let position = view
             .state
             .positions
@@ -47,7 +48,8 @@ impl Site {
             .filter(|it| it.site == peer.id)
             .unwrap_or_default();
         link.send(Body::Has(Floor { position, vector: view.vector })).await?;
-        let (mut acknowledged, mut heard) = (world.mono(), None::<Mono>);
+        let mut acknowledged = world.mono();
+        let mut heard = None::<Mono>;
         loop {
             let Body::Entries(mut batch) = link.receive().await? else { return Err(unexpected()) };
             while batch.entries.len() < BATCH.0
@@ -114,7 +116,9 @@ impl Site {
         if view.is_merging() {
             return Ok(Applied::Later);
         }
-        let (mut vector, mut new, mut jump) = (view.vector.clone(), Vec::new(), None);
+        let mut vector = view.vector.clone();
+        let mut new = Vec::new();
+        let mut jump = None;
         for entry in &batch.entries {
             if entry.is_within(&vector) {
                 continue;
@@ -185,9 +189,10 @@ impl Site {
 
     /// Waits while other links bring writes of `wanted`, and returns whether they have brought all.
     async fn arrives(&self, wanted: &Vector) -> Result<bool, SiteError> {
-        let (world, mut changes) =
-            (self.world(), self.space.watch(KeyRange::prefix(STATE.key(&self.name))));
-        let (mut lacking, mut until) = (u128::MAX, Deadline::after(world, JUMP_PATIENCE));
+        let world = self.world();
+        let mut changes = self.space.watch(KeyRange::prefix(STATE.key(&self.name)));
+        let mut lacking = u128::MAX;
+        let mut until = Deadline::after(world, JUMP_PATIENCE);
         loop {
             let view = self.look().await?;
             let now = wanted
@@ -220,7 +225,8 @@ impl Site {
     }
 
     async fn note_link(&self, peer: &str, change: impl Fn(&mut Heard)) -> Result<(), SiteError> {
-        let (key, change) = (&self.and(peer.to_owned()), &change);
+        let key = &self.and(peer.to_owned());
+        let change = &change;
         self.run(|tx, _| async move {
             let old = tx.peek(&HEARD, key).await?.unwrap_or_default();
             let mut new = old.clone();

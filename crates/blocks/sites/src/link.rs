@@ -144,7 +144,8 @@ impl Site {
         let mut awaited = Vector::default();
         let others = self.settings.peers.iter().filter(|it| *it != peer);
         others.filter_map(|it| view.state.first_met.get(it)).for_each(|it| awaited.join(it));
-        let (store, site) = (self.settings.store.clone(), self.settings.site.clone());
+        let store = self.settings.store.clone();
+        let site = self.settings.site.clone();
         Body::Hello(Hello {
             protocol: PROTOCOL,
             store,
@@ -172,7 +173,9 @@ impl Site {
         expected: Option<&str>,
     ) -> Result<(Hello, View), SiteError> {
         let Body::Hello(mut peer) = link.receive().await? else { return Err(unexpected()) };
-        let (view, own, name) = (self.look().await?, &self.settings, &peer.site);
+        let view = self.look().await?;
+        let own = &self.settings;
+        let name = &peer.site;
         Err(SiteError::Link(if peer.protocol != PROTOCOL {
             format!("the site {name:.100} is of a release that speaks another protocol")
         } else if peer.store != own.store {

@@ -13,7 +13,8 @@ outrigger_server::families! {
 }
 
 pub(crate) fn record(metrics: &AppMetrics, store: &str, status: &SiteStatus) {
-    let (families, app): (&Families, _) = (metrics.families(), metrics.labels());
+    let families: &Families = metrics.families();
+    let app = metrics.labels();
     families.conflicts.of(app, [LabelValue::shared(store)]).set(status.conflicts);
     for peer in &status.peers {
         let labels = || [store, &peer.site].map(LabelValue::shared);

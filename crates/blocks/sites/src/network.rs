@@ -110,7 +110,8 @@ impl Network {
         site: &Site,
         (peer, address, follows): (&String, &String, bool),
     ) -> Infallible {
-        let (world, mut logged) = (site.world(), None);
+        let world = site.world();
+        let mut logged = None;
         // What this link has brought about itself does not count.
         let is_served = async |since: Wall| {
             let acknowledged = site
@@ -173,11 +174,11 @@ async fn over<F: Future<Output = SiteError>>(
     world: &dyn World,
     using: impl FnOnce(Link) -> F,
 ) -> String {
-    let ((outgoing, unsent), (received, incoming)) =
-        (mpsc::channel(QUEUED_MAX), mpsc::channel(QUEUED_MAX));
+    let (outgoing, unsent) = mpsc::channel(QUEUED_MAX);
+    let (received, incoming) = mpsc::channel(QUEUED_MAX);
     let (reader, writer) = tokio::io::split(stream);
-    let (mut using, mut writing) =
-        (Box::pin(using(Link { outgoing, incoming })), pin!(write(writer, unsent, world)));
+    let mut using = Box::pin(using(Link { outgoing, incoming }));
+    let mut writing = pin!(write(writer, unsent, world));
     let mut has_peer_ended = false;
     let reading = tokio::select! {
         biased;
@@ -203,7 +204,8 @@ async fn read(
     has_peer_ended: &mut bool,
     world: &dyn World,
 ) -> io::Result<Infallible> {
-    let (mut reader, mut buffer) = (pin!(reader), BytesMut::new());
+    let mut reader = pin!(reader);
+    let mut buffer = BytesMut::new();
     loop {
         let length = buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize);
         match length {

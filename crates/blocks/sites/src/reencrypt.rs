@@ -27,8 +27,8 @@ impl Site {
         let version = |table: &crate::tables::Versions,
                        found: &Entry,
                        each: &mut dyn FnMut(&Row, &mut Content)| {
-            let ((_, kind, key, member, _), mut stored) =
-                (table.decode_key(&found.key)?, table.decode(found.value.bytes.clone())?);
+            let (_, kind, key, member, _) = table.decode_key(&found.key)?;
+            let mut stored = table.decode(found.value.bytes.clone())?;
             stored.origin = stored.origin.stored_at(found.value.revision);
             each(&Row { kind: kind.into(), key, member }, &mut stored.content);
             Ok(stored.encode_record())
@@ -73,11 +73,13 @@ impl Site {
         (prefix, is_dry_run): (&str, bool),
     ) -> Result<(usize, usize), SiteError> {
         self.run(|tx, _| async move {
-            let (mut read, mut written) = (0, 0);
+            let mut read = 0;
+            let mut written = 0;
             for Entry { key, .. } in rows {
                 let Some(value) = tx.peek_raw(key).await? else { continue };
-                let (found, before, mut failure) =
-                    (Entry { key: key.clone(), value }, written, None);
+                let found = Entry { key: key.clone(), value };
+                let before = written;
+                let mut failure = None;
                 let value = visit(&found, &mut |row, content| {
                     if [Row::STATE, Row::MAP].contains(&row.kind()) && is_own(&row.key, prefix) {
                         read += 1;
@@ -107,7 +109,8 @@ impl Site {
 
     /// Returns whether it needed that.
     fn renew(&self, content: &mut Content) -> Result<bool, outrigger_state::EncryptionError> {
-        let (encryption, old) = (&self.settings.encryption, content.item());
+        let encryption = &self.settings.encryption;
+        let old = content.item();
         if encryption.is_current(&old) || old.data.is_empty() {
             return Ok(false);
         }

@@ -334,14 +334,12 @@ impl Rows<'_> {
 
     /// Adds the conflicts to the transaction, and returns their number.
     pub(crate) fn report(&self, tx: &Tx) -> u64 {
-        let (prefix, expires_at) = (
-            CONFLICTS.start_with(&self.site.name),
-            Some(
-                self.site
-                    .space
-                    .now()
-                    .plus(self.site.settings.keep_log.max(crate::upkeep::CONFLICTS_KEPT)),
-            ),
+        let prefix = CONFLICTS.start_with(&self.site.name);
+        let expires_at = Some(
+            self.site
+                .space
+                .now()
+                .plus(self.site.settings.keep_log.max(crate::upkeep::CONFLICTS_KEPT)),
         );
         for conflict in &self.conflicts {
             tx.write(Write::PutStamped {

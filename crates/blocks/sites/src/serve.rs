@@ -32,8 +32,9 @@ impl Site {
         (mut position, end): (Position, Option<Stamp>),
         bytes_max: usize,
     ) -> Step<(Entries, bool)> {
-        let (floor, mut entries, mut bytes) =
-            (tx.peek(&FLOOR, &self.name).await?.unwrap_or_default(), Vec::new(), 0);
+        let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default();
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         if position.stamp() < floor.position.stamp() {
             entries.push(Entry { jump: Some(floor.vector), ..Entry::default() });
             position = floor.position;
@@ -43,7 +44,8 @@ impl Site {
             .scan(&LOG.range_after(&self.name, position.stamp()), BATCH.0, Direction::Forward)
             .await?;
         for row in page.entries {
-            let ((_, at), entry) = (LOG.decode_key(&row.key)?, LOG.decode(row.value.bytes)?);
+            let (_, at) = LOG.decode_key(&row.key)?;
+            let entry = LOG.decode(row.value.bytes)?;
             let is_past_end = end.is_some_and(|end| at > end);
             if is_past_end || bytes > bytes_max {
                 return Ok((Entries { entries, position }, !is_past_end));
@@ -113,14 +115,18 @@ impl Site {
         peer: &Hello,
         id: u64,
     ) -> Result<Infallible, SiteError> {
-        let (world, mut changes) = (self.world(), self.space.watch(LOG.range(&self.name)));
+        let world = self.world();
+        let mut changes = self.space.watch(LOG.range(&self.name));
         let Body::Has(mut has) = link.receive().await? else { return Err(unexpected()) };
         let Some(mut position) = self.start(id, has.position).await? else {
             return Err(self.note_rolled_back(&peer.site, id).await);
         };
         Box::pin(self.note_in_step(&peer.site)).await?;
-        let (mut noted, mut sent) = (None::<(Mono, Floor)>, None::<Mono>);
-        let (mut received, mut is_fresh, mut bytes_max) = (None, true, FIRST_BYTES);
+        let mut noted = None::<(Mono, Floor)>;
+        let mut sent = None::<Mono>;
+        let mut received = None;
+        let mut is_fresh = true;
+        let mut bytes_max = FIRST_BYTES;
         loop {
             while let Some(body) =
                 if received.is_some() { received.take() } else { link.arrived()? }

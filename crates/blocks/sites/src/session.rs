@@ -70,7 +70,8 @@ impl Session {
                 format!("{CONTEXT} is not that of a response"),
             ))
         };
-        let (site, wanted) = (&self.site, self.wanted.as_ref().ok_or_else(malformed)?);
+        let site = &self.site;
+        let wanted = self.wanted.as_ref().ok_or_else(malformed)?;
         if wanted.revisions.is_empty() || wanted.is_within(&site.look().await?.vector) {
             return Ok(());
         }
@@ -122,8 +123,8 @@ impl Session {
     }
 
     pub(crate) fn check(&self, row: &Row) -> Result<(), IllegalKey> {
-        let (bytes, stored) =
-            (row.key.len() + row.member.len(), self.site.key(&VERSIONS, row, 0).len());
+        let bytes = row.key.len() + row.member.len();
+        let stored = self.site.key(&VERSIONS, row, 0).len();
         match stored.saturating_sub(limits::KEY_BYTES_MAX) {
             _ if row.key.is_empty() => Err(IllegalKey::Empty),
             0 => Ok(()),
@@ -155,7 +156,8 @@ impl Session {
         limit: usize,
     ) -> Result<(Vec<(Row, Item)>, Option<Row>), GetError> {
         self.catch_up().await.map_err(SiteError::of_read)?;
-        let (site, range) = (&*self.site, &self.site.after(&VERSIONS, range, after.as_ref()));
+        let site = &*self.site;
+        let range = &self.site.after(&VERSIONS, range, after.as_ref());
         let reading = self.read_complete(|tx, view| async move {
             let (rows, has_more) = if range.is_empty() {
                 Default::default()
@@ -267,7 +269,8 @@ impl ExternalStore for Session {
             let start = |key: &str| {
                 VERSIONS.start_with(&(self.site.name.0.clone(), Row::STATE, key.to_owned()))
             };
-            let (whole, longer) = (start(prefix), start(&format!("{prefix}a")));
+            let whole = start(prefix);
+            let longer = start(&format!("{prefix}a"));
             let shared = whole.iter().zip(&longer).take_while(|(one, other)| one == other).count();
             let (found, next) = self
                 .page(KeyRange::prefix(whole.slice(..shared)), after.map(Row::state), limit)

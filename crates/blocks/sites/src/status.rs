@@ -41,12 +41,12 @@ impl Site {
     }
 
     async fn peer(&self, tx: &Tx, id: u64, name: &str) -> Step<PeerStatus> {
-        let (key, now) = (&self.and(name.to_owned()), self.space.now());
-        let (heard, acknowledged) = (
-            tx.peek(&HEARD, key).await?.unwrap_or_default(),
-            tx.peek(&ACKNOWLEDGED, key).await?.unwrap_or_default(),
-        );
-        let (has, at_ms) = (acknowledged.has, heard.at_ms.min(acknowledged.at_ms));
+        let key = &self.and(name.to_owned());
+        let now = self.space.now();
+        let heard = tx.peek(&HEARD, key).await?.unwrap_or_default();
+        let acknowledged = tx.peek(&ACKNOWLEDGED, key).await?.unwrap_or_default();
+        let has = acknowledged.has;
+        let at_ms = heard.at_ms.min(acknowledged.at_ms);
         let position = if has.position.site == id { has.position } else { Position::default() };
         let (batch, _) = self.read_log(tx, id, (position, None), crate::serve::BATCH.1).await?;
         let oldest = batch.entries.iter().find(|it| !it.is_within(&has.vector));

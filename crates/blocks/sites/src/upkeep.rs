@@ -59,7 +59,8 @@ impl Site {
     /// Returns whether there may be more to trim.
     async fn trim(&self) -> Result<bool, SiteError> {
         let finding = self.run(|tx, view| async move {
-            let (now, mut has) = (self.space.now(), Vec::new());
+            let now = self.space.now();
+            let mut has = Vec::new();
             for peer in &self.settings.peers {
                 has.push(
                     tx.peek(&ACKNOWLEDGED, &self.and(peer.clone()))
@@ -69,11 +70,11 @@ impl Site {
                         .vector,
                 );
             }
-            let (page, mut floor) =
-                (tx.scan(&LOG.range(&self.name), 1_000, Direction::Forward).await?, None::<Floor>);
+            let page = tx.scan(&LOG.range(&self.name), 1_000, Direction::Forward).await?;
+            let mut floor = None::<Floor>;
             for row in page.entries {
-                let ((_, at), mut entry) =
-                    (LOG.decode_key(&row.key)?, LOG.decode(row.value.bytes)?);
+                let (_, at) = LOG.decode_key(&row.key)?;
+                let mut entry = LOG.decode(row.value.bytes)?;
                 entry.origin = entry.origin.stored_at(at.revision);
                 let age = now.since(Wall(entry.at_ms));
                 if age < self.settings.keep_log
@@ -166,7 +167,8 @@ impl Site {
     /// # Errors
     /// If all sites take writes, or the old writer does not answer in time.
     pub async fn promote(&self, is_forced: bool) -> Result<String, SiteError> {
-        let (own, world) = (&self.settings.site, self.world());
+        let own = &self.settings.site;
+        let world = self.world();
         let asking = self.run(|tx, view| async move {
             let Some(old) = self.writer(&tx, &view).await? else {
                 return abort(SiteError::Refused(Refusal::unsupported(
@@ -189,7 +191,8 @@ impl Site {
             }
             Ok(old)
         });
-        let (old, until) = (asking.await?, Deadline::after(world, REQUEST_LIFETIME + 4 * PAUSE));
+        let old = asking.await?;
+        let until = Deadline::after(world, REQUEST_LIFETIME + 4 * PAUSE);
         while self.run(|tx, view| async move { self.writer(&tx, &view).await }).await?.as_ref()
             != Some(own)
         {

@@ -70,7 +70,8 @@ impl Vector {
 
     /// Joins those of the `tokens`, with commas between them, that are of `store`. It also returns the others, each after a comma.
     pub(crate) fn parse(tokens: &str, store: &str) -> Option<(Self, String)> {
-        let (mut all, mut others) = (Self::default(), String::new());
+        let mut all = Self::default();
+        let mut others = String::new();
         let tokens = Some(tokens).filter(|it| it.len() <= TOKEN_BYTES_MAX)?.split(',');
         for token in tokens.map(str::trim).filter(|it| !it.is_empty()) {
             let bytes = &*URL_SAFE_NO_PAD.decode(token.strip_prefix('1')?).ok()?;

@@ -105,7 +105,8 @@ impl Site {
         let rows = self
             .rows(tx, &VERSIONS, edits.iter().map(|it| it.row.clone()).collect(), &origins)
             .await?;
-        let (mut changes, mut read) = (BTreeMap::new(), Vec::new());
+        let mut changes = BTreeMap::new();
+        let mut read = Vec::new();
         for Edit { row, content, condition } in edits {
             let live = rows.live(row);
             self.check(row, condition, &live)?;

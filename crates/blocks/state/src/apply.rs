@@ -139,7 +139,8 @@ impl Store {
             plan.guard.check(&tx).await?;
             for fence in &plan.fences {
                 if !fence.holds(&tx).await? {
-                    let (what, token) = (fence.to_string(), fence.token());
+                    let what = fence.to_string();
+                    let token = fence.token();
                     return Err(TransactError::Refused(ApplyError::Fenced { what, token }));
                 }
             }
@@ -184,7 +185,8 @@ impl Store {
         for change in changes {
             let stored_key = self.stored_key(change.key()).map_err(ApplyError::Key)?;
             if let Some(expected) = expected(&change)? {
-                let (key, stored_key) = (change.key().to_owned(), stored_key.clone());
+                let key = change.key().to_owned();
+                let stored_key = stored_key.clone();
                 plan.conditions.push(Condition { stored_key, key, expected });
             }
             plan.writes.push(match change {

@@ -332,8 +332,8 @@ impl Additions {
         delta: i64,
         deadline: Deadline,
     ) -> Result<(), ApplyError> {
-        let ((answer, result), name) =
-            (oneshot::channel(), (Arc::clone(store), counter.key.clone()));
+        let (answer, result) = oneshot::channel();
+        let name = (Arc::clone(store), counter.key.clone());
         let is_first = {
             let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             let is_first = !all.contains_key(&name);

@@ -67,7 +67,8 @@ impl HotKeys {
 #[cfg(test)]
 #[test]
 fn a_hot_key_stands_out_among_many_and_cools_down() {
-    let (mut keys, at) = (HotKeys::default(), |seconds| Mono(0).plus(Duration::from_secs(seconds)));
+    let mut keys = HotKeys::default();
+    let at = |seconds| Mono(0).plus(Duration::from_secs(seconds));
     for number in 0..100_000 {
         keys.count(&number.to_string(), false, at(number / 2_500));
         if number % 100 == 0 {

@@ -35,12 +35,13 @@ pub(crate) struct CacheMetrics {
 
 impl CacheMetrics {
     pub(crate) fn of(metrics: &AppMetrics, component: &str) -> Self {
-        let (families, app): (&Families, _) = (metrics.families(), metrics.labels());
+        let families: &Families = metrics.families();
+        let app = metrics.labels();
         let name = || LabelValue::shared(component);
         let [hits, misses, bypasses] = ["hit", "miss", "bypass"]
             .map(|result| families.cache_reads.of(app, [name(), result.into()]));
-        let (loads, age) =
-            (families.cache_loads.of(app, [name()]), families.cache_age.of(app, [name()]));
+        let loads = families.cache_loads.of(app, [name()]);
+        let age = families.cache_age.of(app, [name()]);
         Self { hits, misses, bypasses, loads, age }
     }
 }

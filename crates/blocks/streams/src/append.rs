@@ -232,7 +232,9 @@ impl Stream {
         events: &[NewEvent<'_>],
     ) -> Append {
         let time_ms = head.time_ms.max(self.broker.space().now().0);
-        let (time, mut messages, mut others) = (rfc3339(Wall(time_ms)), Vec::new(), Vec::new());
+        let time = rfc3339(Wall(time_ms));
+        let mut messages = Vec::new();
+        let mut others = Vec::new();
         for (version, event) in (head.version + 1..).zip(events) {
             let cloud_event = CloudEvent {
                 specversion: "1.0",
@@ -309,7 +311,8 @@ impl Append {
     /// # Errors
     /// See [`StreamError`].
     pub async fn commit(&mut self, deadline: Deadline) -> Result<Option<Appended>, StreamError> {
-        let (writes, (key, revision)) = (&self.writes()?, &self.unchanged);
+        let writes = &self.writes()?;
+        let (key, revision) = &self.unchanged;
         let is_deletion = self.head.is_deleted;
         let body = |tx: Tx| async move {
             let is_unchanged = Bug::AppendUnchecked.is_planted()

@@ -131,11 +131,10 @@ impl Commands for Command {
         | Delete { at, .. }
         | Progress { at, .. }
         | Rebuild { at, .. }) = &given.command;
-        let (client, format, (pubsub, topic)) = (
-            &at.args.runtime.client(&context)?,
-            at.args.output.format(),
-            (&*at.pubsub, &*at.topic),
-        );
+        let client = &at.args.runtime.client(&context)?;
+        let format = at.args.output.format();
+        let pubsub = &*at.pubsub;
+        let topic = &*at.topic;
         match &given.command {
             List { prefix, after, .. } => list(client, at, prefix.clone(), after.clone()).await?,
             Read { stream, from, to, as_of, .. } => {
@@ -267,7 +266,9 @@ async fn progress(
     at: &TopicArgs,
     awaited: Option<&str>,
 ) -> Result<(), Failure> {
-    let (mut wanted, mut line, mut told) = (None, String::new(), (String::new(), None));
+    let mut wanted = None;
+    let mut line = String::new();
+    let mut told = (String::new(), None);
     let details = loop {
         let what = format!("the topic {}", at.topic);
         let details = match GetTopic::call(client, [&at.pubsub, &at.topic]).send(&what).await {
@@ -291,8 +292,8 @@ async fn progress(
             context.world.sleep(PAUSE).await;
             continue;
         };
-        let (all, handled) =
-            (details.counts.published, details.counts.published.saturating_sub(group.lag));
+        let all = details.counts.published;
+        let handled = details.counts.published.saturating_sub(group.lag);
         // A running dispatcher learns of a rebuild a moment later, so the first look does not count.
         if wanted.is_some_and(|wanted| handled >= wanted) && group.failed == 0 {
             break details;

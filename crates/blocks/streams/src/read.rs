@@ -72,7 +72,8 @@ impl Stream {
             (span.first.max(before + 1)..=span.last).map(|version| span.stamp(version))
         });
         let stamps: Vec<_> = stamps.take(count).collect();
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         while events.len() < stamps.len() && bytes < PAGE_BYTES_MAX {
             let end = stamps
                 .len()

@@ -66,8 +66,8 @@ impl Commands for Command {
             }
             TransactionCommand::Show(One { id, client_args })
             | TransactionCommand::Forget(One { id, client_args }) => {
-                let (client, what) =
-                    (client_args.runtime.client(&context)?, format!("transaction {id}"));
+                let client = client_args.runtime.client(&context)?;
+                let what = format!("transaction {id}");
                 let shown = match command {
                     TransactionCommand::Show(_) => {
                         GetTransaction::call(&client, [id]).send(&what).await?

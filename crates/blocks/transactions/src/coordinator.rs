@@ -114,7 +114,8 @@ impl Coordinator {
         lease: Duration,
         participants: Box<dyn Participants>,
     ) -> Self {
-        let (space, app) = (space.clone().with_durability(Durability::Flush), app.to_owned());
+        let space = space.clone().with_durability(Durability::Flush);
+        let app = app.to_owned();
         let own = Self(Arc::new(Shared {
             space,
             app,
@@ -145,7 +146,8 @@ impl Coordinator {
     /// # Errors
     /// See [`RunError`].
     pub async fn run(&self, proposal: Proposal) -> Result<Transaction, RunError> {
-        let (own, (sender, result)) = (self.clone(), oneshot::channel());
+        let own = self.clone();
+        let (sender, result) = oneshot::channel();
         self.0.tasks.spawn(self.world(), "transaction", async move {
             drop(sender.send(own.drive(proposal).await))
         });
@@ -164,7 +166,8 @@ impl Coordinator {
                 Err(RunError::Different)
             };
         }
-        let (id, name) = (own.id.clone(), own.name.clone());
+        let id = own.id.clone();
+        let name = own.name.clone();
         let deciding = async {
             self.prepare(&mut own, &proposal).await;
             if Bug::CommitBeforeDecision.is_planted() {
@@ -182,7 +185,8 @@ impl Coordinator {
 
     /// Stores a new transaction. Returns the record, and whether it is that.
     async fn begin(&self, proposal: &Proposal) -> Result<(Transaction, bool), StoreFault> {
-        let (app, random) = (&(self.0.app.clone(),), self.world().random());
+        let app = &(self.0.app.clone(),);
+        let random = self.world().random();
         let body = |tx: Tx| async move {
             if let Some(known) = self.read(&tx, &proposal.id).await? {
                 return Ok((known, false));
@@ -391,7 +395,8 @@ impl Coordinator {
 
     /// Writes `record`, with a timer after `pause` unless it is settled.
     pub(crate) fn write(&self, tx: &Tx, record: &mut Transaction, pause: Duration) {
-        let (app, now) = (&self.0.app, self.0.space.now());
+        let app = &self.0.app;
+        let now = self.0.space.now();
         let timer = |record: &Transaction| (app.clone(), record.due_ms, record.id.clone());
         if record.due_ms > 0 {
             // A full disk must not keep participants in doubt.

@@ -21,7 +21,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(10);
 impl Coordinator {
     /// Begins when the app has had a transaction.
     pub(crate) async fn recover(self) {
-        let (space, app) = (&self.0.space, (self.0.app.clone(),));
+        let space = &self.0.space;
+        let app = (self.0.app.clone(),);
         let mut changes = space.watch(IDENTITIES.range(&app));
         let read = || self.identity(&self.0.app);
         space.until_released().await;
@@ -78,7 +79,8 @@ impl Coordinator {
     }
 
     async fn sweep(&self, prefix: &str) {
-        let (participants, mut foreign) = (&self.0.participants, Vec::new());
+        let participants = &self.0.participants;
+        let mut foreign = Vec::new();
         for (binding, name) in participants.prepared(prefix).await {
             let Some((transaction, id)) = Transaction::of_branch(&name) else { continue };
             let Ok(found) = self.get(&self.0.app, id).await else { return };
@@ -87,10 +89,8 @@ impl Coordinator {
                 continue;
             };
             if record.due_ms == 0 {
-                let (party, deadline) = (
-                    &Party { name: binding, ..Party::default() },
-                    Deadline::after(self.world(), SWEEP_EVERY),
-                );
+                let party = &Party { name: binding, ..Party::default() };
+                let deadline = Deadline::after(self.world(), SWEEP_EVERY);
                 let branch = Branch { name: &name, transaction: &record, party, deadline };
                 drop(
                     within(

@@ -158,7 +158,8 @@ impl Workflows {
     /// Restricts other apps to what `policies` grant; without any they may do everything. Returns once that holds in
     /// their processes too. If the store does not answer, it is written there as soon as it does.
     pub async fn set_access_policies(&self, policies: &[WorkflowAccessPolicy]) {
-        let (hub, policy) = (&self.0, Policy::of(policies).map(Arc::new));
+        let hub = &self.0;
+        let policy = Policy::of(policies).map(Arc::new);
         let before = hub.access.own.borrow().clone();
         let id = before.as_ref().map_or_else(|| hub.new_id(), |own| own.id.clone());
         let is_first = before.is_none();
@@ -216,7 +217,8 @@ impl Hub {
         let own = self.access.own.borrow().clone().filter(|_| !*is_retired);
         let Some(Own { id, policy }) = own else { return Ok(false) };
         *is_retired = retires;
-        let (now_ms, key) = (self.space.now().0, POLICIES.key(&(self.app.clone(), id)));
+        let now_ms = self.space.now().0;
+        let key = POLICIES.key(&(self.app.clone(), id));
         let (stale, live): (Vec<_>, Vec<_>) =
             self.stored_policies(&self.app).await?.into_iter().partition(|row| {
                 row.stored_key == key
@@ -278,7 +280,9 @@ impl Hub {
             }
             Some(true) | None => return Ok(()),
         };
-        let (caller, app, operation) = (id_of(caller), id_of(app), action.operation());
+        let caller = id_of(caller);
+        let app = id_of(app);
+        let operation = action.operation();
         // The workflow's name is left out: the caller may not be allowed to know it.
         let what = if matches!(subject, Subject::All) { "all workflows" } else { "this workflow" };
         let denied = format!("{app} does not allow {caller} to {operation} {what}{lacks}");
@@ -326,7 +330,9 @@ impl Hub {
             observer.access_decided(id_of(caller), action, is_allowed);
         }
         if !is_allowed {
-            let (app, operation, kind) = (&self.app, action.operation(), action.kind());
+            let app = &self.app;
+            let operation = action.operation();
+            let kind = action.kind();
             tracing::warn!(
                 app,
                 caller,

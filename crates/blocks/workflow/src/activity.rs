@@ -126,9 +126,11 @@ impl Hub {
             let waited = scheduled_at.map_or(0, |at| self.now_us().saturating_sub(micros(&at)));
             observer.activity_started(&mut request, Duration::from_micros(waited));
         }
-        let (input, propagated_history) = (request.input.take(), request.propagated_history.take());
+        let input = request.input.take();
+        let propagated_history = request.propagated_history.take();
         let whole = pb::ActivityRequest { input, propagated_history, ..request.clone() };
-        let (hub, runner) = (Arc::clone(self), runner.to_owned());
+        let hub = Arc::clone(self);
+        let runner = runner.to_owned();
         let attempt = Attempt { hub, runner, request, sent_at: self.world().mono() };
         let mut in_flight = locked(&self.activities.in_flight);
         let of_runner = in_flight.entry(attempt.runner.clone()).or_default();
@@ -206,7 +208,8 @@ impl Attempt {
         mut sent: Sent,
         isolation: Option<tokio::sync::MutexGuard<'_, ()>>,
     ) {
-        let (world, name) = (&**self.hub.world(), &self.request.name);
+        let world = &**self.hub.world();
+        let name = &self.request.name;
         let in_flight = InFlight::new(world, "an activity, or a step of a saga");
         let work = self.hub.observer.get().and_then(|it| it.watch_activity());
         let response = match self.hub.limits().activity_timeouts.get(name).copied() {
@@ -305,7 +308,8 @@ impl Attempt {
 
     /// Reports that the activity has not begun, and is for another worker.
     fn give_back(&self) {
-        let (run, number) = (self.run(), self.request.task_id);
+        let run = self.run();
+        let number = self.request.task_id;
         let report = Report { run, number, result: None, is_late: false, is_unknown: true };
         self.hub.signal(&self.runner, Signal::Activity(report));
     }
@@ -371,8 +375,8 @@ pub(crate) fn outcome(
     request: &pb::ActivityRequest,
     response: pb::ActivityResponse,
 ) -> HistoryEvent {
-    let (task_scheduled_id, task_execution_id) =
-        (request.task_id, request.task_execution_id.clone());
+    let task_scheduled_id = request.task_id;
+    let task_execution_id = request.task_execution_id.clone();
     let event_type = match response.failure_details {
         Some(failure) => EventType::TaskFailed(pb::TaskFailedEvent {
             task_scheduled_id,

@@ -154,7 +154,8 @@ impl Hub {
     ) {
         let mut queues = locked(&self.admission.queues);
         let queue = queues.entry(class).or_insert_with_key(|class| {
-            let (hub, class) = (Arc::clone(self), class.clone());
+            let hub = Arc::clone(self);
+            let class = class.clone();
             let serving = async move { hub.until_stopped(Box::pin(hub.serve_queue(&class))).await };
             drop(self.world().spawn("workflow queue", Box::pin(serving)));
             Queue::default()
@@ -213,8 +214,10 @@ impl Hub {
 
     /// Waits for a ticket. `None` if a permit could not be acquired, or has become void.
     async fn ticket(self: &Arc<Self>, class: &Class, bytes: usize) -> Option<Ticket> {
-        let (limits, kind) = (self.limits(), class.kind);
-        let (global, mut permits) = (limits.global(kind, &class.name), None);
+        let limits = self.limits();
+        let kind = class.kind;
+        let global = limits.global(kind, &class.name);
+        let mut permits = None;
         if !global.is_empty() {
             // A process whose workers are busy leaves the permits to the others.
             drop(self.reserve(class).await);
@@ -297,7 +300,9 @@ impl Admission {
         class: &Class,
         has_offers: impl Fn(&str) -> bool,
     ) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
-        let (mut queues, mut taken, mut asked) = (locked(&self.queues), Vec::new(), Vec::new());
+        let mut queues = locked(&self.queues);
+        let mut taken = Vec::new();
+        let mut asked = Vec::new();
         let Some(Queue { waiting, ids, head, .. }) = queues.get_mut(class) else {
             return (taken, asked);
         };

@@ -125,7 +125,8 @@ pub(crate) async fn adoption(
     {
         return Ok(writes);
     }
-    let (mut open, mut seen) = (requested(snapshot, keys, record).await?, HashSet::new());
+    let mut open = requested(snapshot, keys, record).await?;
+    let mut seen = HashSet::new();
     while let Some((origin, child)) = open.pop() {
         let Some(found) = find(snapshot, &origin, &child).await? else { continue };
         let of_child = Keys::new(&child.app, &child.instance);

@@ -317,7 +317,8 @@ impl Hub {
     /// A new random UUID.
     pub(crate) fn new_id(&self) -> String {
         let world = self.world();
-        let (high, low) = (world.random(), world.random());
+        let high = world.random();
+        let low = world.random();
         let bytes = (u128::from(high) << 64 | u128::from(low)).to_be_bytes();
         Builder::from_random_bytes(bytes).into_uuid().to_string()
     }

@@ -95,7 +95,8 @@ impl Hub {
             let key = format!("{}\n{}\n{name}", self.app, kind as usize);
             (format!("{:x}", xxh3_128(key.as_bytes())), (*of).clamp(1, PERMITS_MAX))
         };
-        let (hub, locks): (_, Vec<_>) = (Arc::clone(self), limits.iter().map(lock).collect());
+        let hub = Arc::clone(self);
+        let locks: Vec<_> = limits.iter().map(lock).collect();
         let PermitSession { session, reserved } = self.permit_session().await?;
         if !reserved.expired(self.world().mono()) {
             self.world().sleep(reserved.remaining(self.world().mono())).await;
@@ -123,7 +124,8 @@ impl Hub {
 
     /// Acquires a permit of each of `locks`, given with its number of permits.
     async fn acquire(&self, session: Arc<RenewedSession>, locks: &[(String, u32)]) -> Option<Held> {
-        let (world, owner) = (Arc::clone(self.world()), self.new_id());
+        let world = Arc::clone(self.world());
+        let owner = self.new_id();
         let mut permits = Held {
             locks: self.locks.clone(),
             world,
@@ -155,7 +157,8 @@ impl Hub {
     }
 
     async fn permit_session(&self) -> Option<PermitSession> {
-        let (world, lease) = (&**self.world(), self.ownership.lease);
+        let world = &**self.world();
+        let lease = self.ownership.lease;
         let mut known = self.permit_session.lock().await;
         if !known.as_ref().is_some_and(|known| known.session.is_alive()) {
             let renewer = SessionRenewer::new(self.locks.sessions().clone());
@@ -181,8 +184,10 @@ impl Hub {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let (locks, world) = (self.locks.clone(), Arc::clone(&self.world));
-        let (owner, held) = (std::mem::take(&mut self.owner), std::mem::take(&mut self.held));
+        let locks = self.locks.clone();
+        let world = Arc::clone(&self.world);
+        let owner = std::mem::take(&mut self.owner);
+        let held = std::mem::take(&mut self.held);
         // A request that has failed may still be committed, or be in the queue and get its permit later.
         let late =
             if self.is_uncertain { LOCK_TIMEOUT + TRANSACTION_AGE_MAX } else { Duration::ZERO };

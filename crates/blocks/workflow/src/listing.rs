@@ -58,7 +58,8 @@ impl Workflows {
         status: Option<OrchestrationStatus>,
     ) -> Result<Page, WorkflowError> {
         self.0.authorize(Action::Get, Subject::All).await?;
-        let (app, status) = (&self.0.app, status.and_then(listed));
+        let app = &self.0.app;
+        let status = status.and_then(listed);
         let limit = Limit { rows: max.clamp(1, PAGE.rows), ..PAGE };
         let after = after.filter(|after| !after.is_empty());
         if order != Order::Id || status.is_some() {
@@ -132,7 +133,9 @@ async fn by_status_and_time(
     (order, after): From,
     max: usize,
 ) -> Result<(Vec<String>, bool), StoreFault> {
-    let (mut first, mut has_more, is_newest) = (BTreeSet::new(), false, order == Order::Newest);
+    let mut first = BTreeSet::new();
+    let mut has_more = false;
+    let is_newest = order == Order::Newest;
     let mut scan = Scan::new(snapshot, &BY_STATUS, BY_STATUS.range(&(app.to_owned(), status)));
     while let Some(row) = scan.next().await? {
         let position = (row.value.created_us, row.key.2);
@@ -156,7 +159,8 @@ pub(crate) async fn records(
     app: &str,
     ids: &[String],
 ) -> Result<Page, StoreFault> {
-    let (mut instances, mut bytes) = (Vec::new(), 0);
+    let mut instances = Vec::new();
+    let mut bytes = 0;
     for batch in ids.chunks(BATCH_SIZE) {
         if bytes >= PAGE.bytes {
             return Ok((instances, true));

@@ -93,7 +93,8 @@ pub(crate) fn activity_payload(
 pub(crate) fn activity_started(metrics: &AppMetrics, name: &str, waited: Duration) {
     let families: &Families = metrics.families();
     let labels = [LabelValue::shared(name), status(true)];
-    let (count, latency) = (&families.activity_operation, &families.activity_operation_latency);
+    let count = &families.activity_operation;
+    let latency = &families.activity_operation_latency;
     metrics.timed(count, latency, labels, waited);
 }
 

@@ -78,9 +78,12 @@ impl Hub {
 
     /// Wakes the instances whose offers have changed, and all that have offers when the workers have changed.
     pub(crate) async fn follow_offers(self: &Arc<Self>) {
-        let (world, range) = (&**self.world(), OFFERS.range(&(self.app.clone(),)));
-        let (mut changes, mut workers) = (self.space.watch(range.clone()), self.worker_changes());
-        let (mut has_new_workers, mut retry) = (true, Deadline::after(world, RETRY_INTERVAL));
+        let world = &**self.world();
+        let range = OFFERS.range(&(self.app.clone(),));
+        let mut changes = self.space.watch(range.clone());
+        let mut workers = self.worker_changes();
+        let mut has_new_workers = true;
+        let mut retry = Deadline::after(world, RETRY_INTERVAL);
         loop {
             let read = || async {
                 let snapshot = self.space.snapshot(Level::Linearizable).await?;

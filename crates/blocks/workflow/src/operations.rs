@@ -316,7 +316,8 @@ impl Workflows {
         instance: &Instance,
         event: EventType,
     ) -> Result<Bytes, StoreFault> {
-        let (hub, keys) = (&self.0, Keys::new(&self.0.app, id));
+        let hub = &self.0;
+        let keys = Keys::new(&self.0.app, id);
         let message = Message::new(&unnumbered_event(hub.now_us(), event), "");
         let message = Message { first_run: instance.first_run.clone(), ..message };
         let writes = keys

@@ -118,7 +118,8 @@ impl Hub {
         let mut is_member = locked(&ownership.is_member);
         if self.workers.count() > 0 && !std::mem::replace(&mut *is_member, true) {
             ownership.is_assigned.send_replace(false);
-            let (world, hub) = (self.world(), || Arc::clone(self));
+            let world = self.world();
+            let hub = || Arc::clone(self);
             if !ownership.keeps_index.swap(true, Ordering::Relaxed) {
                 drop(world.spawn("workflow index", Box::pin(search::keep_index(hub()))));
             }
@@ -204,7 +205,8 @@ impl Hub {
     }
 
     async fn until_workerless(&self) {
-        let (world, mut changes) = (&**self.world(), self.worker_changes());
+        let world = &**self.world();
+        let mut changes = self.worker_changes();
         loop {
             if self.workers.count() > 0 {
                 drop(changes.changed().await);
@@ -304,7 +306,8 @@ impl Hub {
     ) -> Result<bool, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut scan = Scan::new(&*snapshot, &NOTICES, all.clone()).limit(PAGE);
-        let (notices, has_more) = (scan.rows().await?, scan.has_more());
+        let notices = scan.rows().await?;
+        let has_more = scan.has_more();
         drop(snapshot);
         let Some(last) = notices.last() else { return Ok(false) };
         for notice in &notices {
@@ -349,7 +352,8 @@ impl Hub {
     pub(crate) fn watch_claim(self: &Arc<Self>, session: &str, instance: &str) {
         let mut claimants = locked(&self.ownership.claimants);
         let waiting = claimants.entry(session.to_owned()).or_insert_with_key(|session| {
-            let (hub, session) = (Arc::clone(self), session.clone());
+            let hub = Arc::clone(self);
+            let session = session.clone();
             let watching = async move { hub.until_stopped(hub.watch_claimant(session)).await };
             drop(self.world().spawn("workflow claims", Box::pin(watching)));
             BTreeSet::new()
@@ -362,7 +366,8 @@ impl Hub {
         self.ownership.slots.session_ended(&session).await;
         let waiting = locked(&self.ownership.claimants).remove(&session);
         for instance in waiting.unwrap_or_default() {
-            let (session, pace) = (session.clone(), self.pace().await);
+            let session = session.clone();
+            let pace = self.pace().await;
             self.signal(&instance, Signal::SessionEnded { session, pace });
         }
     }

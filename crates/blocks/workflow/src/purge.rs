@@ -100,7 +100,8 @@ impl Workflows {
     /// When the store cannot be read or written.
     pub async fn purge_all(&self, purge: Purge) -> Result<(u32, bool), WorkflowError> {
         self.0.authorize(Action::Purge, Subject::All).await?;
-        let (workflows, count) = (self.clone(), Arc::new(AtomicU32::new(0)));
+        let workflows = self.clone();
+        let count = Arc::new(AtomicU32::new(0));
         let (response, mut done) = oneshot::channel();
         let counted = Arc::clone(&count);
         let removing = async move {
@@ -161,8 +162,8 @@ impl Ended {
 
 /// Purges an instance without its descendants, which remain those of its parent.
 async fn remove_alone(hub: &Hub, id: &str, instance: &Instance) -> Result<u32, WorkflowError> {
-    let (keys, snapshot) =
-        (Keys::new(&hub.app, id), hub.space.snapshot(Level::Linearizable).await?);
+    let keys = Keys::new(&hub.app, id);
+    let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let adoption = family::adoption(&*snapshot, &keys, instance).await?;
     drop(snapshot);
     remove(hub, &[Ended { adoption, ..Ended::of(keys, instance) }]).await

@@ -185,10 +185,11 @@ fn replacement(
     copied: &[HistoryEvent],
 ) -> Option<Replacement> {
     let hash = |event| history::step_of(event).map(|(name, input)| history::call_hash(name, input));
-    let (had, given) = (hash(kept.last()?)?, hash(copied.last()?)?);
+    let had = hash(kept.last()?)?;
+    let given = hash(copied.last()?)?;
     let asked = source.replacement.filter(|it| it.given == had).map_or(had, |it| it.asked);
-    let (position, attempt) =
-        (u32::try_from(copied.len() - 1).ok()?, Some(copied.last()?.event_id));
+    let position = u32::try_from(copied.len() - 1).ok()?;
+    let attempt = Some(copied.last()?.event_id);
     (asked != given).then_some(Replacement { asked, given, position, attempt })
 }
 
@@ -260,7 +261,8 @@ impl Turn {
         input: Option<Option<String>>,
         is_target: bool,
     ) {
-        let (record, number) = (&mut self.record, event.event_id);
+        let record = &mut self.record;
+        let number = event.event_id;
         match &mut event.event_type {
             Some(EventType::ExecutionStarted(started)) => {
                 started.parent_instance = None;

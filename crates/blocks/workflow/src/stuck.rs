@@ -99,7 +99,8 @@ impl Workflows {
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let (active, is_complete) =
             active_instances(&*snapshot, &self.0.app, self.0.now_us()).await?;
-        let (mut stuck, blocked_by) = (Vec::new(), self.0.workers.blocked_by());
+        let mut stuck = Vec::new();
+        let blocked_by = self.0.workers.blocked_by();
         for (id, has_work) in active {
             let keys = Keys::new(&self.0.app, &id);
             // An activity that another app requested has no record.
@@ -161,10 +162,12 @@ async fn active_instances(
     app: &str,
     now_us: u64,
 ) -> Result<(BTreeMap<String, bool>, bool), StoreFault> {
-    let (mut found, mut is_complete) = (BTreeMap::new(), true);
+    let mut found = BTreeMap::new();
+    let mut is_complete = true;
     for slot in 0..SLOTS {
         let prefix = (app.to_owned(), slot);
-        let (marks, timers) = (MARKS.range(&prefix), TIMERS.range(&prefix));
+        let marks = MARKS.range(&prefix);
+        let timers = TIMERS.range(&prefix);
         let marks = snapshot.scan(&marks, INSPECTED_MAX, Direction::Forward).await?;
         let timers = snapshot.scan(&timers, INSPECTED_MAX, Direction::Forward).await?;
         is_complete &= !marks.more && !timers.more;
@@ -180,8 +183,8 @@ async fn active_instances(
         }
     }
     let running = listed(OrchestrationStatus::Running).unwrap_or_default();
-    let (running, max) =
-        (BY_STATUS.range(&(app.to_owned(), running)), INSPECTED_MAX * SLOTS as usize);
+    let running = BY_STATUS.range(&(app.to_owned(), running));
+    let max = INSPECTED_MAX * SLOTS as usize;
     let running = snapshot.scan(&running, max, Direction::Forward).await?;
     for entry in running.entries {
         found.entry(BY_STATUS.decode_key(&entry.key)?.2).or_default();

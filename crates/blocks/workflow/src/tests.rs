@@ -74,7 +74,8 @@ impl Setup {
 
     fn without_worker(&self, commits: i64) -> Workflows {
         let left = AtomicI64::new(commits);
-        let (engine, is_away) = (Arc::clone(&self.engine), Arc::clone(&self.is_away));
+        let engine = Arc::clone(&self.engine);
+        let is_away = Arc::clone(&self.is_away);
         let engine = Arc::new(Crashing { engine, left, is_away });
         let space = Space::new(engine, Arc::clone(&self.world) as _);
         Workflows::new(space, "shop")

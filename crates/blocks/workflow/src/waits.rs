@@ -96,7 +96,8 @@ impl Open {
     }
 
     fn apply(&mut self, event: HistoryEvent) {
-        let (number, since_us) = (event.event_id, event.timestamp.as_ref().map_or(0, micros));
+        let number = event.event_id;
+        let since_us = event.timestamp.as_ref().map_or(0, micros);
         if let Some(call) = activity_of(&event).and_then(|number| self.calls.remove(&number)) {
             let has_failed = matches!(event.event_type, Some(EventType::TaskFailed(_)));
             let failures = self.failures.remove(&call).unwrap_or_default() + 1;
@@ -164,7 +165,8 @@ impl Workflows {
         let Some(record) = record.filter(|record| !record.has_ended()) else {
             return Ok(Vec::new());
         };
-        let (mut open, now_us) = (Open::default(), self.0.now_us());
+        let mut open = Open::default();
+        let now_us = self.0.now_us();
         history::for_each(&*snapshot, &keys, |event| open.apply(event)).await?;
         let is_fresh = record.is_new || record.needs_turn || record.is_stalled;
         let due = record.timers.iter().filter(|timer| timer.fires_by(now_us));

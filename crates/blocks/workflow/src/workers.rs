@@ -226,7 +226,8 @@ impl Workers {
 
     /// How many activities have timed out and still occupy a worker, if they leave no room for another one.
     pub(crate) fn blocked_by(&self) -> Option<usize> {
-        let (state, kind) = (locked(&self.state), Kind::Activity as usize);
+        let state = locked(&self.state);
+        let kind = Kind::Activity as usize;
         let overdue = state.in_flight.values().filter(|item| item.is_overdue).count();
         let room: usize = state.workers.iter().map(|worker| worker.concurrency[kind]).sum();
         (overdue > 0 && overdue >= room.min(state.limits[kind].unwrap_or(room))).then_some(overdue)
@@ -251,7 +252,8 @@ impl Workers {
 
     /// Reserves room for work of this class, if there is some.
     pub(crate) fn try_reserve(self: &Arc<Self>, class: &Class) -> Option<Reservation> {
-        let (mut state, kind) = (locked(&self.state), class.kind);
+        let mut state = locked(&self.state);
+        let kind = class.kind;
         let room: usize = state.able(class).map(|worker| worker.room(kind)).sum();
         let limit = state.limits[kind as usize].unwrap_or(usize::MAX);
         if room <= state.unsent[kind as usize] || state.reserved[kind as usize] >= limit {
@@ -316,17 +318,19 @@ impl Workers {
         (subject, run): (Subject, String),
         (work, memory): (Work, Option<Memory>),
     ) -> Option<Sent> {
-        let (token, kind) = (state.next, reservation.kind as usize);
+        let token = state.next;
+        let kind = reservation.kind as usize;
         let item = WorkItem { work: Some(work), completion_token: format!("{token:x}") };
-        let (bytes, chosen) = (item.encoded_len(), state.worker(worker)?);
+        let bytes = item.encoded_len();
+        let chosen = state.worker(worker)?;
         // The channel holds the worker's full concurrency, so sending fails only if it is closed.
         chosen.items.try_send((item, memory)).ok()?;
         chosen.in_flight[kind] += 1;
         let connection = Weak::clone(&chosen.connection);
         state.next += 1;
         state.unsent[kind] -= usize::from(!std::mem::replace(&mut reservation.is_sent, true));
-        let ((responder, response), (on_disconnect, disconnect)) =
-            (oneshot::channel(), oneshot::channel());
+        let (responder, response) = oneshot::channel();
+        let (on_disconnect, disconnect) = oneshot::channel();
         state.tokens.insert(subject.clone(), token);
         let on_disconnect = Some(on_disconnect);
         let item = InFlight {
@@ -358,7 +362,8 @@ impl Workers {
                 ((it.instance_id.clone(), Some(it.task_id)), &it.completion_token)
             }
         };
-        let (mut state, returned) = (locked(&self.state), u64::from_str_radix(token, 16).ok());
+        let mut state = locked(&self.state);
+        let returned = u64::from_str_radix(token, 16).ok();
         let token = returned.or_else(|| state.tokens.get(&subject).copied());
         let is_about =
             |token: &u64| state.in_flight.get(token).is_some_and(|it| it.subject == subject);

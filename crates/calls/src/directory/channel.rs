@@ -206,7 +206,8 @@ impl AppChannel {
     pub(crate) fn external(pool: Arc<Pool>, world: Arc<dyn World>) -> Arc<Self> {
         // The pool has the address. The placeholder target is never used, because an external service's port never
         // changes.
-        let (protocol, host) = (AppProtocol::Http, String::new());
+        let protocol = AppProtocol::Http;
+        let host = String::new();
         let target = AppTarget { protocol, host, port: 0, socket: None };
         let settings =
             ChannelSettings { max_concurrency: Some(u32::MAX), ..ChannelSettings::default() };
@@ -360,7 +361,8 @@ impl AppChannel {
         withdrawn: impl Future<Output = ()>,
         due: Deadline,
     ) -> Result<OwnedSemaphorePermit, CallError> {
-        let (pool, timeouts) = (self.pool(), Timeouts::until(due).end_by(due));
+        let pool = self.pool();
+        let timeouts = Timeouts::until(due).end_by(due);
         tokio::select! {
             biased;
             () = withdrawn => {

@@ -91,7 +91,8 @@ impl Lookup {
         sources: Arc<dyn AppSources>,
         settings: LookupSettings,
     ) -> Arc<Self> {
-        let (known, sweeping) = (Mutex::default(), AtomicBool::new(false));
+        let known = Mutex::default();
+        let sweeping = AtomicBool::new(false);
         Arc::new(Self { world, sources, settings, known, sweeping })
     }
 
@@ -164,8 +165,9 @@ impl Lookup {
             failed: Mutex::default(),
             unconnected: Mutex::default(),
         });
-        let (to, own_key, own) =
-            (Arc::downgrade(directory), key.to_owned(), Arc::downgrade(&source));
+        let to = Arc::downgrade(directory);
+        let own_key = key.to_owned();
+        let own = Arc::downgrade(&source);
         let changed = move |set: &EndpointSet| {
             if let Some(directory) = to.upgrade() {
                 directory.set_resolved(&own_key, &own, &set.endpoints);
@@ -173,7 +175,8 @@ impl Lookup {
         };
         // Created under the directory's lock, so that the first result cannot arrive before the entry exists.
         let made = directory.add_resolved(key, || {
-            let (world, app_source) = (Arc::clone(&self.world), Arc::clone(&source) as _);
+            let world = Arc::clone(&self.world);
+            let app_source = Arc::clone(&source) as _;
             let settings = self.settings.discovery.clone();
             let discovery = Discovery::start(world, app_source, settings, changed);
             let used = AtomicU64::new(self.world.mono().0);
@@ -193,8 +196,10 @@ impl Lookup {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (me, to) = (Arc::downgrade(self), Arc::downgrade(directory));
-        let (world, pause) = (Arc::clone(&self.world), self.settings.idle_for / 2);
+        let me = Arc::downgrade(self);
+        let to = Arc::downgrade(directory);
+        let world = Arc::clone(&self.world);
+        let pause = self.settings.idle_for / 2;
         let pause = pause.max(Duration::from_millis(10));
         let sweep = async move {
             loop {
@@ -266,7 +271,8 @@ impl ResolvedApp {
                 }
                 None => "name resolution has not answered in time".to_owned(),
             };
-            let (app, namespace) = (self.app_id().to_owned(), self.namespace().to_owned());
+            let app = self.app_id().to_owned();
+            let namespace = self.namespace().to_owned();
             let unconnected = lock(&self.source.unconnected).clone();
             Err(match unconnected {
                 Some(endpoint) => CallError::NoRouteToPeer { app, endpoint, reason },
@@ -351,7 +357,8 @@ impl ConnectedSource {
         let (connected, mut rest): (Vec<&Endpoint>, Vec<&Endpoint>) =
             endpoints.iter().partition(has_channel);
         self.sort_failed_last(&mut rest);
-        let (mut missing, world) = (rest.len(), &*self.world);
+        let mut missing = rest.len();
+        let world = &*self.world;
         let connect = |endpoint: &Endpoint| {
             let endpoint = endpoint.clone();
             // The endpoint counts as failed until it has connected.

@@ -327,7 +327,8 @@ impl Directory {
     /// # Errors
     /// [`CallError::NotFound`]; [`CallError::Unhealthy`] when it is leaving.
     pub fn hosted(&self, app_id: &str, namespace: &str) -> Result<Arc<Instances>, CallError> {
-        let (table, key) = (self.table.load(), key(app_id, namespace));
+        let table = self.table.load();
+        let key = key(app_id, namespace);
         match table.hosted.get(&key) {
             Some(found) => Ok(Arc::clone(found)),
             None if table.leaving.contains(&key) => {

@@ -82,7 +82,8 @@ impl Directory {
             Err(CallError::NotFound { app, namespace }) => (&**app, &**namespace),
             _ => return Ok(()),
         };
-        let (app, namespace) = (app.to_owned(), namespace_or_default(namespace).to_owned());
+        let app = app.to_owned();
+        let namespace = namespace_or_default(namespace).to_owned();
         Err(CallError::Unresolved { app, namespace, reason: String::clone(reason) })
     }
 
@@ -103,7 +104,8 @@ impl Directory {
             _ => return known,
         };
         let Some(lookup) = self.lookup.load_full() else { return known };
-        let (key, own_namespace) = (key(app, own_namespace), namespace_or_default(own_namespace));
+        let key = key(app, own_namespace);
+        let own_namespace = namespace_or_default(own_namespace);
         let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return known };
         if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
             return known;

@@ -101,8 +101,10 @@ impl Registered {
 impl Member {
     fn elsewhere(remote: &Endpoint) -> Option<Self> {
         let EndpointAddress::Channel(channel) = &remote.at else { return None };
-        let (channel, weight) = (Arc::clone(channel), remote.weight.min(WEIGHT_MAX));
-        let (priority, zone) = (remote.priority, remote.zone.clone());
+        let channel = Arc::clone(channel);
+        let weight = remote.weight.min(WEIGHT_MAX);
+        let priority = remote.priority;
+        let zone = remote.zone.clone();
         Some(Self { channel, weight, priority, zone, here: false })
     }
 }

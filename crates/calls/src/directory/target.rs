@@ -200,7 +200,8 @@ impl Instances {
     pub(super) fn left(&self) -> Option<Self> {
         let last = self.channels.first()?;
         let left = Some((Arc::clone(last), last.world.mono()));
-        let (directory, zone) = (Weak::clone(&self.directory), self.zone.clone());
+        let directory = Weak::clone(&self.directory);
+        let zone = self.zone.clone();
         let none = Self::new(&self.app_id, &self.namespace, Vec::new(), zone, None);
         Some(Self { left, ..none.in_directory(directory) })
     }
@@ -351,7 +352,8 @@ impl Instances {
         let mut groups = starts.zip(&self.ends).map(|(start, end)| start..*end);
         let nearest = groups.find(|group| self.channels[group.clone()].iter().any(&is_available));
         let Some(group) = nearest else { return draw() };
-        let (channels, members) = (&self.channels[group.clone()], &self.members[group]);
+        let channels = &self.channels[group.clone()];
+        let members = &self.members[group];
         let mut turns = iter::repeat_with(draw).take(channels.len());
         turns.find(|turn| is_available(&channels[first_of(members, *turn)])).unwrap_or_else(draw)
     }

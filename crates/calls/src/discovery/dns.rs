@@ -186,7 +186,8 @@ impl Resolver {
             let reason = "no DNS server is known: /etc/resolv.conf names none";
             return Err(FindError(reason.to_owned()));
         }
-        let (mut negative_ttl, mut refused) = (Duration::MAX, None);
+        let mut negative_ttl = Duration::MAX;
+        let mut refused = None;
         for name in self.candidates(name) {
             match query_name(&self.servers, &name, kinds, world).await {
                 Ok(found) if !found.records.is_empty() => return Ok(found),
@@ -215,7 +216,9 @@ async fn query_name(
     world: &dyn World,
 ) -> Result<Records<RData>, NetError> {
     let queries = kinds.iter().map(|kind| query_servers(servers, name, *kind, world));
-    let (mut some, mut none, mut failure) = (Vec::new(), Duration::MAX, None);
+    let mut some = Vec::new();
+    let mut none = Duration::MAX;
+    let mut failure = None;
     let mut valid_for = Duration::MAX;
     for answer in futures_util::future::join_all(queries).await {
         match answer {
@@ -242,7 +245,8 @@ async fn query_servers(
     kind: RecordType,
     world: &dyn World,
 ) -> Result<Records<RData>, NetError> {
-    let (mut servers, mut queries) = (servers.iter(), FuturesUnordered::new());
+    let mut servers = servers.iter();
+    let mut queries = FuturesUnordered::new();
     let mut failure = NetError::Timeout;
     loop {
         queries.extend(servers.next().map(|server| query_server(server, name, kind)));
@@ -325,7 +329,8 @@ impl DnsClient {
         if let Ok(ip) = host.parse() {
             return Ok(Records { records: vec![ip], valid_for: HOSTS_FOR });
         }
-        let (name, resolver) = (parse(host)?, self.resolver());
+        let name = parse(host)?;
+        let resolver = self.resolver();
         let records = resolver.in_hosts_file(&name);
         if !records.is_empty() {
             return Ok(Records { records, valid_for: HOSTS_FOR });
@@ -468,7 +473,9 @@ impl DnsSource {
         let mut services = found.records;
         services.sort_by_key(|service| service.priority);
         services.truncate(ENDPOINTS_MAX);
-        let (mut endpoints, mut valid_for, mut failure) = (Vec::new(), found.valid_for, None);
+        let mut endpoints = Vec::new();
+        let mut valid_for = found.valid_for;
+        let mut failure = None;
         for some in services.chunks(HOSTS_AT_ONCE) {
             let lookups = some.iter().map(|service| self.endpoints(service));
             for lookup in futures_util::future::join_all(lookups).await {

@@ -34,7 +34,9 @@ impl Source for MergedSources {
             let results = self.sources.iter().map(|source| source.find());
             let results = futures_util::future::join_all(results).await;
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            let (mut endpoints, mut valid_for, mut failure) = (Vec::<Endpoint>::new(), None, None);
+            let mut endpoints = Vec::<Endpoint>::new();
+            let mut valid_for = None;
+            let mut failure = None;
             let mut names = std::collections::HashSet::new();
             let mut is_known = false;
             for (result, last) in results.into_iter().zip(last.iter_mut()) {

@@ -128,7 +128,8 @@ pub(super) fn keep(
     response: Response<Body>,
     world: &dyn World,
 ) -> Response<Body> {
-    let (status, limit) = (response.status(), fallback.settings.body_max);
+    let status = response.status();
+    let limit = fallback.settings.body_max;
     let is_whole = status.is_success() && status != StatusCode::PARTIAL_CONTENT;
     let fits = response.body().size_hint().lower() <= limit as u64;
     // A degraded or fault-injected response must not be stored as a fresh good one.
@@ -141,7 +142,8 @@ pub(super) fn keep(
     headers.remove("cache-status");
     headers.remove(header::SET_COOKIE);
     let copy = StaticAnswer { headers, ..StaticAnswer::new(status) };
-    let (store, at) = (Some(Arc::clone(fallback.last_good())), world.mono());
+    let store = Some(Arc::clone(fallback.last_good()));
+    let at = world.mono();
     let mut recorder = Recorder { request_key, copy, seen: BytesMut::new(), limit, store, at };
     response.map(|body| observed(body, move |frame, is_last| recorder.observe(frame, is_last)))
 }

@@ -40,7 +40,8 @@ impl ReplayableBody {
         if body.size_hint().lower() > REPLAY_BYTES_MAX as u64 {
             return None;
         }
-        let (seen, has_ended) = (BytesMut::new(), body.is_end_stream());
+        let seen = BytesMut::new();
+        let has_ended = body.is_end_stream();
         let rest = std::mem::replace(body, body::empty());
         let source = Recording { seen, rest, has_ended, is_incomplete: false, reader: 0 };
         let replayable = Self(Arc::new(Mutex::new(source)));

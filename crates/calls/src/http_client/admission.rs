@@ -34,7 +34,8 @@ impl Admission {
     pub(crate) fn new(limit: u32, queue: u32) -> Self {
         let limit = usize::try_from(limit.max(1)).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         let queue = usize::try_from(queue).unwrap_or(usize::MAX);
-        let (permits, waiting) = (Arc::new(Semaphore::new(limit)), AtomicUsize::new(0));
+        let permits = Arc::new(Semaphore::new(limit));
+        let waiting = AtomicUsize::new(0);
         Self { limit, queue, permits, waiting }
     }
 

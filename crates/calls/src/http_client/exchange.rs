@@ -99,8 +99,10 @@ impl Pool {
     ) -> Result<Response<Body>, Next> {
         let spare = if reused { outgoing.replay() } else { None };
         let traffic = Arc::clone(&connection.traffic);
-        let (read, written) = (traffic.read(), traffic.written());
-        let (request, began) = (self.request_for_http1(outgoing), self.world().mono());
+        let read = traffic.read();
+        let written = traffic.written();
+        let request = self.request_for_http1(outgoing);
+        let began = self.world().mono();
         let upload = request.body().progress();
         let may_repeat = is_idempotent(request.method())
             && outgoing.head.extensions.get::<crate::SentOnce>().is_none();

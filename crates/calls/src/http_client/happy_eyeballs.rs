@@ -50,7 +50,8 @@ fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first_is_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (one, other): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == first_is_v6);
-    let (mut one, mut other) = (one.into_iter(), other.into_iter());
+    let mut one = one.into_iter();
+    let mut other = other.into_iter();
     let mut mixed = Vec::new();
     loop {
         let pair = [one.next(), other.next()];

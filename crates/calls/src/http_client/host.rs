@@ -62,7 +62,9 @@ impl Host {
         scope: impl Into<Reach>,
         dns: Option<DnsClient>,
     ) -> Arc<Self> {
-        let (known, order, choices) = (OnceLock::new(), Mutex::default(), AtomicU64::new(0));
+        let known = OnceLock::new();
+        let order = Mutex::default();
+        let choices = AtomicU64::new(0);
         Arc::new(Self {
             name: name.to_owned(),
             port,

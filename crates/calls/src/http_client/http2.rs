@@ -100,7 +100,8 @@ impl Http2Connection {
         keep_alive: Option<KeepAlive>,
         world: &Arc<dyn World>,
     ) -> Result<Self, h2::Error> {
-        let (traffic, distrusted) = (Arc::clone(io.traffic()), io.distrusted());
+        let traffic = Arc::clone(io.traffic());
+        let distrusted = io.distrusted();
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(windows.stream_bytes)
@@ -121,7 +122,8 @@ impl Http2Connection {
             used: AtomicU64::new(world.mono().0),
         };
         let state = Arc::new(state);
-        let (watched, clock) = (Arc::clone(&state), Arc::clone(world));
+        let watched = Arc::clone(&state);
+        let clock = Arc::clone(world);
         let keep_alive = keep_alive.zip(connection.ping_pong());
         let drive = async move {
             let dead = async {

@@ -147,7 +147,8 @@ mod tests {
     /// Polls parts that wake one another with `wake` in the first `busy` rounds. Returns how often they were polled,
     /// and how often the task was woken.
     fn polled(busy: usize, wake: impl Fn(&Waker)) -> (usize, usize) {
-        let (count, mut polls) = (Arc::<Count>::default(), 0);
+        let count = Arc::<Count>::default();
+        let mut polls = 0;
         let waker = Waker::from(Arc::clone(&count));
         let parts = |inner: &mut Context<'_>| {
             polls += 1;
@@ -179,7 +180,8 @@ mod tests {
         let woken = || count.0.load(Ordering::SeqCst);
         let waker = Waker::from(Arc::clone(&count));
         let cx = &mut Context::from_waker(&waker);
-        let (deferred, mut kept) = (DeferredWaker::default(), None);
+        let deferred = DeferredWaker::default();
+        let mut kept = None;
         let keep = |inner: &mut Context<'_>| {
             kept = Some(inner.waker().clone());
             Poll::<()>::Pending
@@ -198,7 +200,8 @@ mod tests {
     async fn the_timer_follows_a_moved_deadline() {
         let world = SimWorld::new(1);
         let second = Duration::from_secs(1);
-        let (began, mut timer) = (world.mono(), LazyTimer::default());
+        let began = world.mono();
+        let mut timer = LazyTimer::default();
         let first = poll_fn(|cx| {
             let _early = timer.poll(began.plus(second), &*world, cx);
             Poll::Ready(())

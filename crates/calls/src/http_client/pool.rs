@@ -375,8 +375,8 @@ impl Pool {
             source,
         };
         if connected.http2 {
-            let (lifetime, keep_alive) =
-                (self.lifetime(connected.is_other_address), self.settings.keep_alive);
+            let lifetime = self.lifetime(connected.is_other_address);
+            let keep_alive = self.settings.keep_alive;
             let is_free = |windows: &Windows| {
                 lock(&self.http2).iter().all(|it| it.windows() != *windows || it.is_gone())
             };
@@ -423,8 +423,9 @@ impl Pool {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (me, world, pause) =
-            (Arc::downgrade(self), Arc::clone(&self.world), self.settings.idle_for);
+        let me = Arc::downgrade(self);
+        let world = Arc::clone(&self.world);
+        let pause = self.settings.idle_for;
         let sweep = async move {
             loop {
                 world.sleep(pause).await;
@@ -441,7 +442,8 @@ impl Pool {
     fn sweep(&self) -> bool {
         let now = self.world.mono();
         let stale = |used: Mono| now.since(used) >= self.settings.idle_for;
-        let (mut http1, mut http2) = (lock(&self.idle_http1), lock(&self.http2));
+        let mut http1 = lock(&self.idle_http1);
+        let mut http2 = lock(&self.http2);
         http1.retain(|connection| !stale(connection.used));
         http2.retain(|s| !s.is_gone() && (s.streams() > 0 || !stale(s.used())));
         let empty = http1.is_empty() && http2.is_empty();

@@ -95,7 +95,8 @@ impl Outgoing {
 
     /// A copy of the request, if its body can be replayed.
     pub(crate) fn replay(&self) -> Option<Self> {
-        let (upload, info) = (self.upload.replay()?, self.info.clone());
+        let upload = self.upload.replay()?;
+        let info = self.info.clone();
         Some(Self { head: self.head.clone(), upload, budget: self.budget, info })
     }
 }

@@ -55,7 +55,9 @@ async fn fresh_or_known(
         Some(known) if known.late.strong_count() > 0 => return Ok(known.addresses.clone()),
         known => known.map(|known| known.addresses.clone()),
     };
-    let ((give, answer), running, owned) = (oneshot::channel(), Arc::new(()), name.to_owned());
+    let (give, answer) = oneshot::channel();
+    let running = Arc::new(());
+    let owned = name.to_owned();
     let late = Arc::downgrade(&running);
     // A task, so that an answer is remembered even if it comes late.
     let looking = async move {
@@ -104,7 +106,8 @@ mod tests {
     async fn known_addresses_outlast_a_name_server_that_is_away_but_not_their_name() {
         let world = SimWorld::new(1);
         let ask = async |seconds, answer: Result<u8, &'static str>| {
-            let (began, delay) = (world.mono(), world.sleep(Duration::from_secs(seconds)));
+            let began = world.mono();
+            let delay = world.sleep(Duration::from_secs(seconds));
             let lookup = async move {
                 delay.await;
                 answer.map(|last| vec![IpAddr::from([10, 0, 0, last])]).map_err(io::Error::other)
@@ -112,7 +115,8 @@ mod tests {
             let found = fresh_or_known("node-1.test", lookup, &*world).await;
             (found.ok().map(|all| all[0].to_string()), world.mono().since(began))
         };
-        let (one, two) = (Some("10.0.0.1".to_owned()), Some("10.0.0.2".to_owned()));
+        let one = Some("10.0.0.1".to_owned());
+        let two = Some("10.0.0.2".to_owned());
         assert_eq!(ask(3, Ok(1)).await.0, one);
         assert_eq!(ask(0, Err("Temporary failure in name resolution")).await.0, one);
         assert_eq!(ask(10, Ok(2)).await, (one.clone(), PATIENCE));

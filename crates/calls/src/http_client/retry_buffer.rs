@@ -39,7 +39,8 @@ pub(crate) struct Spare {
 impl Spare {
     /// Copies `request`, whose body is recorded from now on if it is streamed.
     pub(crate) fn of(request: &mut Outgoing, memory: &RetryMemory) -> Self {
-        let (head, info) = (request.head.clone(), request.info.clone());
+        let head = request.head.clone();
+        let info = request.info.clone();
         let upload = request.upload.replay().unwrap_or(Upload::Gone);
         let recording = match &mut request.upload {
             Upload::Stream { first, rest } => Some(Recording::start(first.clone(), rest, memory)),
@@ -120,7 +121,8 @@ impl Recording {
             memory: memory.clone(),
             reserved: Vec::new(),
         };
-        let (original, sender) = (Some(std::mem::take(rest)), Waker::noop().clone());
+        let original = Some(std::mem::take(rest));
+        let sender = Waker::noop().clone();
         let shared = Arc::new(Mutex::new(Shared { rest: original, sent: Some(sent), sender }));
         *rest = Body::new(Recorded(Arc::clone(&shared)));
         Self(shared)
@@ -129,7 +131,8 @@ impl Recording {
     /// Takes the body back from the connection, and returns it from its beginning.
     fn rewind(self) -> Option<Upload> {
         let mut shared = lock(&self.0);
-        let (sent, rest) = (shared.sent.take()?, shared.rest.take()?);
+        let sent = shared.sent.take()?;
+        let rest = shared.rest.take()?;
         shared.sender.wake_by_ref();
         let rest = match sent.trailers {
             Some(trailers) => single_frame(Ok(Frame::trailers(trailers))),

@@ -84,7 +84,8 @@ pub(crate) struct CountedStream {
 
 impl CountedStream {
     pub(crate) fn plain(socket: Transport) -> Self {
-        let (stream, security) = (Either::Left(socket), Security::Plain);
+        let stream = Either::Left(socket);
+        let security = Security::Plain;
         Self { stream, security, traffic: Arc::default(), closed: None }
     }
 

@@ -69,7 +69,8 @@ impl Timeouts {
     /// An idle timeout of `idle` that also applies to streams of messages.
     #[must_use]
     pub fn stream(idle: Duration) -> Self {
-        let (response, stream_idle) = (Some(idle), idle);
+        let response = Some(idle);
+        let stream_idle = idle;
         Self {
             answer_by: None,
             response,

@@ -32,7 +32,8 @@ impl Pool {
                 return Err(CallError::BadTarget { target: self.name().to_owned(), reason });
             };
             let upload = std::mem::replace(&mut outgoing.upload, Upload::Empty).into_body();
-            let (mut request, world) = (self.request_for_http1(outgoing), self.world());
+            let mut request = self.request_for_http1(outgoing);
+            let world = self.world();
             let protocol = request
                 .headers_mut()
                 .remove(marks::UPGRADE)
@@ -42,8 +43,8 @@ impl Pool {
                 (UPGRADE, protocol.clone()),
             ]);
             let traffic = Arc::clone(&connection.traffic);
-            let (waiting, sending) =
-                (IdleTimeout::before_response(timeouts), connection.send_last(request, &**world));
+            let waiting = IdleTimeout::before_response(timeouts);
+            let sending = connection.send_last(request, &**world);
             let sent = with_idle_timeout(&**world, waiting, || traffic.written(), sending).await;
             let mut response = sent
                 .map_err(|_| self.timeout_error(Phase::Answer))?
@@ -55,8 +56,8 @@ impl Pool {
             let upgraded = hyper::upgrade::on(&mut response)
                 .await
                 .map_err(|error| self.broken(error, false))?;
-            let ((reader, writer), (is_read, unread)) =
-                (tokio::io::split(TokioIo::new(upgraded)), oneshot::channel::<()>());
+            let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
+            let (is_read, unread) = oneshot::channel::<()>();
             // In a task of its own, since neither direction may wait for the other.
             let uploading = async {
                 tokio::select! {

@@ -222,8 +222,10 @@ fn matches_path(pattern: &str, path: &str) -> bool {
 /// `*` matches any run of characters, also an empty one. Greedy with one backtracking point: linear for one star, at
 /// worst quadratic, never exponential.
 fn matches_segment(pattern: &str, text: &str) -> bool {
-    let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
-    let (mut p, mut t) = (0, 0);
+    let pattern = pattern.as_bytes();
+    let text = text.as_bytes();
+    let mut p = 0;
+    let mut t = 0;
     let mut star = None;
     while t < text.len() {
         if pattern.get(p) == Some(&b'*') {

@@ -145,13 +145,15 @@ impl Invoker {
         terms: Terms<'_>,
         instances: &Arc<Instances>,
     ) -> Result<Response<Body>, CallError> {
-        let (world, target) = (self.world(), terms.target);
+        let world = self.world();
+        let target = terms.target;
         let counted = policy.count(&request, target.id(), world.mono())?;
         if policy.may_repeat(true) {
             request.buffer_if_small(terms.timeouts, world).await?;
         }
         let replayable = request.upload.replayable() && !terms.is_sent_once;
-        let (settings, repeats) = (policy.for_call(replayable), policy.may_repeat(replayable));
+        let settings = policy.for_call(replayable);
+        let repeats = policy.may_repeat(replayable);
         let operation = &*target.operation(terms.access.operation().as_str());
         let on_trial = policy.on_trial(operation, instances, request.headers_mut(), world);
         let state = policy.state(on_trial.as_deref().unwrap_or(operation), &request, world.mono());
@@ -290,7 +292,8 @@ impl Invoker {
         retry: &Retry,
         mut result: Result<Response<Body>, CallError>,
     ) -> Result<Response<Body>, CallError> {
-        let (world, timeouts) = (self.world(), terms.timeouts);
+        let world = self.world();
+        let timeouts = terms.timeouts;
         let last = timeouts.due().unwrap_or(Deadline::after(world, timeouts.stream_idle));
         let bounded = Policy { budget: Some(RECONNECTS), ..Policy::default() };
         let known = self.reconnects.get(&key(instances.app_id(), instances.namespace()), &bounded);
@@ -370,15 +373,16 @@ pub(crate) async fn any_instance(
 ) -> Result<Response<Body>, CallError> {
     let is_retry = request.head.extensions.get::<Retried>().is_some();
     let has_session = request.head.headers.contains_key(SESSION);
-    let (mut tried, required) =
-        (Vec::new(), Requirements::of_call(&request.head.headers, instances, None, is_retry));
+    let mut tried = Vec::new();
+    let required = Requirements::of_call(&request.head.headers, instances, None, is_retry);
     loop {
         let first = preferred.filter(|first| tried.is_empty() && instances.has(&first.channel));
         let channel = match first {
             Some(preferred) => Arc::clone(&preferred.channel),
             None => instances.pick(&tried, &required)?,
         };
-        let (world, was_direct) = (&*channel.world, channel.is_called_directly());
+        let world = &*channel.world;
+        let was_direct = channel.is_called_directly();
         let mut result = channel.send_invocation(request, timeouts).await;
         if let (true, Ok(response)) = (has_session, &mut result) {
             response.extensions_mut().insert(SessionInstance::of(&channel));

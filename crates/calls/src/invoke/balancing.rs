@@ -186,8 +186,8 @@ const FAILED: u8 = 2;
 
 impl Chosen {
     pub(crate) fn preferred(&self) -> Preferred {
-        let (channel, endpoint_handle) =
-            (Arc::clone(self.pick.value()), self.pick.endpoint_handle());
+        let channel = Arc::clone(self.pick.value());
+        let endpoint_handle = self.pick.endpoint_handle();
         Preferred { channel, endpoint_handle, verdict: Arc::clone(&self.verdict) }
     }
 }

@@ -99,7 +99,8 @@ impl AppChannel {
         if !gate.applies(&request.head, Some(&content)) {
             return self.send_past_gate(request, timeouts).await;
         }
-        let (head, info) = (request.head.clone(), request.info.clone());
+        let head = request.head.clone();
+        let info = request.info.clone();
         let copy = Outgoing { head, upload: whole(), budget: None, info };
         let passing = gate.pass(GatedCall { request: copy, content });
         let Some(due) = timeouts.ends(&*self.world) else { return passing.await };

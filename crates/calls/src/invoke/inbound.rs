@@ -60,12 +60,14 @@ impl AppChannel {
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
-        let (world, now) = (&*self.world, self.world.mono());
+        let world = &*self.world;
+        let now = self.world.mono();
         let classify = if is_grpc(&request.head.headers) { grpc_class } else { http_class };
         let context = context(request, timeouts.due(), now);
         let counted = policy.count(request, app_id, now)?;
         let state = policy.state("", request, now);
-        let (mut request, bulkhead) = (Some(request), state.bulkhead());
+        let mut request = Some(request);
+        let bulkhead = state.bulkhead();
         let stack = Stack::new(world, policy.policy(), &state);
         let called = stack.call(
             context,

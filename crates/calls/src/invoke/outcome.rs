@@ -214,7 +214,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_error_is_not_a_failure() {
-        let (policy, world) = (CallPolicy::new(Policy::default(), 1), SimWorld::new(1));
+        let policy = CallPolicy::new(Policy::default(), 1);
+        let world = SimWorld::new(1);
         let reported = |status: u16| {
             let mut response = http::Response::new(crate::body::empty());
             *response.status_mut() = http::StatusCode::from_u16(status).unwrap();

@@ -139,8 +139,8 @@ async fn a_response_whose_rest_is_given_up_on_has_failed() {
             self.0.lock().unwrap().push(has_failed);
         }
     }
-    let (world, ends): (Arc<dyn World>, Arc<Ends>) =
-        (outrigger_sim::SimWorld::new(1), Arc::default());
+    let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
+    let ends: Arc<Ends> = Arc::default();
     for is_read in [true, false] {
         let watched = Watched::begin(&(Arc::clone(&ends) as _), &HeaderMap::new(), &world).unwrap();
         let response =

@@ -35,8 +35,8 @@ pub struct DirectRoute {
 
 fn new_pool(at: &PeerAddress, tls: &Arc<ClientTls>, world: &Arc<dyn World>) -> Opaque<Arc<Pool>> {
     let ChannelSettings { connect_timeout, idle_for, .. } = ChannelSettings::default();
-    let (address, security) =
-        (Address::Host(Host::near(&at.host, at.port)), Security::Checked(Some(Arc::clone(tls))));
+    let address = Address::Host(Host::near(&at.host, at.port));
+    let security = Security::Checked(Some(Arc::clone(tls)));
     let settings = PoolSettings::peer(connect_timeout, idle_for);
     Opaque::new(Pool::new(address, Protocol::Http2, security, settings, Arc::clone(world)))
 }
@@ -49,7 +49,8 @@ impl DirectRoute {
     #[must_use]
     pub fn new(address: PeerAddress, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Arc<Self> {
         let pool = ArcSwap::from_pointee(new_pool(&address, &tls, &world));
-        let (is_open, answered_at) = (AtomicBool::new(false), AtomicU64::new(0));
+        let is_open = AtomicBool::new(false);
+        let answered_at = AtomicU64::new(0);
         Arc::new(Self { address, tls, pool, is_open, answered_at, world })
     }
 
@@ -66,7 +67,8 @@ impl DirectRoute {
             let mut request = Request::new(body::empty());
             let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
             *request.uri_mut() = uri.map_err(|error| error.to_string())?;
-            let (mut request, pool) = (Outgoing::new(request).await, self.pool());
+            let mut request = Outgoing::new(request).await;
+            let pool = self.pool();
             let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
                 Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
                 Ok(_) => Err(format!("another runtime answers at {}", pool.name())),

@@ -91,8 +91,10 @@ impl PeerApp {
     /// The app `app_id` of `namespace`. `on_gone` is run whenever a call finds that nothing listens at the socket.
     #[must_use]
     pub fn new(app_id: &str, namespace: &str, on_gone: impl Fn() + Send + Sync + 'static) -> Self {
-        let (callee, on_gone) = (joined(&[namespace, app_id]), Box::new(on_gone));
-        let (suspected, is_registry_away) = (Arc::default(), Box::new(|| false));
+        let callee = joined(&[namespace, app_id]);
+        let on_gone = Box::new(on_gone);
+        let suspected = Arc::default();
+        let is_registry_away = Box::new(|| false);
         Self {
             app_id: app_id.to_owned(),
             callee,
@@ -330,7 +332,8 @@ impl Relay {
     ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let (headers, world) = (&head.headers, self.invoker.world());
+            let headers = &head.headers;
+            let world = self.invoker.world();
             observe_stamp(headers, world);
             let [namespace, app_id] =
                 parts(headers, &CALLEE)?.ok_or_else(|| unreadable(&CALLEE))?;

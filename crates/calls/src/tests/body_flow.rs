@@ -120,9 +120,13 @@ async fn server(
     down: &Arc<Flow>,
     begin: &Arc<Semaphore>,
 ) -> Server {
-    let (up, down, begin) = (up.clone(), down.clone(), begin.clone());
+    let up = up.clone();
+    let down = down.clone();
+    let begin = begin.clone();
     let handler = move |request: Request<Incoming>| {
-        let (up, down, begin) = (up.clone(), down.clone(), begin.clone());
+        let up = up.clone();
+        let down = down.clone();
+        let begin = begin.clone();
         async move {
             begin.acquire().await.unwrap().forget();
             drain(request.into_body(), &up).await;
@@ -137,7 +141,8 @@ async fn server(
 
 async fn hundred_megabytes_each_way(protocol: AppProtocol) {
     let world = SimWorld::new(1);
-    let (up, down) = (Arc::<Flow>::default(), Arc::<Flow>::default());
+    let up = Arc::<Flow>::default();
+    let down = Arc::<Flow>::default();
     let begin = Arc::new(Semaphore::new(0));
     let server = server(&world, protocol, &up, &down, &begin).await;
     let channel: Arc<AppChannel> = server.channel(&world, protocol);
@@ -212,8 +217,11 @@ async fn echoed_over_http2() {
 /// its request is sent.
 async fn upload_beside_unread_answer(protocol: AppProtocol) {
     let world = SimWorld::new(1);
-    let (up, down) = (Arc::<Flow>::default(), Arc::<Flow>::default());
-    let (up_seen, down_sent, spawner) = (up.clone(), down.clone(), world.clone());
+    let up = Arc::<Flow>::default();
+    let down = Arc::<Flow>::default();
+    let up_seen = up.clone();
+    let down_sent = down.clone();
+    let spawner = world.clone();
     let handler = move |request: Request<Incoming>| {
         let flow = up_seen.clone();
         let read = async move { drain(request.into_body(), &flow).await };

@@ -280,8 +280,10 @@ async fn waiting_for_an_app_to_open_its_port() {
 #[tokio::test]
 async fn health_is_probed_and_reported() {
     let world = SimWorld::new(1);
-    let (well, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let (is_well, count) = (well.clone(), asked.clone());
+    let well = Arc::new(AtomicBool::new(false));
+    let asked = Arc::new(AtomicUsize::new(0));
+    let is_well = well.clone();
+    let count = asked.clone();
     let server = Server::http1(&world, move |request| {
         assert_eq!(request.uri().path(), "/healthz");
         count.fetch_add(1, Ordering::SeqCst);

@@ -65,7 +65,8 @@ async fn each_key_has_its_own_limit_and_gets_its_remaining_quota() {
     let header = LimitKey { header: Some(TENANT), ..LimitKey::default() };
     let route = LimitKey { route: true, ..LimitKey::default() };
     let both = LimitKey { route: true, ..header.clone() };
-    let (one, same) = (("a", "/x", "noisy"), ("b", "/x", "noisy"));
+    let one = ("a", "/x", "noisy");
+    let same = ("b", "/x", "noisy");
     for (by, same, other) in [
         (header, ("a", "/y", "noisy"), ("a", "/x", "quiet")),
         (route, ("a", "/x", "quiet"), ("a", "/y", "noisy")),

@@ -68,9 +68,11 @@ impl Pki {
         ask_client: bool,
         protocols: &[&str],
     ) -> Server {
-        let (acceptor, spawner) = (self.acceptor(ask_client, protocols), Spawner(world.clone()));
+        let acceptor = self.acceptor(ask_client, protocols);
+        let spawner = Spawner(world.clone());
         Server::raw(world, move |socket, _| {
-            let (acceptor, spawner) = (acceptor.clone(), spawner.clone());
+            let acceptor = acceptor.clone();
+            let spawner = spawner.clone();
             async move {
                 let Ok(stream) = acceptor.accept(socket).await else { return };
                 let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -78,7 +80,8 @@ impl Pki {
                     let authority = request.uri().authority().map(ToString::to_string);
                     let host =
                         request.headers().get("host").map(|h| h.to_str().unwrap().to_owned());
-                    let (version, path) = (request.version(), request.uri().path().to_owned());
+                    let version = request.version();
+                    let path = request.uri().path().to_owned();
                     let sent = request.into_body().collect().await.unwrap().to_bytes();
                     let said = format!(
                         "{version:?} {} {path} {}",
@@ -111,7 +114,8 @@ fn base(server: &Server, host: &str, path: &str) -> Base {
 
 #[tokio::test]
 async fn an_app_may_have_a_self_signed_certificate() {
-    let (world, pki) = (SimWorld::new(1), Pki::new());
+    let world = SimWorld::new(1);
+    let pki = Pki::new();
     for (protocol, spoken) in [(Https, "HTTP/1.1"), (Grpcs, "HTTP/2.0")] {
         let server = pki.server(&world, false, &["h2", "http/1.1"]).await;
         let channel = server.channel(&world, protocol);
@@ -127,7 +131,8 @@ async fn an_app_may_have_a_self_signed_certificate() {
 
 #[tokio::test]
 async fn certificate_and_name_of_an_external_service_are_verified() {
-    let (world, pki) = (SimWorld::new(1), Pki::new());
+    let world = SimWorld::new(1);
+    let pki = Pki::new();
     let server = pki.server(&world, false, &["h2", "http/1.1"]).await;
     let client = OutboundClient::new(OutboundSettings::default(), world.clone());
     let trusting = pki.trusting();
@@ -151,7 +156,8 @@ async fn certificate_and_name_of_an_external_service_are_verified() {
 
 #[tokio::test]
 async fn the_best_common_protocol_is_negotiated() {
-    let (world, pki) = (SimWorld::new(1), Pki::new());
+    let world = SimWorld::new(1);
+    let pki = Pki::new();
     let client = OutboundClient::new(OutboundSettings::default(), world.clone());
     let trusting = pki.trusting();
     for (offered, spoken) in
@@ -170,7 +176,8 @@ async fn the_best_common_protocol_is_negotiated() {
 
 #[tokio::test]
 async fn a_client_certificate_is_shown_and_not_shared_between_identities() {
-    let (world, pki) = (SimWorld::new(1), Pki::new());
+    let world = SimWorld::new(1);
+    let pki = Pki::new();
     let server = pki.server(&world, true, &["http/1.1"]).await;
     let there = base(&server, "localhost", "");
     let client = OutboundClient::new(OutboundSettings::default(), world.clone());
@@ -236,11 +243,15 @@ async fn redirects_are_not_followed_unless_asked_for() {
 #[test]
 fn unusable_tls_material_is_refused_with_the_part_that_is_wrong() {
     let pki = Pki::new();
-    let (root, certificate, key) = (&*pki.root, &*pki.client.0, &*pki.client.1);
+    let root = &*pki.root;
+    let certificate = &*pki.client.0;
+    let key = &*pki.client.1;
     let other_key = &*pki.server.1;
     let from = |root: Option<&str>, certificate: Option<&str>, key: Option<&str>| {
         let bytes = |text: Option<&str>| text.map(|text| text.as_bytes().to_vec());
-        let (root, certificate, key) = (bytes(root), bytes(certificate), bytes(key));
+        let root = bytes(root);
+        let certificate = bytes(certificate);
+        let key = bytes(key);
         ClientTls::from_pem(root.as_deref(), certificate.as_deref(), key.as_deref()).map(drop)
     };
     assert!(from(Some(root), Some(certificate), Some(key)).is_ok());

@@ -392,8 +392,8 @@ async fn the_last_good_answer_of_one_host_is_not_that_of_another() {
     ] {
         let stage = Stage::new(200, &[], "of a").await;
         let policy = with(vec![Step::LastGood { age_max: Duration::from_secs(60) }], false);
-        let (one, other): (Headers, Headers) =
-            (Box::leak(Box::new([(name, one)])), Box::leak(Box::new([(name, other)])));
+        let one: Headers = Box::leak(Box::new([(name, one)]));
+        let other: Headers = Box::leak(Box::new([(name, other)]));
         outcome_of(&stage, &policy, one).await;
         stage.respond_with(500, &[], "down");
         assert_eq!(outcome_of(&stage, &policy, one).await.1, "of a", "{name}");

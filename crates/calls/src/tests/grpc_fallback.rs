@@ -72,7 +72,8 @@ impl Alternates for Spare {
 
 impl Fixture {
     async fn new() -> Self {
-        let (world, up) = (SimWorld::new(1), Arc::new(AtomicBool::new(true)));
+        let world = SimWorld::new(1);
+        let up = Arc::new(AtomicBool::new(true));
         let own = echo(&world, "own", &up).await;
         let other = echo(&world, "spare", &Arc::new(AtomicBool::new(true))).await;
         let directory = Directory::new();

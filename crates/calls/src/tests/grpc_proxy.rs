@@ -225,9 +225,11 @@ async fn errors_are_statuses() {
 async fn a_connection_that_breaks_in_a_stream_becomes_a_status() {
     let world = SimWorld::new(1);
     let die = Arc::new(Notify::new());
-    let (dying, spawner) = (die.clone(), world.clone());
+    let dying = die.clone();
+    let spawner = world.clone();
     let server = Server::raw(&world, move |socket, _| {
-        let (dying, spawner) = (dying.clone(), super::servers::Spawner(spawner.clone()));
+        let dying = dying.clone();
+        let spawner = super::servers::Spawner(spawner.clone());
         async move {
             let service = hyper::service::service_fn(|_request| async {
                 let (mut feed, content) = fed();

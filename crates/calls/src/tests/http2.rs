@@ -36,7 +36,9 @@ async fn many_calls_share_connections() {
     .await;
     let channel = server.channel(&world, H2c);
     let calls = (0..50).map(|n| {
-        let (world, channel, host) = (&world, &channel, server.address);
+        let world = &world;
+        let channel = &channel;
+        let host = server.address;
         async move {
             let answer = send(world, channel, post("/", format!("{n}"))).await.unwrap();
             assert_eq!(text(answer.into_body()).await, format!("{host} {n}"));
@@ -182,8 +184,11 @@ async fn serve_until(
 #[tokio::test]
 async fn after_a_goaway_open_streams_finish_and_the_next_call_reconnects() {
     let world = SimWorld::new(1);
-    let (answer, leave) = (Arc::new(Semaphore::new(0)), Arc::new(Notify::new()));
-    let (spawner, answers, leaves) = (world.clone(), answer.clone(), leave.clone());
+    let answer = Arc::new(Semaphore::new(0));
+    let leave = Arc::new(Notify::new());
+    let spawner = world.clone();
+    let answers = answer.clone();
+    let leaves = leave.clone();
     let server = Server::raw(&world, move |socket, _| {
         serve_until(spawner.clone(), socket, answers.clone(), leaves.clone())
     })
@@ -211,9 +216,11 @@ async fn after_a_goaway_open_streams_finish_and_the_next_call_reconnects() {
 async fn a_dead_connection_fails_only_its_own_streams() {
     let world = SimWorld::new(1);
     let die = Arc::new(Notify::new());
-    let (spawner, dying) = (world.clone(), die.clone());
+    let spawner = world.clone();
+    let dying = die.clone();
     let server = Server::raw(&world, move |socket, number| {
-        let (spawner, dying) = (spawner.clone(), dying.clone());
+        let spawner = spawner.clone();
+        let dying = dying.clone();
         async move {
             let service = service_fn(|_request| async {
                 let (mut feed, content) = fed();

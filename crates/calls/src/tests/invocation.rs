@@ -521,7 +521,8 @@ async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = reserved.local_addr().unwrap();
     drop(reserved);
-    let (host, port) = (address.ip().to_string(), address.port());
+    let host = address.ip().to_string();
+    let port = address.port();
     let target = crate::AppTarget { protocol: Http, host, port, socket: None };
     let channel = crate::AppChannel::new(target, ChannelSettings::default(), bench.world.clone());
     bench.registrations.push(bench.directory.register("away", "default", channel));

@@ -97,8 +97,10 @@ struct Fixture {
 }
 
 fn fixture(settings: LookupSettings, with_connector: bool) -> Fixture {
-    let (world, directory) = (SimWorld::new(1), Directory::new());
-    let (known, made) = (Arc::<Known>::default(), Arc::<AtomicU32>::default());
+    let world = SimWorld::new(1);
+    let directory = Directory::new();
+    let known = Arc::<Known>::default();
+    let made = Arc::<AtomicU32>::default();
     let sources = Arc::new(Arc::clone(&known));
     directory.set_lookup(Some(Lookup::new(Arc::clone(&world) as _, sources, settings)));
     if with_connector {
@@ -275,7 +277,8 @@ async fn local_instances_come_first_then_the_own_zone_then_the_rest() {
     let fixture = fixture(LookupSettings { zone, ..LookupSettings::default() }, true);
     let near = vec![in_zone(1, "b", 1), in_zone(2, "a", 3), in_zone(3, "a", 1)];
     fixture.known.set_result("cart.prod", Ok(near));
-    let (own, second) = (channel(&fixture.world, 8), channel(&fixture.world, 9));
+    let own = channel(&fixture.world, 8);
+    let second = channel(&fixture.world, 9);
     let _own = fixture.directory.register("cart", "prod", Arc::clone(&own));
     let _second = fixture.directory.register("cart", "prod", Arc::clone(&second));
     assert_eq!(ports(&fixture.find("cart").await.unwrap()), [8, 9], "no call waits");

@@ -101,7 +101,8 @@ struct CallerProcess {
 
 impl CallerProcess {
     fn new(world: &Arc<SimWorld>) -> Self {
-        let (directory, gone) = (Directory::new(), Arc::default());
+        let directory = Directory::new();
+        let gone = Arc::default();
         Self { world: world.clone(), directory, invoker: invoker(world), gone }
     }
 
@@ -260,7 +261,8 @@ async fn grpc_streams_both_ways_with_trailers_and_the_remaining_time() {
         let budget = request.headers()["grpc-timeout"].clone();
         let mut incoming = request.into_body();
         let (mut feed, content) = fed();
-        let (spawner, world) = (SimWorld::new(2), SimWorld::new(3));
+        let spawner = SimWorld::new(2);
+        let world = SimWorld::new(3);
         let answer = async move {
             let _world = world;
             while let Some(Ok(frame)) = incoming.frame().await {
@@ -314,7 +316,8 @@ async fn grpc_streams_both_ways_with_trailers_and_the_remaining_time() {
 #[tokio::test]
 async fn a_call_fails_over_from_unavailable_instances() {
     let world = SimWorld::new(1);
-    let (well, ill) = (echo(&world, "well").await, echo(&world, "ill").await);
+    let well = echo(&world, "well").await;
+    let ill = echo(&world, "ill").await;
     let mut owners: Vec<Owner> = (0..4).map(|_| Owner::new(&world, Http)).collect();
     owners[0].host("app", &well, Http);
     // Four instances: an unhealthy app, a process that no longer hosts the app, an app that does not listen, a dead
@@ -362,7 +365,8 @@ async fn a_call_fails_over_from_unavailable_instances() {
 #[tokio::test]
 async fn round_robin_covers_own_and_peer_instances() {
     let world = SimWorld::new(1);
-    let (here, there) = (echo(&world, "here").await, echo(&world, "there").await);
+    let here = echo(&world, "here").await;
+    let there = echo(&world, "there").await;
     let mut owner = Owner::new(&world, Http);
     owner.host("app", &there, Http);
     let front = CallerProcess::new(&world);
@@ -405,7 +409,8 @@ async fn a_sent_call_is_not_retried_and_the_owner_enforces_its_deadline() {
 #[tokio::test]
 async fn logical_clocks_order_a_call_before_its_effects_despite_skew() {
     let stamp = |world: &Arc<SimWorld>| logical::stamp(&**world, world.wall());
-    let (fast, slow) = (SimWorld::new(1), SimWorld::new(2));
+    let fast = SimWorld::new(1);
+    let slow = SimWorld::new(2);
     slow.jump_wall(-300);
     let server = echo(&slow, "app").await;
     let mut owner = Owner::new(&slow, Http);
@@ -455,7 +460,8 @@ impl http_body::Body for Late {
 #[tokio::test]
 async fn a_call_whose_body_comes_late_moves_on_from_a_runtime_that_refuses_it() {
     let world = SimWorld::new(1);
-    let (server, front) = (echo(&world, "app").await, CallerProcess::new(&world));
+    let server = echo(&world, "app").await;
+    let front = CallerProcess::new(&world);
     let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
     owners[1].host("app", &server, Http);
     front.knows("app", owners.iter().map(|it| Some(front.way("app", Http, it.socket()))).collect());
@@ -492,7 +498,8 @@ async fn a_streamed_body_moves_on_whole_from_a_runtime_that_refuses_it() {
 #[tokio::test]
 async fn an_instance_that_has_refused_a_call_is_passed_over_for_a_while() {
     let world = SimWorld::new(1);
-    let (one, two) = (echo(&world, "one").await, echo(&world, "two").await);
+    let one = echo(&world, "one").await;
+    let two = echo(&world, "two").await;
     let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
     let starting = owners[0].host("app", &one, Http);
     owners[1].host("app", &two, Http);
@@ -510,7 +517,8 @@ async fn an_instance_that_has_refused_a_call_is_passed_over_for_a_while() {
 #[tokio::test]
 async fn an_instance_that_lacks_one_capability_keeps_its_other_calls() {
     let world = SimWorld::new(1);
-    let (server, mut owner) = (echo(&world, "one").await, Owner::new(&world, Http));
+    let server = echo(&world, "one").await;
+    let mut owner = Owner::new(&world, Http);
     owner.host("app", &server, Http).set_unready(&["pay".to_owned()].into());
     let front = CallerProcess::new(&world);
     let way = front.way("app", Http, owner.socket());

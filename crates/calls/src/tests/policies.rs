@@ -356,7 +356,8 @@ async fn a_failing_instance_is_ejected_and_an_unreachable_one_is_skipped() {
         servers.push(server.await);
     }
     let outbound = OutboundClient::new(OutboundSettings::default(), world.clone());
-    let (invoker, directory) = (Invoker::new(outbound, world.clone()), Directory::new());
+    let invoker = Invoker::new(outbound, world.clone());
+    let directory = Directory::new();
     let register =
         |server: &Server| directory.register("app", "default", server.channel(&world, Http));
     let _both: Vec<Registration> = servers.iter().map(register).collect();
@@ -398,7 +399,8 @@ async fn a_failing_instance_is_ejected_and_an_unreachable_one_is_skipped() {
 async fn a_balancer_skips_a_recently_unreachable_instance() {
     let world = SimWorld::new(1);
     let answers = |_| async { Response::new(body::empty()) };
-    let (here, gone) = (Server::http1(&world, answers).await, Server::http1(&world, answers).await);
+    let here = Server::http1(&world, answers).await;
+    let gone = Server::http1(&world, answers).await;
     let directory = Directory::new();
     let channel = gone.channel(&world, Http);
     let _both = [

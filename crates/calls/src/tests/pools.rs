@@ -42,10 +42,13 @@ async fn call(pool: &Arc<Pool>, timeouts: Timeouts) -> Result<Response<crate::Bo
 #[tokio::test]
 async fn connections_are_limited_and_a_waiter_gets_a_free_one() {
     let world = SimWorld::new(1);
-    let (inside, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-    let (own, seen) = (Arc::clone(&inside), Arc::clone(&most));
+    let inside = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
+    let own = Arc::clone(&inside);
+    let seen = Arc::clone(&most);
     let server = Server::http1(&world, move |_| {
-        let (inside, most) = (Arc::clone(&own), Arc::clone(&seen));
+        let inside = Arc::clone(&own);
+        let most = Arc::clone(&seen);
         async move {
             most.fetch_max(inside.fetch_add(1, SeqCst) + 1, SeqCst);
             tokio::task::yield_now().await;
@@ -67,7 +70,8 @@ async fn connections_are_limited_and_a_waiter_gets_a_free_one() {
 async fn a_connection_is_replaced_after_its_maximum_of_exchanges() {
     let world = SimWorld::new(1);
     let answer = |_| async { Response::new(body::full("yes")) };
-    let (one, two) = (Server::http1(&world, answer).await, Server::http2(&world, answer).await);
+    let one = Server::http1(&world, answer).await;
+    let two = Server::http2(&world, answer).await;
     for (server, protocol) in [(&one, Protocol::Http1), (&two, Protocol::Http2)] {
         let pool = pool(&world, server, protocol, |s| s.exchanges_max = Some(10));
         for _ in 0..48 {
@@ -84,7 +88,8 @@ async fn a_connection_is_replaced_after_its_maximum_of_exchanges() {
 async fn a_connection_that_is_too_old_is_replaced() {
     let world = SimWorld::new(1);
     let answer = |_| async { Response::new(body::full("yes")) };
-    let (one, two) = (Server::http1(&world, answer).await, Server::http2(&world, answer).await);
+    let one = Server::http1(&world, answer).await;
+    let two = Server::http2(&world, answer).await;
     for (server, protocol) in [(&one, Protocol::Http1), (&two, Protocol::Http2)] {
         let pool = pool(&world, server, protocol, |s| s.age_max = Some(Duration::ZERO));
         for _ in 0..3 {
@@ -136,9 +141,11 @@ async fn a_caller_that_stops_waiting_for_a_connection_delays_no_other() {
 /// An HTTP/2 server that answers its first stream and then, while its socket stays open, nothing.
 async fn falls_silent(world: &Arc<SimWorld>) -> (Server, Arc<AtomicBool>) {
     let silent = Arc::<AtomicBool>::default();
-    let (falls, clock) = (Arc::clone(&silent), Arc::clone(world));
+    let falls = Arc::clone(&silent);
+    let clock = Arc::clone(world);
     let server = Server::raw(world, move |socket, number| {
-        let (falls, clock) = (Arc::clone(&falls), Arc::clone(&clock));
+        let falls = Arc::clone(&falls);
+        let clock = Arc::clone(&clock);
         async move {
             let mut connection = h2::server::handshake(socket).await.unwrap();
             while let Some(stream) = connection.accept().await {

@@ -45,7 +45,8 @@ impl Stage {
         let answer = Arc::new(Mutex::new((status, headers, text)));
         let asked = Arc::new(AtomicUsize::new(0));
         let (may_answer, opened) = tokio::sync::watch::channel(true);
-        let (says, count) = (Arc::clone(&answer), Arc::clone(&asked));
+        let says = Arc::clone(&answer);
+        let count = Arc::clone(&asked);
         let server = Server::http1(&world, move |request: Request<Incoming>| {
             count.fetch_add(1, SeqCst);
             let (status, headers, text) = *says.lock().unwrap();
@@ -180,7 +181,8 @@ async fn a_write_invalidates_the_entries_for_all_key_headers() {
     let cache = Some(HttpCache::new("short", settings));
     let policy = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions { cache, ..CallOptions::default() });
-    let (a, b): (Headers, Headers) = (&[("x-tenant", "a")], &[("x-tenant", "b")]);
+    let a: Headers = &[("x-tenant", "a")];
+    let b: Headers = &[("x-tenant", "b")];
     stage.get(&policy, a).await;
     assert!(stage.get(&policy, a).await.2.contains("hit"));
     stage.respond_with(200, MINUTE, "two");
@@ -249,7 +251,8 @@ async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
     stage.may_answer.send_replace(false);
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..10_000 {
-        let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
+        let stage = Arc::clone(&stage);
+        let policy = Arc::clone(&policy);
         readers.spawn(async move { stage.get(&policy, &[]).await });
     }
     // All readers wait, and the target has been called once for all of them.
@@ -277,7 +280,8 @@ async fn a_waiter_for_another_variant_makes_its_own_call() {
         let policy = Arc::new(with_state_of(settings()));
         stage.may_answer.send_replace(false);
         let reader = |headers: Headers| {
-            let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
+            let stage = Arc::clone(&stage);
+            let policy = Arc::clone(&policy);
             #[expect(clippy::disallowed_methods, reason = "a test's own task")]
             let task = tokio::spawn(async move { stage.get(&policy, headers).await.2 });
             task
@@ -319,7 +323,8 @@ async fn a_cancelled_reader_does_not_cancel_the_shared_call() {
     let policy = Arc::new(with_state_of(settings()));
     stage.may_answer.send_replace(false);
     let reader = || {
-        let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
+        let stage = Arc::clone(&stage);
+        let policy = Arc::clone(&policy);
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
         let task = tokio::spawn(async move { stage.get(&policy, &[]).await });
         task
@@ -364,7 +369,8 @@ async fn a_stale_entry_is_revalidated_and_served_when_the_target_fails() {
 async fn stale_while_revalidate_responds_at_once_and_refreshes() {
     let stage =
         Stage::new(200, &[("cache-control", "max-age=0, stale-while-revalidate=60")], "old");
-    let (stage, policy) = (stage.await, with_state_of(settings()));
+    let stage = stage.await;
+    let policy = with_state_of(settings());
     stage.get(&policy, &[]).await;
     stage.respond_with(200, MINUTE, "new");
     let (_, text, found) = stage.get(&policy, &[]).await;
@@ -387,7 +393,8 @@ async fn a_failure_is_shared_with_all_waiters_and_long_responses_stream() {
     stage.may_answer.send_replace(false);
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..100 {
-        let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
+        let stage = Arc::clone(&stage);
+        let policy = Arc::clone(&policy);
         readers.spawn(async move { stage.get(&policy, &[]).await.0 });
     }
     while stage.requests() < 1 {
@@ -446,7 +453,8 @@ async fn a_shared_call_has_its_first_callers_deadline_and_waiters_restart_it() {
     let policy = Arc::new(with_state_of(settings()));
     stage.close();
     let reader = |headers: Headers| {
-        let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
+        let stage = Arc::clone(&stage);
+        let policy = Arc::clone(&policy);
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
         let task = tokio::spawn(async move { stage.call(&policy, Method::GET, headers).await });
         task

@@ -96,8 +96,9 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let accepted = Arc::new(AtomicUsize::new(0));
         let connections = Connections::default();
-        let (count, running, spawner) =
-            (Arc::clone(&accepted), connections.clone(), Arc::clone(world));
+        let count = Arc::clone(&accepted);
+        let running = connections.clone();
+        let spawner = Arc::clone(world);
         let accept = async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
@@ -154,7 +155,8 @@ impl Server {
     {
         let spawner = Spawner(Arc::clone(world));
         Self::raw(world, move |socket, _| {
-            let (handler, spawner) = (handler.clone(), spawner.clone());
+            let handler = handler.clone();
+            let spawner = spawner.clone();
             async move {
                 let service = service_fn(move |request| {
                     let answer = handler(request);
@@ -174,7 +176,8 @@ impl Server {
     }
 
     pub(super) fn target(&self, protocol: AppProtocol) -> AppTarget {
-        let (host, port) = (self.address.ip().to_string(), self.address.port());
+        let host = self.address.ip().to_string();
+        let port = self.address.port();
         AppTarget { protocol, host, port, socket: None }
     }
 

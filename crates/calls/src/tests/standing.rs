@@ -29,9 +29,12 @@ struct Others {
 
 impl Others {
     fn new(own_zone: Option<&str>, all: &[(&str, u32)]) -> Self {
-        let (world, directory) = (SimWorld::new(1), Directory::new());
+        let world = SimWorld::new(1);
+        let directory = Directory::new();
         directory.set_zone(own_zone.map(Into::into));
-        let (mut names, mut silent, mut apps) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut silent = Vec::new();
+        let mut apps = Vec::new();
         let is_registry_away = Arc::<AtomicBool>::default();
         for (number, (zone, weight)) in all.iter().enumerate() {
             let suspected = Arc::<AtomicBool>::default();
@@ -146,7 +149,8 @@ async fn an_instance_that_lacks_a_requirement_is_skipped() {
     assert_eq!(others.turns_for(&needs("find, pay")), BTreeMap::from([("1", 60)]));
     // A balancer applies the same rule.
     let Ok(Target::App(instances)) = others.directory.resolve("a", "default") else { panic!() };
-    let (world, policy) = (SimWorld::new(1), CallPolicy::new(Policy::default(), 10));
+    let world = SimWorld::new(1);
+    let policy = CallPolicy::new(Policy::default(), 10);
     let policy = policy
         .with(CallOptions { balance: Some(BalanceSettings::default()), ..CallOptions::default() });
     let balancing = policy.balancing(&instances, &headers("pay"), world.mono());

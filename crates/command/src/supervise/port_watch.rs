@@ -75,7 +75,8 @@ pub enum AppPort {
 
 /// Waits until the app accepts connections, and returns the port. Has no timeout: race it with the app's exit.
 pub async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
-    let (began, mut pause) = (world.mono(), PAUSE_MIN);
+    let began = world.mono();
+    let mut pause = PAUSE_MIN;
     let mut watch = ProcessWatch::default();
     loop {
         match wanted {

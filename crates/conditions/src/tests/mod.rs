@@ -158,7 +158,8 @@ fn expensive_conditions_exhaust_the_budget() {
     let document = json!({
         "a": numbers(10_000), "b": numbers(10_000), "deep": [numbers(10_000)], "text": "x".repeat(1 << 20),
     });
-    let (small, document) = (json!({ "a": [1], "b": [1], "text": "" }), Subject::new(&document));
+    let small = json!({ "a": [1], "b": [1], "text": "" });
+    let document = Subject::new(&document);
     let doubled = "e.text".to_owned() + &" + e.text".repeat(9);
     let doubled = format!("size([{doubled}].map(x, x + x + x + x).map(x, x + x + x + x)) == 1");
     for rule in [

@@ -80,7 +80,8 @@ pub(super) struct Open {
 
 impl Cluster {
     pub(super) fn read(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        let (given, port) = (settings.required("hosts")?, settings.integer("port", 1..=65_535)?);
+        let given = settings.required("hosts")?;
+        let port = settings.integer("port", 1..=65_535)?;
         let setting = |name: &str| match name {
             "hosts" => Some(given.to_owned()),
             "port" => port.map(|port| port.to_string()),
@@ -94,7 +95,8 @@ impl Cluster {
             }
             _ => Err(settings.malformed(name, "a name of letters, digits and _")),
         };
-        let (keyspace, table) = (identifier("keyspace", "dapr")?, identifier("table", "items")?);
+        let keyspace = identifier("keyspace", "dapr")?;
+        let table = identifier("table", "items")?;
         let hedge =
             SimpleSpeculativeExecutionPolicy { max_retry_count: 2, retry_interval: HEDGE_AFTER };
         let profile = ExecutionProfile::builder().request_timeout(Some(TIMEOUTS.0));
@@ -157,7 +159,8 @@ impl Cluster {
     }
 
     async fn connect(&self) -> Result<Open, Box<dyn Error + Send + Sync>> {
-        let (Self { keyspace, replicas, .. }, session) = (self, self.builder.build().await?);
+        let Self { keyspace, replicas, .. } = self;
+        let session = self.builder.build().await?;
         let table = format!("{keyspace}.{}", self.table);
         let select = format!("SELECT key, value, TTL(value) FROM {table}");
         // A user who may not create anything can use a table that exists.

@@ -66,8 +66,8 @@ impl CassandraStore {
     }
 
     fn reading(&self, statement: &PreparedStatement) -> Result<PreparedStatement, GetError> {
-        let (mut statement, level) =
-            (statement.clone(), self.level.clone().map_err(GetError::Refused)?);
+        let mut statement = statement.clone();
+        let level = self.level.clone().map_err(GetError::Refused)?;
         statement.set_consistency(if level == Level::Any { Level::One } else { level });
         Ok(statement)
     }
@@ -84,7 +84,8 @@ impl CassandraStore {
 
     fn entries(&self, found: QueryResult) -> Result<Vec<Listed>, StoreFault> {
         let unread = |error: &dyn std::fmt::Display| self.cluster.unread(error);
-        let (rows, mut entries) = (found.into_rows_result().map_err(|it| unread(&it))?, Vec::new());
+        let rows = found.into_rows_result().map_err(|it| unread(&it))?;
+        let mut entries = Vec::new();
         for row in
             rows.rows::<(String, Option<Vec<u8>>, Option<i32>)>().map_err(|it| unread(&it))?
         {
@@ -189,7 +190,8 @@ impl ExternalStore for CassandraStore {
             }
             let mut reads =
                 stream::iter(0..keys.len()).map(|at| self.get(&keys[at])).buffered(AT_ONCE);
-            let (mut items, mut bytes) = (Vec::new(), 0);
+            let mut items = Vec::new();
+            let mut bytes = 0;
             while let Some(item) = reads.next().await.transpose()? {
                 bytes += item.as_ref().map_or(0, |it| it.data.len());
                 if bytes > ANSWER_BYTES_MAX {

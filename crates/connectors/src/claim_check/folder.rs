@@ -30,7 +30,8 @@ impl Folder {
         name: &str,
         work: impl FnOnce(File, PathBuf) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'_, Result<T, String>> {
-        let (folder, path) = (self.0.clone(), self.0.join(name));
+        let folder = self.0.clone();
+        let path = self.0.join(name);
         Box::pin(async move {
             let done = tokio::task::spawn_blocking(move || work(File::open(folder)?, path)).await;
             let done = done.unwrap_or_else(|error| Err(error.into()));

@@ -124,7 +124,8 @@ impl Assignment {
         origin: &Origin,
         assigned: &TopicPartitionList,
     ) -> Result<(), Code> {
-        let (topic, mut ends) = (&*self.topic, lock(&self.ends));
+        let topic = &*self.topic;
+        let mut ends = lock(&self.ends);
         let highest = numbers(assigned).into_iter().chain(ends.keys().copied()).max();
         let count = highest.map_or(0, |highest| highest + 1);
         let (mut committed, disowned) = start::stored(consumer, topic, count, origin)?;

@@ -83,7 +83,8 @@ fn both_forms_of_json_have_the_same_binary_encoding() {
 #[test]
 fn a_branch_is_named_with_its_logical_type() {
     let schema = r#"{"type": "array", "items": ["int", {"type": "long", "logicalType": "timestamp-millis"}]}"#;
-    let (codec, binary) = (Codec::new(schema, &[], WRAPPED).unwrap(), [4, 2, 2, 0, 4, 0]);
+    let codec = Codec::new(schema, &[], WRAPPED).unwrap();
+    let binary = [4, 2, 2, 0, 4, 0];
     let named = r#"[{"long.timestamp-millis":1},{"int":2}]"#;
     assert_eq!(codec.decode(&binary).unwrap(), named.as_bytes());
     for json in [named, r#"[{"long":1},{"int":2}]"#] {

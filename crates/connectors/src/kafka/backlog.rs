@@ -88,13 +88,15 @@ impl Backlog {
 
     /// Counts the full partitions as paused, and returns those that were not.
     pub(super) fn pause(&mut self) -> Vec<PartitionId> {
-        let (total, share) = (self.weight, self.share());
+        let total = self.weight;
+        let share = self.share();
         self.switch(true, |own| is_full(own, total, share))
     }
 
     /// Counts the partitions that have half of their room again as resumed, and returns those that were paused.
     pub(super) fn resume(&mut self) -> Vec<PartitionId> {
-        let (total, share) = (self.weight, self.share());
+        let total = self.weight;
+        let share = self.share();
         self.switch(false, |own| total < TOTAL_MAX && (total < POOL / 2 || own <= share / 2))
     }
 
@@ -121,7 +123,9 @@ impl Backlog {
         growth: usize,
         offsets: &mut OffsetTracker,
     ) -> Vec<(Fetched, Epoch)> {
-        let (mut taken, mut total, share) = (Vec::new(), offsets.weight(), self.share());
+        let mut taken = Vec::new();
+        let mut total = offsets.weight();
+        let share = self.share();
         let waiting = self.queues.iter_mut().filter(|(_, queue)| queue.weight > 0);
         let mut turns: VecDeque<_> = waiting.collect();
         turns.rotate_left(turns.partition_point(|(partition, _)| **partition < self.turn));
@@ -178,8 +182,9 @@ mod tests {
     #[test]
     fn partitions_that_are_stuck_leave_the_last_one_its_share() {
         for (count, weight) in [(2, 1_000), (6, 1_000), (6, 1_000_000), (200, 20_000)] {
-            let (mut backlog, mut offsets, mut held) =
-                (backlog_of(count), OffsetTracker::default(), 0);
+            let mut backlog = backlog_of(count);
+            let mut offsets = OffsetTracker::default();
+            let mut held = 0;
             for stuck in 0..count - 1 {
                 fill(&mut backlog, stuck, weight);
                 held += backlog.take(usize::MAX, 1, &mut offsets).len();
@@ -187,7 +192,8 @@ mod tests {
                 fill(&mut backlog, stuck, weight);
             }
             assert!(held < 10_000 && held * weight < TOTAL_MAX);
-            let (last, mut handled) = (count - 1, 0);
+            let last = count - 1;
+            let mut handled = 0;
             for _ in 0..3 {
                 assert!(!backlog.queues[&last].is_paused);
                 fill(&mut backlog, last, weight);
@@ -207,7 +213,8 @@ mod tests {
 
     #[test]
     fn partitions_are_taken_from_in_turns() {
-        let (mut backlog, mut offsets) = (backlog_of(6), OffsetTracker::default());
+        let mut backlog = backlog_of(6);
+        let mut offsets = OffsetTracker::default();
         (0..6).for_each(|partition| fill(&mut backlog, partition, 100_000));
         let taken = (0..3).flat_map(|_| backlog.take(2, 1, &mut offsets));
         assert_eq!(taken.map(|(record, _)| record.partition).collect::<BTreeSet<_>>().len(), 6);
@@ -215,7 +222,8 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_however_many_partitions_there_are() {
-        let (mut backlog, mut offsets) = (backlog_of(500), OffsetTracker::default());
+        let mut backlog = backlog_of(500);
+        let mut offsets = OffsetTracker::default();
         for _ in 0..3 {
             (0..500).for_each(|partition| fill(&mut backlog, partition, 1_000_000));
             assert!(backlog.weight < TOTAL_MAX + 1_000_000);

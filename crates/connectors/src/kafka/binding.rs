@@ -168,13 +168,15 @@ impl Topics {
         let mut gone = Box::pin(until_gone(&*self.cluster.context.world, handler));
         // The messages that wait, for each partition that has one in `handling`.
         let mut lanes: BTreeMap<Option<u64>, VecDeque<Received>> = BTreeMap::new();
-        let (mut handling, mut held) = (FuturesUnordered::new(), 0);
+        let mut handling = FuturesUnordered::new();
+        let mut held = 0;
         let weight = |message: &Received| message.data.len().max(MESSAGE_BYTES_MIN);
         let handle = |message: Received| async move {
             (message.lane, weight(&message), self.handle(message, reader, handler, ending).await)
         };
         let world = &*self.cluster.context.world;
-        let (mut reading, mut look) = (reader.next(READ_MAX), world.sleep(STALL_INTERVAL));
+        let mut reading = reader.next(READ_MAX);
+        let mut look = world.sleep(STALL_INTERVAL);
         let why = loop {
             tokio::select! {
                 biased;

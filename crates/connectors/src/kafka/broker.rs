@@ -67,7 +67,8 @@ impl KafkaBroker {
         let end = Deadline::after(world, due.remaining(world.mono()) / 2);
         let mut results = Vec::with_capacity(records.len());
         while results.len() < records.len() {
-            let (left, mut keys) = (&records[results.len()..], BTreeSet::new());
+            let left = &records[results.len()..];
+            let mut keys = BTreeSet::new();
             let count = left
                 .iter()
                 .take_while(|it| it.key.as_ref().is_none_or(|key| keys.insert(key)))

@@ -81,7 +81,8 @@ impl Link {
         }
         tracing::debug!(component, facility, line, "librdkafka");
         if facility == "FAIL" {
-            let (now, new) = (self.world.mono(), Trouble::of(line));
+            let now = self.world.mono();
+            let new = Trouble::of(line);
             let mut last = lock(&self.trouble);
             let hides = |(at, old): &(Mono, Trouble)| {
                 old.is_telling && !new.is_telling && now.since(*at) < TROUBLE_LASTS

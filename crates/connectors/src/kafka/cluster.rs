@@ -115,7 +115,8 @@ impl Cluster {
         let producer = self.client(&self.producer, Options::for_producer);
         let producer = producer.map_err(|fault| self.locate(fault))?;
         let patience = self.options.delivery_timeout.min(CONNECT_WITHIN);
-        let (mut queued, mut outage) = (Vec::with_capacity(records.len()), None);
+        let mut queued = Vec::with_capacity(records.len());
+        let mut outage = None;
         for record in records {
             let outcome = match outage {
                 Some(fault) => Err(fault),
@@ -167,7 +168,8 @@ fn to_send_alone(records: &[Record], results: &[Result<(), KafkaFault>]) -> Vec<
     if records.len() < 2 || results.iter().all(Result::is_ok) {
         return Vec::new();
     }
-    let (mut places, mut passed) = (Vec::new(), BTreeSet::new());
+    let mut places = Vec::new();
+    let mut passed = BTreeSet::new();
     for (at, (record, result)) in records.iter().zip(results).enumerate().rev() {
         let key = record.key.as_deref();
         match result {
@@ -193,7 +195,8 @@ fn the_records_of_a_refused_batch_are_sent_alone_unless_their_key_has_gone_on() 
         partition: None,
         headers: Vec::new(),
     };
-    let (large, other) = (Some(MessageSizeTooLarge), Some(InvalidDifferentRecord));
+    let large = Some(MessageSizeTooLarge);
+    let other = Some(InvalidDifferentRecord);
     let results = [large, large, other, None, Some(QueueFull)];
     let results = results.map(|code| code.map_or(Ok(()), |code| Err(KafkaFault::of(code, None))));
     assert_eq!(to_send_alone(&["a", "b", "c", "a", "d"].map(record), &results), [1, 2]);

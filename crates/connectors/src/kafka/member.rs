@@ -67,7 +67,8 @@ const LASTING: [Code; 9] = [
 /// Fills `inbox` until its reader stops or the member fails, and leaves the group. Blocks all that time.
 pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<Inbox>) {
     let fail = |fault| inbox.update(|state| state.fault = Some(fault));
-    let (key, world) = ((topic, group), &*cluster.context.world);
+    let key = (topic, group);
+    let world = &*cluster.context.world;
     let history = cluster.histories.get(&key).unwrap_or_default();
     if let Some((at, fault)) = history.failure
         && world.mono().since(at) < REJOIN_DELAY
@@ -81,7 +82,8 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
             Ok(consumer) => consumer,
             Err(error) => return fail(KafkaFault::not_created(&error)),
         };
-    let (assignment, partition_count) = (&**consumer.context(), AtomicI32::new(0));
+    let assignment = &**consumer.context();
+    let partition_count = AtomicI32::new(0);
     let member = Member { cluster, key: &key, consumer: &consumer, assignment, partition_count };
     thread::scope(|scope| {
         // Also after a panic, or the other threads would never end.
@@ -121,7 +123,8 @@ struct Member<'a> {
 
 impl Member<'_> {
     fn subscribe(&self, has_begun: bool) -> Result<(), Code> {
-        let (topic, world) = (&*self.key.0, &*self.cluster.context.world);
+        let topic = &*self.key.0;
+        let world = &*self.cluster.context.world;
         let due = Deadline::after(world, CONNECT_WITHIN);
         let count = find_topic(self.consumer.client(), world, topic, due).inspect_err(|code| {
             if *code == Code::UnknownTopicOrPartition {
@@ -169,13 +172,17 @@ impl Member<'_> {
     }
 
     fn read(&self) {
-        let (inbox, world) = (&*self.assignment.inbox, &*self.cluster.context.world);
+        let inbox = &*self.assignment.inbox;
+        let world = &*self.cluster.context.world;
         let mut joining = Some(Deadline::after(world, JOIN_TIMEOUT));
-        let (mut has_begun, mut patient_from) = (false, world.mono());
-        let (mut skip_at, mut log_at) = (world.mono(), world.mono());
+        let mut has_begun = false;
+        let mut patient_from = world.mono();
+        let mut skip_at = world.mono();
+        let mut log_at = world.mono();
         loop {
             let state = inbox.state();
-            let (is_over, is_ready) = (state.is_over(), state.is_ready);
+            let is_over = state.is_over();
+            let is_ready = state.is_ready;
             drop(state);
             if is_ready && !has_begun && lock(&self.assignment.ends).is_empty() {
                 has_begun = true;
@@ -195,7 +202,8 @@ impl Member<'_> {
                 patient_from = world.mono().plus(IMPATIENT_FOR);
             }
             let mut state = inbox.state();
-            let (full, roomy) = (state.backlog.pause(), state.backlog.resume());
+            let full = state.backlog.pause();
+            let roomy = state.backlog.resume();
             let bytes_max = BATCH_MAX.1.min(state.backlog.share() / 4);
             drop(state);
             self.assignment.set_paused(self.consumer, &full, true);
@@ -226,7 +234,8 @@ impl Member<'_> {
     /// A member that only asks for a new assignment is given the old one unless it leads the group, and the leader may read
     /// another topic and notice nothing.
     fn follow_partitions(&self) {
-        let (topic, world) = (&*self.key.0, &*self.cluster.context.world);
+        let topic = &*self.key.0;
+        let world = &*self.cluster.context.world;
         match find_topic(
             self.consumer.client(),
             world,
@@ -249,7 +258,10 @@ impl Member<'_> {
     /// follows them, if any.
     fn fetch(&self, bytes_max: usize) -> Option<KafkaError> {
         let inbox = &*self.assignment.inbox;
-        let (mut records, mut bytes, mut wait, mut error) = (Vec::new(), 0, TICK, None);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut wait = TICK;
+        let mut error = None;
         while records.len() < BATCH_MAX.0 && bytes <= bytes_max && error.is_none() {
             match self.consumer.poll(std::mem::take(&mut wait)) {
                 Some(Ok(record)) => {
@@ -298,7 +310,8 @@ impl Member<'_> {
     }
 
     fn note(&self, error: &KafkaError) {
-        let (code, topic) = (code_of(error), &*self.key.0);
+        let code = code_of(error);
+        let topic = &*self.key.0;
         if code == Code::BadMessage {
             // So that the group's offset comes to point at the damaged message.
             self.assignment
@@ -328,7 +341,8 @@ impl Member<'_> {
     /// Notices new partitions, and a new topic of the same name, even if the client reads on in it without an error.
     fn watch(&self) {
         let interval = WATCH_INTERVAL.min(self.cluster.options.metadata_interval);
-        let (topic, world) = (&*self.key.0, &*self.cluster.context.world);
+        let topic = &*self.key.0;
+        let world = &*self.cluster.context.world;
         let mut refresh = Deadline::after(world, self.cluster.options.metadata_interval);
         while self.assignment.inbox.sleep(interval) {
             self.assignment.check_topic(self.consumer);

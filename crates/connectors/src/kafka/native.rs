@@ -49,7 +49,8 @@ pub(super) fn ping(
     client: &Client<impl ClientContext>,
     timeout: Duration,
 ) -> Result<(), RDKafkaErrorCode> {
-    let (mut metadata, timeout) = (ptr::null(), timeout.as_millis().try_into().unwrap_or(i32::MAX));
+    let mut metadata = ptr::null();
+    let timeout = timeout.as_millis().try_into().unwrap_or(i32::MAX);
     // SAFETY: the client is alive, and the topic may be null. On success `metadata` is ours to free.
     unsafe {
         let client = client.native_ptr();
@@ -114,7 +115,8 @@ pub(super) fn topic_setting(
     // SAFETY: the event answers that request, and owns all that these calls return. Each array has `count` elements. Names and
     // values end in a zero; a value may be null.
     let read = |event| unsafe {
-        let (answer, mut count) = (c::rd_kafka_event_DescribeConfigs_result(event), 0);
+        let answer = c::rd_kafka_event_DescribeConfigs_result(event);
+        let mut count = 0;
         let resources = c::rd_kafka_DescribeConfigs_result_resources(answer, &raw mut count);
         if count == 0 {
             return Err(RDKafkaErrorCode::UnknownTopicOrPartition);
@@ -159,7 +161,8 @@ unsafe fn described_id(
     // SAFETY: the event owns all that these calls return. The array has `count` descriptions, each with an id; their errors
     // may be null.
     let (high, low) = unsafe {
-        let (answer, mut count) = (c::rd_kafka_event_DescribeTopics_result(event), 0);
+        let answer = c::rd_kafka_event_DescribeTopics_result(event);
+        let mut count = 0;
         let topics = c::rd_kafka_DescribeTopics_result_topics(answer, &raw mut count);
         if count == 0 {
             return Err(RDKafkaErrorCode::UnknownTopicOrPartition);
@@ -198,11 +201,14 @@ pub(super) fn each_header(
         return;
     }
     for index in 0.. {
-        let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);
+        let mut name = ptr::null();
+        let mut value = ptr::null();
+        let mut size = 0;
         // SAFETY: the message owns `headers` and all that they point to. On success `name` ends in a zero, and `value` is
         // null or has `size` bytes.
         let (name, value) = unsafe {
-            let (name_at, value_at) = (&raw mut name, &raw mut value);
+            let name_at = &raw mut name;
+            let value_at = &raw mut value;
             let code = c::rd_kafka_header_get_all(headers, index, name_at, value_at, &raw mut size);
             if result(code).is_err() {
                 return;

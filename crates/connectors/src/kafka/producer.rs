@@ -158,7 +158,8 @@ impl Producer {
         if let Some(lookup) = topics.get(topic) {
             return Ok(lookup.clone());
         }
-        let (this, name) = (Arc::clone(self), topic.to_owned());
+        let this = Arc::clone(self);
+        let name = topic.to_owned();
         let lookup = on_thread("kafka lookup", move || {
             let world = &*this.link().world;
             let found =

@@ -145,7 +145,8 @@ impl Drop for KafkaReader {
     fn drop(&mut self) {
         self.inbox.update(|state| state.is_stopped = true);
         if self.left.peek().is_none() {
-            let (world, left) = (Arc::clone(&self.cluster.context.world), self.left.clone());
+            let world = Arc::clone(&self.cluster.context.world);
+            let left = self.left.clone();
             let leaving = async move {
                 let _late = within(&*world, Deadline::after(&*world, LEAVE_TIMEOUT), left).await;
             };

@@ -174,7 +174,8 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
             && (key.is_none() || name != KEY)
     });
     let entries = headers.chain(key.map(|key| (KEY.into(), Some(key))));
-    let (mut metadata, mut inexact) = (BTreeMap::new(), BTreeSet::new());
+    let mut metadata = BTreeMap::new();
+    let mut inexact = BTreeSet::new();
     for (name, value) in entries.clone() {
         let bytes = value.unwrap_or_default();
         let text = if options.escapes_headers && name != REDRIVE_GROUP {
@@ -217,7 +218,8 @@ pub(super) fn incoming(
     options: &Options,
 ) -> Received {
     let Fetched { timestamp, .. } = record;
-    let (partition, offset) = (record.partition.to_string(), record.offset.to_string());
+    let partition = record.partition.to_string();
+    let offset = record.offset.to_string();
     let id = [&*partition, &*offset].join("-");
     let (mut metadata, original) = metadata(&record, options);
     let place = [offset, partition, timestamp.to_string(), topic.to_owned()];

@@ -370,7 +370,8 @@ fn framed(id: u32, datum: &[u8]) -> Bytes {
 #[cfg(test)]
 #[test]
 fn each_unknown_id_is_waited_for_once() {
-    let (missing, late) = (MissingIds(Cache::new(CACHED_MAX)), Mono(0).plus(LAG_MAX));
+    let missing = MissingIds(Cache::new(CACHED_MAX));
+    let late = Mono(0).plus(LAG_MAX);
     assert!(missing.is_recent(1, Mono(0)) && missing.is_recent(1, Mono(0).plus(LAG_MAX / 2)));
     assert!(!missing.is_recent(1, late));
     assert!(missing.is_recent(2, late));

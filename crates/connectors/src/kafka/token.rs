@@ -113,13 +113,15 @@ impl Tokens {
     }
 
     async fn renew(self: Arc<Self>) {
-        let (world, asked_at) = (&*self.world, self.world.wall());
+        let world = &*self.world;
+        let asked_at = self.world.wall();
         let fetched = within(world, Deadline::after(world, CONNECT_WITHIN * 2), self.fetch()).await;
         let mut state = lock(&self.state);
         let mut delay = RETRY_DELAY;
         state.failure = match fetched {
             Ok(Ok((value, lifetime))) => {
-                let (expires_at, extensions) = (asked_at.plus(lifetime), self.extensions.clone());
+                let expires_at = asked_at.plus(lifetime);
+                let extensions = self.extensions.clone();
                 state.token = Some(Arc::new(Token { value, expires_at, extensions }));
                 delay = delay.max(lifetime / 2);
                 None

@@ -94,10 +94,8 @@ fn a_dead_letter_has_no_header_that_the_server_acts_on() {
 #[cfg(test)]
 #[test]
 fn only_cloud_events_of_one_source_are_duplicates_by_their_id() {
-    let (data, metadata) = (
-        r#"{"specversion": "1.0", "id": "7"}"#.into(),
-        [(REPEATS.to_owned(), "true".to_owned())].into(),
-    );
+    let data = r#"{"specversion": "1.0", "id": "7"}"#.into();
+    let metadata = [(REPEATS.to_owned(), "true".to_owned())].into();
     let again = headers("t", &NewMessage { data, metadata, ..NewMessage::default() });
     assert_eq!(again.get(async_nats::header::NATS_MESSAGE_ID), None);
     let id_of = |json: &'static str| {

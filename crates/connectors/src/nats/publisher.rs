@@ -118,7 +118,8 @@ impl Publisher {
                     break;
                 }
             }
-            let (mut results, mut unanswered) = (Vec::with_capacity(batch.len()), 0);
+            let mut results = Vec::with_capacity(batch.len());
+            let mut unanswered = 0;
             for ack in acks {
                 let answer = async { ack?.await }.await;
                 let kind = answer.as_ref().err().map(jetstream::context::PublishError::kind);

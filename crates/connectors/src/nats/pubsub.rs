@@ -176,7 +176,8 @@ impl JetStream {
         topic: &str,
         group: &str,
     ) -> Result<(Source, consumer::Info), ReadFailure> {
-        let (stream, name) = (self.stream(connection, topic).await?, self.name(topic, group));
+        let stream = self.stream(connection, topic).await?;
+        let name = self.name(topic, group);
         let handle = connection.jetstream.get_stream_no_info(&stream).await;
         let handle = handle.map_err(|error| error_text(&error))?;
         let which = format!("the consumer {name} of the stream {stream}");
@@ -359,7 +360,8 @@ impl ExternalBroker for JetStream {
             let connection = self.server.connection().await.map_err(|why| failed(why.into()))?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
-            let (name, permissions) = (self.name(topic, group), connection.permissions.clone());
+            let name = self.name(topic, group);
+            let permissions = connection.permissions.clone();
             let publishes_to = |subject: &str| {
                 concerns_consumer(subject, &name)
                     || subject.ends_with(".STREAM.NAMES")

@@ -43,7 +43,8 @@ impl PullSize {
 #[cfg(test)]
 #[test]
 fn requests_grow_on_a_fast_link_and_shrink_on_a_slow_one() {
-    let (mut pulls, mut now) = (PullSize::default(), Mono(0));
+    let mut pulls = PullSize::default();
+    let mut now = Mono(0);
     let sizes = [1, 1, 1, 160, 160, 160, 3_000, 3_000, 3_000].map(|each_ms| {
         let size = pulls.next();
         for _ in 0..size {

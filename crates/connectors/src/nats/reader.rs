@@ -210,7 +210,8 @@ impl JetStreamReader {
 
     async fn note_progress(&self) {
         let Some((known, due)) = &self.noted else { return };
-        let (world, mut due) = (&*self.server.world, due.lock().await);
+        let world = &*self.server.world;
+        let mut due = due.lock().await;
         if *due <= world.mono() {
             let deadline = Deadline::after(world, PROGRESS_INTERVAL);
             let _late = within(world, deadline, Box::pin(known.note_progress())).await;
@@ -265,8 +266,8 @@ impl JetStreamReader {
         }
         let info = message.info().map_err(|error| error_text(&*error))?;
         self.pull_size().record_message(self.server.world.mono());
-        let (published, redelivery) =
-            (info.published.unix_timestamp_nanos(), self.terms.redelivery(info.delivered));
+        let published = info.published.unix_timestamp_nanos();
+        let redelivery = self.terms.redelivery(info.delivered);
         let group = u64::try_from(published).unwrap_or_default();
         let receipt = Receipt { group, number: info.stream_sequence };
         let (message, acker) = message.split();
@@ -303,7 +304,8 @@ impl JetStreamReader {
         for chunk in receipts.chunks(BATCH_MAX) {
             let handles = self.unsettled.ackers(chunk, self.server.world.mono());
             let acks = handles.iter().map(|(acker, read_at)| async move {
-                let (ack, world) = (acker.double_ack_with(kind), &*self.server.world);
+                let ack = acker.double_ack_with(kind);
+                let world = &*self.server.world;
                 if *read_at >= self.opened_at {
                     return ack.await;
                 }
@@ -332,7 +334,8 @@ impl Reader for JetStreamReader {
             }
             // The server's limit applies to a push consumer.
             let rate = self.terms.rate.filter(|_| matches!(source, Source::Pull { .. }));
-            let (world, max) = (&self.server.world, if rate.is_some() { 1 } else { max });
+            let world = &self.server.world;
+            let max = if rate.is_some() { 1 } else { max };
             if rate.is_some() {
                 world.sleep(allowed_at.since(world.mono())).await;
             }
@@ -392,7 +395,8 @@ impl Reader for JetStreamReader {
 
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let (mut receipts, source) = (receipts, &mut self.source.lock().await.0);
+            let mut receipts = receipts;
+            let source = &mut self.source.lock().await.0;
             receipts.extend(self.ahead().drain(..).map(|message| message.receipt));
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));

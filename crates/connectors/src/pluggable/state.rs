@@ -223,7 +223,8 @@ impl PluggableStore {
         if keys.len() < changes.len() {
             return self.apply_each(changes, due).await;
         }
-        let (mut sets, mut deletes) = (Vec::new(), Vec::new());
+        let mut sets = Vec::new();
+        let mut deletes = Vec::new();
         for change in changes.iter().cloned() {
             match change {
                 Change::Set(set) => sets.push(set_request(set)),

@@ -45,7 +45,8 @@ impl SqlBinding {
         let client = PostgresClient::open(settings, context)?.with_leasing_ping();
         let client =
             if settings.text("outboxTable").is_some() { client.for_writes() } else { client };
-        let (work, endings) = (client.clone(), PostgresClient::open(settings, context)?);
+        let work = client.clone();
+        let endings = PostgresClient::open(settings, context)?;
         let outbox_channel = settings.text("outboxTable").map(super::outbox::channel_of);
         Ok(Self(client, Arc::new(PreparedTransactions { work, endings, outbox_channel })))
     }
@@ -149,7 +150,8 @@ impl SqlBinding {
             BindingError::Invalid(format!("params of the metadata is not a JSON array: {error}"))
         })?;
         let world = &self.0.context().world;
-        let (started, began) = (world.wall(), world.mono());
+        let started = world.wall();
+        let began = world.mono();
         let mut metadata = Metadata::new();
         let data = match request.operation.as_str() {
             "exec" => {

@@ -54,7 +54,9 @@ impl PostgresClient {
         let ended = CancellationToken::new();
         // The token does not tell which server it is for. The others do not know its key, and ignore it.
         for server in cancel_request::servers(&self.target().config) {
-            let (client, token, ended) = (self.clone(), token.clone(), ended.clone());
+            let client = self.clone();
+            let token = token.clone();
+            let ended = ended.clone();
             // A task, since a request outlives the statement: PgBouncer 1.18 exits if its connection closes early.
             let requests = async move {
                 let world = &*client.context().world;
@@ -69,7 +71,8 @@ impl PostgresClient {
             };
             drop(self.context().world.spawn("PostgreSQL request to cancel", Box::pin(requests)));
         }
-        let (world, _ending) = (&*self.context().world, ended.drop_guard());
+        let world = &*self.context().world;
+        let _ending = ended.drop_guard();
         let ended = within(world, Deadline::after(world, CANCEL_WITHIN), work).await;
         // The server is silent, so each other connection to it would time out as well.
         ended.inspect_err(|_| self.close_unused()).ok()

@@ -41,8 +41,9 @@ pub(super) enum Listener {
 
 /// The servers that `config` names.
 pub(super) fn servers(config: &Config) -> impl Iterator<Item = Listener> {
-    let (hosts, addresses, ports) =
-        (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
+    let hosts = config.get_hosts();
+    let addresses = config.get_hostaddrs();
+    let ports = config.get_ports();
     (0..hosts.len().max(addresses.len())).filter_map(move |at| {
         let port = ports.get(at).or(ports.first()).copied().unwrap_or(PORT);
         let (host, name) = match (hosts.get(at), addresses.get(at).map(ToString::to_string)) {

@@ -106,7 +106,8 @@ impl PostgresClient {
             .create_timeout(Some(target.hosts.patience()))
             .build()
             .map_err(|error| settings.unusable("connectionString", &error.to_string()))?;
-        let (reader, failure) = (Mutex::default(), Mutex::default());
+        let reader = Mutex::default();
+        let failure = Mutex::default();
         Ok(Self(Arc::new(PostgresClientInner {
             target,
             context: context.clone(),
@@ -231,7 +232,8 @@ impl PostgresClient {
     }
 
     async fn read_once(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, PostgresFault> {
-        let (PostgresClientInner { target, context, .. }, due) = (&*self.0, self.due());
+        let PostgresClientInner { target, context, .. } = &*self.0;
+        let due = self.due();
         let object = self.reader(due).await?;
         let reading = rows(self.names_statements(), &object, &object.statement_cache, sql, values);
         let Ok(result) = within(&*context.world, due, reading).await else {

@@ -150,7 +150,8 @@ fn finite(number: Value) -> Result<Value, Failure> {
 /// An interval, with the fields that Dapr's driver has for it.
 fn interval(raw: &[u8]) -> Option<Value> {
     let (microseconds, mut rest) = raw.split_first_chunk()?;
-    let (days, months) = (number(&mut rest)?, number(&mut rest)?);
+    let days = number(&mut rest)?;
+    let months = number(&mut rest)?;
     let microseconds = i64::from_be_bytes(*microseconds);
     Some(json!({ "Microseconds": microseconds, "Days": days, "Months": months, "Valid": true }))
 }
@@ -189,7 +190,10 @@ fn in_utc(time: civil::DateTime) -> Result<Value, jiff::Error> {
 /// Decodes a `NUMERIC`: groups of four digits, the first of which counts 10000 to the power of `weight`.
 fn numeric(raw: &[u8]) -> Option<Json> {
     let part = |at: usize| Some(i16::from_be_bytes(raw.get(2 * at..2 * at + 2)?.try_into().ok()?));
-    let (count, weight, sign, scale) = (part(0)?, part(1)?, part(2)?, part(3)?);
+    let count = part(0)?;
+    let weight = part(1)?;
+    let sign = part(2)?;
+    let scale = part(3)?;
     let sign = match sign.cast_unsigned() {
         0 => "",
         0x4000 => "-",
@@ -197,7 +201,8 @@ fn numeric(raw: &[u8]) -> Option<Json> {
         0xF000 => return Some(json!("-Infinity").into()),
         _ => return Some(json!("NaN").into()),
     };
-    let (count, weight) = (i32::from(count), i32::from(weight));
+    let count = i32::from(count);
+    let weight = i32::from(weight);
     let group = |power: i32| match usize::try_from(weight - power) {
         Ok(at) if weight - power < count => part(4 + at),
         _ => Some(0),

@@ -54,10 +54,12 @@ impl Configuration {
             [] => self.client.read(&self.select_all, &[]).await?,
             keys => self.client.read(&self.select_keys, &[&keys]).await?,
         };
-        let (mut found, mut bytes) = (BTreeMap::<String, Version>::new(), 0);
+        let mut found = BTreeMap::<String, Version>::new();
+        let mut bytes = 0;
         for row in &rows {
-            let (key, value, label): (String, Option<String>, Option<String>) =
-                (row.get(0), row.get(1), row.get(2));
+            let key: String = row.get(0);
+            let value: Option<String> = row.get(1);
+            let label: Option<String> = row.get(2);
             bytes += key.len() + value.as_ref().map_or(0, String::len);
             if bytes > limits::ANSWER_BYTES_MAX {
                 return Err(GetError::AnswerTooLarge);

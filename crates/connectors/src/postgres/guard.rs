@@ -22,7 +22,8 @@ pub(super) fn key(tables: &Tables) -> String {
 /// Writers queue behind one who waits to change the guard, so that wait is short, and so is the pause that a transaction may take.
 /// Above `READ COMMITTED` there is no new snapshot, and the row's lock reveals a change instead.
 pub(super) fn create(tables: &Tables) -> String {
-    let (name, state) = (name(tables), &tables.state);
+    let name = name(tables);
+    let state = &tables.state;
     let etag = if tables.version == Version::One { "xmin" } else { "etag" };
     format!(
         "DO $do$ BEGIN IF to_regprocedure('{name}(text, text, text)') IS NULL THEN

@@ -67,7 +67,8 @@ impl Hosts {
         if self.configs.len() == 1 {
             return attempt(0).await;
         }
-        let (first, count) = (self.first.load(Relaxed), self.configs.len());
+        let first = self.first.load(Relaxed);
+        let count = self.configs.len();
         loop {
             let mut failure = None;
             for at in (first..first + count).map(|at| at % count) {

@@ -153,7 +153,8 @@ impl Lease {
         &mut self,
         work: impl AsyncFnOnce(&mut Object) -> Result<T, Error>,
     ) -> Result<T, PostgresFault> {
-        let (target, context) = (self.client.target(), self.client.context());
+        let target = self.client.target();
+        let context = self.client.context();
         let Some(object) = self.object.as_mut() else {
             return Err(PostgresFault::timeout(target, "closed the connection", false));
         };

@@ -199,7 +199,8 @@ impl Outbox {
         publisher: &dyn Handler,
         progress: &mut Progress,
     ) -> Result<Duration, Stall> {
-        let (world, table) = (&*self.client.context().world, &self.table);
+        let world = &*self.client.context().world;
+        let table = &self.table;
         let mut lease = self.client.lease(self.client.due()).await?;
         let has_lock = self.lock(&mut lease).await?;
         // Fails without the right to delete, and in a read-only database. That may be a former primary, whose table stays empty.
@@ -221,7 +222,8 @@ impl Outbox {
         let ids: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get("id")).collect();
         let ids = ids.map_err(|error| self.client.explain(&error))?;
         progress.published.retain(|(id, _), _| ids.contains(id));
-        let (mut published, mut outcome) = (Vec::new(), Ok(Duration::ZERO));
+        let mut published = Vec::new();
+        let mut outcome = Ok(Duration::ZERO);
         for (id, row) in ids.into_iter().zip(&rows) {
             let result = tokio::select! {
                 biased;
@@ -368,7 +370,8 @@ impl Outbox {
 
     /// Passes over a row until the next retry, and logs the reason of its refusal once.
     fn hold(&self, (id, label): (i64, String), refusal: Option<String>, progress: &mut Progress) {
-        let (table, component) = (&self.table, &self.client.context().component);
+        let table = &self.table;
+        let component = &self.client.context().component;
         progress.held.push(label.clone());
         if let Some(why) = refusal.filter(|why| progress.refusals.get(&label) != Some(why)) {
             tracing::warn!(
@@ -411,7 +414,8 @@ impl Outbox {
 
     /// The statements for the columns that the table has.
     async fn statements(&self, lease: &mut Lease) -> Result<Statements, Stall> {
-        let (table, (rows, bytes)) = (&self.table, BATCH);
+        let table = &self.table;
+        let (rows, bytes) = BATCH;
         let columns = "SELECT attname::text, atttypid::regtype::text FROM pg_attribute WHERE attrelid = to_regclass($1)";
         let columns = lease.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
         let types: BTreeMap<&str, &str> =
@@ -476,7 +480,8 @@ impl Outbox {
 
     /// Creates the table if it is missing.
     async fn prepare(&self) -> Result<(), PostgresFault> {
-        let (table, channel) = (&self.table, self.channel());
+        let table = &self.table;
+        let channel = self.channel();
         let exists = Sql::new("SELECT to_regclass($1) IS NOT NULL", [Type::TEXT]);
         let function = format!(
             "CREATE OR REPLACE FUNCTION {table}_written() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN

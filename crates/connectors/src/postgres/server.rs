@@ -55,7 +55,8 @@ impl Server {
         &self,
         world: &Arc<dyn World>,
     ) -> BoxFuture<'static, Result<(Client, BoxFuture<'static, ()>), Error>> {
-        let (Self { hosts, tls, .. }, world) = (self.clone(), Arc::clone(world));
+        let Self { hosts, tls, .. } = self.clone();
+        let world = Arc::clone(world);
         Box::pin(async move {
             let connect = async |config: Config| config.connect(tls.clone()).await;
             let (client, mut connection) = hosts.connect(&*world, connect).await?;

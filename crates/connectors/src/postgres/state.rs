@@ -137,7 +137,8 @@ impl StateStore {
         context.offer_ping(&inner, |inner| async move { inner.ping().await });
         let maintain = maintain(Arc::clone(&inner), interval);
         let maintain = context.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
-        let (table, target) = (&inner.tables.state, inner.client.target());
+        let table = &inner.tables.state;
+        let target = inner.client.target();
         let location = format!("{table} in {} of PostgreSQL at {}", target.database, target.place);
         Ok(Self { inner, location, maintain: Some(maintain) })
     }
@@ -325,7 +326,8 @@ impl<'a> Step<'a> {
             Self { key, condition, change, data: &[], binary: true, lifetime: None, etag };
         if let Change::Set(set) = change {
             if set.data.len() > limits::VALUE_BYTES_MAX {
-                let (key, bytes) = (key.clone(), set.data.len());
+                let key = key.clone();
+                let bytes = set.data.len();
                 return Err(ApplyError::ValueTooLarge { key, bytes });
             }
             step.data = &set.data;
@@ -398,7 +400,6 @@ impl Statements {
         }
     }
 
-    #[expect(clippy::too_many_lines, reason = "a list of statements")]
     fn new(tables: &Tables, is_guarded: bool) -> Self {
         let Tables { version, state, .. } = tables;
         // The column names and value encoding of each layout.

@@ -79,7 +79,8 @@ impl Tables {
             attempts += 1;
         }
         // Atomic. If another process has migrated while this one waited for the lock, nothing changes.
-        let (all, count) = (migrations.join(";\n"), migrations.len());
+        let all = migrations.join(";\n");
+        let count = migrations.len();
         let text = format!(
             "SELECT value FROM {settings} WHERE key = 'lock' FOR UPDATE;
              {all};

@@ -289,7 +289,8 @@ fn from_url(url: &str) -> Vec<(String, String)> {
     let (userinfo, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
     let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (user, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
-    let (mut names, mut ports) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut ports = Vec::new();
     for host in hosts.split(',') {
         // IPv6 addresses stand in brackets, since they have colons of their own.
         let end = host.rfind(']').map_or(0, |end| end + 1);
@@ -323,7 +324,9 @@ fn from_words(text: &str) -> Result<Vec<(String, String)>, String> {
         let key = key.trim();
         let after = after.trim_start();
         let quoted = after.starts_with('\'');
-        let (mut value, mut escaped, mut end) = (String::new(), false, after.len());
+        let mut value = String::new();
+        let mut escaped = false;
+        let mut end = after.len();
         for (at, letter) in after.char_indices().skip(usize::from(quoted)) {
             match letter {
                 _ if escaped => escaped = false,

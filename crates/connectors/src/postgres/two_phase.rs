@@ -154,7 +154,8 @@ impl PreparedTransactions {
             }
         }
         let Some((id, then)) = token.split_once('@') else { return Ok(Ok(())) };
-        let (now, place) = (origin(&mut lease).await?, self.endings.place());
+        let now = origin(&mut lease).await?;
+        let place = self.endings.place();
         if now.split('/').next() != then.split('/').next() {
             return Ok(Err(format!(
                 "PostgreSQL at {place} is not the server that has prepared the transaction"

@@ -211,7 +211,8 @@ impl RedisClient {
 
     /// Runs a `SCAN`, in a cluster on the primary whose first slot is `slot`.
     pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<Scanned, RedisFault> {
-        let (shared, mut all) = (self.shared().await?, Pipeline::new());
+        let shared = self.shared().await?;
+        let mut all = Pipeline::new();
         all.add_command(command.clone()).cmd("INFO").arg("server");
         let scanned = |(cursor, keys): (String, Vec<Vec<u8>>),
                        info: Option<redis::InfoDict>,

@@ -56,8 +56,9 @@ fn nodes_of(slots: Vec<Vec<Value>>) -> Vec<Address> {
 /// An `EVAL` with the text of `source` and the keys and arguments of `script`, for a node that does not know it yet.
 pub(super) fn with_source(source: &Script, script: &ScriptInvocation<'_>) -> Cmd {
     // `SCRIPT LOAD text` and `EVALSHA hash rest...` are the driver's only ways to give them out.
-    let (load, call, mut eval) =
-        (Cmd::load_script(source), Cmd::invoke_script(script), cmd("EVAL"));
+    let load = Cmd::load_script(source);
+    let call = Cmd::invoke_script(script);
+    let mut eval = cmd("EVAL");
     for argument in load.args_iter().skip(2).chain(call.args_iter().skip(2)) {
         if let Arg::Simple(bytes) = argument {
             eval.arg(bytes);

@@ -56,7 +56,9 @@ impl RedisConfiguration {
             let why = "name the keys: those of a Redis Cluster cannot be listed".to_owned();
             return Err(outrigger_keyspace::StoreFault::Unavailable(why).into());
         }
-        let (mut cursor, mut keys, mut run) = ("0".to_owned(), Vec::new(), None);
+        let mut cursor = "0".to_owned();
+        let mut keys = Vec::new();
+        let mut run = None;
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(&cursor).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
@@ -87,7 +89,8 @@ impl RedisConfiguration {
             Ok::<_, RedisFault>((&keys[at], self.value(&keys[at]).await?))
         });
         let mut reading = reading.buffer_unordered(READS_AT_ONCE);
-        let (mut found, mut bytes) = (BTreeMap::new(), 0);
+        let mut found = BTreeMap::new();
+        let mut bytes = 0;
         while let Some((key, version)) = reading.try_next().await? {
             let Some(version) = version else { continue };
             bytes += key.len() + version.value.as_ref().map_or(0, String::len);
@@ -248,7 +251,8 @@ impl ExternalWatch for ClusterPoller {
 fn version(text: &str) -> Option<Version> {
     let (value, rest) = text.split_once(SEPARATOR).unwrap_or((text, ""));
     let label = rest.split(SEPARATOR).next().unwrap_or_default();
-    let (label, value) = (Some(label.to_owned()), Some(value.to_owned()));
+    let label = Some(label.to_owned());
+    let value = Some(value.to_owned());
     value.as_deref().is_some_and(|value| !value.is_empty()).then(|| Version {
         label,
         value,

@@ -400,7 +400,8 @@ impl StreamReader {
 
     fn warn_of_trimmed(&self, count: usize) {
         if count > 0 {
-            let (topic, group) = (&self.topic, &self.group);
+            let topic = &self.topic;
+            let group = &self.group;
             tracing::warn!(
                 topic,
                 group,
@@ -412,7 +413,8 @@ impl StreamReader {
 
     /// Warns if the next read skips entries, and returns the time until the next check.
     async fn check_for_gap(&self, connection: &mut Connection) -> Result<Duration, String> {
-        let (topic, group) = (&self.topic, &self.group);
+        let topic = &self.topic;
+        let group = &self.group;
         match trimming::has_gap(topic, group).query_async::<bool>(connection).await {
             Ok(false) => return Ok(trimming::CHECK_INTERVAL),
             Ok(true) => tracing::warn!(

@@ -104,7 +104,8 @@ impl SentinelsInner {
         let mut failure = RedisError::from((ErrorKind::EmptySentinelList, "no sentinel"));
         // A kept connection may be broken although its sentinel is well.
         for _ in 0..count + usize::from(connection.is_some()) {
-            let (kept, from) = (connection.take(), at.clone());
+            let kept = connection.take();
+            let from = at.clone();
             if kept.is_none() {
                 *at = self.after(&from);
             }
@@ -184,7 +185,8 @@ impl SentinelsInner {
         self.primary.send_if_modified(|known| {
             let is_switch = known.replace(address.clone()).is_some_and(|old| old != *address);
             if is_switch {
-                let ((host, port), origin) = (address, &self.target.origin);
+                let (host, port) = address;
+                let origin = &self.target.origin;
                 tracing::info!("the primary of Redis is at {host}:{port} {origin}");
             }
             is_switch

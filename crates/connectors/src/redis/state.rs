@@ -224,7 +224,8 @@ impl RedisState {
         let is_malformed = |etag: &&str| !etag.bytes().all(|byte| byte.is_ascii_digit());
         for change in &changes {
             if let Some(etag) = change.etag().filter(is_malformed) {
-                let (key, etag) = (change.key().to_owned(), etag.to_owned());
+                let key = change.key().to_owned();
+                let etag = etag.to_owned();
                 return Err(ApplyError::EtagMalformed { key, etag });
             }
         }

@@ -14,7 +14,9 @@ pub(super) struct Primary<'a> {
 pub(super) fn primaries(nodes: &str) -> impl Iterator<Item = Primary<'_>> {
     nodes.lines().filter_map(|line| {
         let mut fields = line.splitn(9, ' ');
-        let (id, flags, slots) = (fields.next()?, fields.nth(1)?, fields.nth(5)?);
+        let id = fields.next()?;
+        let flags = fields.nth(1)?;
+        let slots = fields.nth(5)?;
         let first_slot = slots.split(['-', ' ']).next()?.parse().ok()?;
         Some(Primary { id, is_myself: flags.contains("myself"), first_slot, slots })
     })

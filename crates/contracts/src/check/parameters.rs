@@ -294,7 +294,8 @@ impl Shape<'_> {
 
     /// What `texts` can mean, or nothing if they are not in the parameter's style.
     fn readings(&self, parameter: &Parameter, texts: &[&str], typed: bool) -> Option<Vec<Value>> {
-        let (own, explodes) = (format!(";{}=", parameter.name), parameter.explodes);
+        let own = format!(";{}=", parameter.name);
+        let explodes = parameter.explodes;
         let (start, separator) = match parameter.style.as_str() {
             "label" => (".", if explodes { "." } else { "," }),
             "matrix" if explodes && self.allows("object") => (";", ";"),

@@ -24,7 +24,8 @@ impl Values {
         all.iter_mut().for_each(|one| for_requests(one, &schemas, &BTreeSet::new()));
         all.iter_mut().for_each(patterns::adapt);
         for id in 0..all.len() {
-            let (mut added, next) = (Vec::new(), all.len());
+            let mut added = Vec::new();
+            let next = all.len();
             hide_choices(&mut all[id], &mut added, next);
             schemas.names.resize(next + added.len(), schemas.names[id].clone());
             schemas.all.extend_from_slice(&added);
@@ -65,7 +66,8 @@ impl Values {
         let mut place = place.to_owned();
         for _ in 0..CHOICES_MAX {
             let Err(error) = self.validator.validate(&named) else { break };
-            let (path, mut value) = (error.instance_path().to_string(), &named);
+            let path = error.instance_path().to_string();
+            let mut value = &named;
             for (index, step) in path.split('/').skip(1).enumerate() {
                 let name = step.replace("~1", "/").replace("~0", "~");
                 let position = name.parse::<usize>().ok().filter(|_| value.is_array());

@@ -28,7 +28,8 @@ pub(super) struct Alternative<'a> {
 
 /// The alternatives of a value to which all of `start` apply, unless they are too many. `oneOf` is read as `anyOf`.
 pub(super) fn of<'a>(schemas: &'a Schemas, start: &[&'a Value]) -> Option<Vec<Alternative<'a>>> {
-    let (mut done, mut steps) = (Vec::new(), 0);
+    let mut done = Vec::new();
+    let mut steps = 0;
     let mut open = vec![(Alternative::default(), start.to_vec(), Vec::<&[Value]>::new())];
     while let Some((mut one, mut todo, mut choices)) = open.pop() {
         while let Some(part) = todo.pop() {
@@ -141,7 +142,8 @@ impl<'a> Alternative<'a> {
         let is_tag = |(one, other): &(&Value, &Value)| {
             ["enum", "const"].iter().any(|it| one.get(it).is_some() && one[it] == other[it])
         };
-        let (own, others) = (self.required(), other.required());
+        let own = self.required();
+        let others = other.required();
         let common = shared.clone().count() + own.intersection(&others).count();
         let all = self.members.len() + other.members.len() + own.len() + others.len();
         let score =

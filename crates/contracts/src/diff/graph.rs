@@ -149,7 +149,8 @@ impl<'a> Graph<'a> {
 
     /// The faults below `root` with their places, the worst and nearest first.
     pub(super) fn faults(&self, root: usize) -> Vec<(Verdict, String, String)> {
-        let (mut found, mut seen) = (Vec::new(), HashSet::from([root]));
+        let mut found = Vec::new();
+        let mut seen = HashSet::from([root]);
         let mut queue = VecDeque::from([(String::new(), root)]);
         while let Some((place, node)) = queue.pop_front() {
             for candidate in self.chosen(node) {
@@ -192,7 +193,8 @@ impl<'a> Graph<'a> {
             return Vec::from_iter((!is_same).then(|| fault(Verdict::Undecided, message)));
         };
         self.work += writers.len() * readers.len();
-        let (mut needs, mut lost) = (Vec::new(), Vec::new());
+        let mut needs = Vec::new();
+        let mut lost = Vec::new();
         for kind in KINDS {
             let is_spelled = way.is_text && !matches!(kind, "object" | "array" | "null");
             let writers: Vec<_> = writers.iter().filter(|it| it.allows(kind)).collect();
@@ -260,7 +262,8 @@ fn partners(
     if kind == "object" {
         all.sort_by_cached_key(|(one, other)| Reverse(writers[*one].likeness(readers[*other])));
     }
-    let (mut partners, mut taken) = (vec![None; writers.len()], HashSet::new());
+    let mut partners = vec![None; writers.len()];
+    let mut taken = HashSet::new();
     for (one, other) in all {
         if partners[one].is_none() && taken.insert(other) {
             partners[one] = Some(other);

@@ -247,8 +247,8 @@ impl<'a, 'b> Fit<'a, 'b> {
         let names: BTreeSet<_> =
             writer.members.keys().chain(reader.members.keys()).chain(&needed).collect();
         for name in names {
-            let (step, [written, read]) =
-                (format!(".{name}"), [writer, reader].map(|it| it.member(name)));
+            let step = format!(".{name}");
+            let [written, read] = [writer, reader].map(|it| it.member(name));
             let is_marked = |all: &[&Value], mark| all.iter().any(|it| schemas.is_marked(it, mark));
             let hidden = if way.is_request { "readOnly" } else { "writeOnly" };
             let is_promised = promised.contains(name) && !is_marked(&written, hidden);

@@ -133,7 +133,8 @@ impl Comparison<'_> {
     }
 
     fn messages(&mut self, prefix: &str, both: [&Message; 2], paths: [&str; 2], way: Way) {
-        let ([writer, reader], [written_path, read_path]) = (way.order(both), way.order(paths));
+        let [writer, reader] = way.order(both);
+        let [written_path, read_path] = way.order(paths);
         // The name of a path's variable is not on the wire; its position is.
         let key = |it: &Parameter, path| {
             let position =
@@ -164,7 +165,8 @@ impl Comparison<'_> {
                 None => self.schemas(&place, way.order([written.schema, read.schema]), way),
             }
         }
-        let (place, [old, new]) = (format!("{prefix}body"), both);
+        let place = format!("{prefix}body");
+        let [old, new] = both;
         if reader.requires_body && !writer.requires_body {
             self.breaks(&place, required);
         }

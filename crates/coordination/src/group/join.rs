@@ -136,8 +136,9 @@ impl Groups {
             joining.check()?;
             let busy = !joining.running.is_empty();
             let retrying = async {
-                let (world, mut session, mut wait) =
-                    (self.space.world(), joining.session.clone(), wait);
+                let world = self.space.world();
+                let mut session = joining.session.clone();
+                let mut wait = wait;
                 loop {
                     let result = self.join_as(joining, session.as_deref(), wait, deadline).await;
                     if deadline.expired(world.mono()) {
@@ -168,7 +169,8 @@ impl Groups {
                     member = joining.member,
                     "a member is told to stop: its store does not confirm its membership"
                 );
-                let (session, stop) = (session.clone(), joining.running.clone());
+                let session = session.clone();
+                let stop = joining.running.clone();
                 Ok(Assignment { session, slots: joining.slots, stop, ..Assignment::default() })
             })
         })

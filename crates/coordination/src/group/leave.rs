@@ -114,7 +114,8 @@ impl Groups {
                     continue;
                 }
                 let epoch = if same_range { old.epoch } else { 0 };
-                let (start, joins) = (extent.start, extent.joins);
+                let start = extent.start;
+                let joins = extent.joins;
                 let row = SlotRow { start, joins, epoch, ..old.row.clone() };
                 tx.put(&SLOTS, &(self.store(), group.to_owned(), extent.slot), &row, None);
             }
@@ -145,7 +146,8 @@ impl Groups {
         session: &str,
         slots: &[u32],
     ) -> Result<usize, TransactError<GroupError>> {
-        let (now, mut freed) = (self.space.now(), 0);
+        let now = self.space.now();
+        let mut freed = 0;
         for slot in slots {
             let key = (self.store(), group.to_owned(), *slot);
             let Some((row, _)) = tx.get(&SLOTS, &key).await? else { continue };

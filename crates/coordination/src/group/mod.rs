@@ -112,8 +112,8 @@ impl Owned {
     fn of(slots: &[state::Slot], at: usize) -> Self {
         let slot = &slots[at];
         let last = slots.get(at + 1).map_or(u32::MAX, |next| next.extent.start - 1);
-        let (Running { slot: number, epoch }, drains_until) =
-            (Running::of(slot), slot.drains_until());
+        let Running { slot: number, epoch } = Running::of(slot);
+        let drains_until = slot.drains_until();
         Self { slot: number, epoch, hashes: (slot.extent.start, last), drains_until }
     }
 }
@@ -154,7 +154,8 @@ impl Groups {
 
     /// The groups of the store that has `sessions`.
     pub(crate) fn of(sessions: Sessions) -> Self {
-        let (space, store) = (sessions.space().clone(), sessions.name());
+        let space = sessions.space().clone();
+        let store = sessions.name();
         let (cleaned_up, capacity, last_reads) = Default::default();
         Self { space, store, sessions, cleaned_up, capacity, last_reads }
     }

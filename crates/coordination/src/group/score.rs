@@ -54,8 +54,10 @@ fn minus_log2(number: u64) -> u64 {
     let zeros = number.leading_zeros();
     // The mantissa without its leading one: the position between two powers of two.
     let mantissa = (number << zeros) << 1;
-    let (segment, rest) = ((mantissa >> 54) as usize, (mantissa << 10) >> 32);
-    let (low, high) = (LOG[segment], LOG[segment + 1]);
+    let segment = (mantissa >> 54) as usize;
+    let rest = (mantissa << 10) >> 32;
+    let low = LOG[segment];
+    let high = LOG[segment + 1];
     let log = low + (((high - low) * rest) >> 32);
     ((u64::from(zeros) + 1) << 32) - log
 }
@@ -66,7 +68,8 @@ const fn table() -> [u64; SEGMENTS + 1] {
     while at < SEGMENTS {
         // Squaring a number doubles its logarithm: each time that takes it past 2, the next binary digit is a one.
         let mut number = (1_u128 << 62) + ((at as u128) << 62) / SEGMENTS as u128;
-        let (mut log, mut digit) = (0, 0);
+        let mut log = 0;
+        let mut digit = 0;
         while digit < 32 {
             number = (number * number) >> 62;
             log <<= 1;

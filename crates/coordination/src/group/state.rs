@@ -76,7 +76,8 @@ impl GroupState {
         let now = groups.space().now();
         let key = (groups.store(), group.to_owned());
         // Reads are concurrent, so that the round trips to a distant store do not grow with the group.
-        let (members, slots) = (MEMBERS.range(&key), SLOTS.range(&key));
+        let members = MEMBERS.range(&key);
+        let slots = SLOTS.range(&key);
         let members = tx.scan(&members, 2 * MEMBERS_MAX, Direction::Forward);
         let slots = tx.scan(&slots, ROWS_MAX, Direction::Forward);
         let pages = async { Ok::<_, Refused>(try_join(members, slots).await?) };

@@ -147,7 +147,8 @@ async fn a_dead_members_slots_are_served_again_within_three_seconds() {
     let mut workers = vec![Worker::new("a", 6), Worker::new("b", 6)];
     f.work(&mut workers, SECOND).await;
     let dead = workers.pop().unwrap();
-    let (died, slot) = (f.world.mono(), *dead.running.keys().next().unwrap());
+    let died = f.world.mono();
+    let slot = *dead.running.keys().next().unwrap();
     let late = dead.fence(&f, slot);
     assert!(f.holds(&late).await);
     while workers[0].running.len() < 6 {
@@ -343,7 +344,8 @@ proptest! {
                 assert_single_owner(&f, &workers).await;
             }
             f.work(&mut workers, 5 * SECOND).await;
-            let (status, counts) = (f.status().await, counts(&workers));
+            let status = f.status().await;
+            let counts = counts(&workers);
             assert!(status.slots.iter().all(|slot| slot.member.is_some()));
             assert_eq!(counts.iter().sum::<usize>(), status.slots.len());
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");

@@ -75,7 +75,8 @@ impl Groups {
         since: Mono,
         deadline: Deadline,
     ) -> Result<Arc<GroupView>, GroupError> {
-        let (world, read) = (&**self.space.world(), self.last_reads.of(group));
+        let world = &**self.space.world();
+        let read = self.last_reads.of(group);
         let Ok(mut last) = within(world, deadline, read.view.lock()).await else {
             return Err(StoreFault::Elapsed.into());
         };

@@ -145,7 +145,8 @@ impl Locks {
             return Err(TransactError::Refused(LockError::Deadlock(steps)));
         }
         let ahead = upgrades.then(|| upgrade::stamp(grant));
-        let (store, resource) = (self.store(), request.resource.clone());
+        let store = self.store();
+        let resource = request.resource.clone();
         match ahead {
             Some(stamp) => {
                 tx.put(
@@ -248,7 +249,9 @@ pub(super) enum RequestState {
 impl PendingRequest {
     /// Guards a request that does not wait.
     pub(super) fn new(locks: &Locks, request: &LockRequest) -> Self {
-        let (locks, request, grant) = (locks.clone(), request.clone(), locks.new_request_id());
+        let request = request.clone();
+        let grant = locks.new_request_id();
+        let locks = locks.clone();
         Self { locks, request, grant, stamp: OnceLock::new(), in_queue: false, disarmed: false }
     }
 
@@ -306,8 +309,10 @@ impl Drop for PendingRequest {
             return;
         }
         // The caller was cancelled; the entry would block later waiters until it expires.
-        let (locks, request) = (self.locks.clone(), self.request.clone());
-        let (grant, stamp) = (self.grant, self.stamp());
+        let locks = self.locks.clone();
+        let request = self.request.clone();
+        let grant = self.grant;
+        let stamp = self.stamp();
         let world = Arc::clone(self.locks.space.world());
         let leaving = async move {
             if let Err(error) = leave(&locks, &request, grant, stamp, true).await {

@@ -95,7 +95,8 @@ impl LockState<'_> {
         waited_for_by: &BTreeMap<String, String>,
     ) -> Vec<String> {
         let mut steps = Vec::new();
-        let (mut who, mut wants) = (last, wanted);
+        let mut who = last;
+        let mut wants = wanted;
         while let Some(holds) = found_at.get(who) {
             steps.push(format!("{who} holds {holds} and waits for {wants}"));
             let Some(before) = waited_for_by.get(holds) else { break };

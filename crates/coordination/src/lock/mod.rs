@@ -126,7 +126,8 @@ impl LockRequest {
     /// A request for an exclusive lock on `resource`.
     #[must_use]
     pub fn exclusive(resource: &str, owner: &str, ttl: Duration) -> Self {
-        let (resource, owner) = (resource.to_owned(), owner.to_owned());
+        let resource = resource.to_owned();
+        let owner = owner.to_owned();
         Self { resource, owner, ttl, session: None, mode: Mode::Exclusive, reentrant: false }
     }
 

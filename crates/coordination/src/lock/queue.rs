@@ -42,7 +42,8 @@ impl QueueTasks {
         let task = tasks.entry(resource.to_owned()).or_insert_with(|| {
             // A copy without the task table: otherwise the task would keep its own handle alive.
             let locks = Locks { queue: Arc::default(), ..locks.clone() };
-            let (world, resource) = (Arc::clone(locks.space.world()), resource.to_owned());
+            let world = Arc::clone(locks.space.world());
+            let resource = resource.to_owned();
             let granting = async move { grant_when_lifetimes_end(&locks, &resource).await };
             QueueTask { waiting: 0, task: world.spawn("lock queue", Box::pin(granting)) }
         });

@@ -94,7 +94,9 @@ impl<'a> LockState<'a> {
 
     fn new(locks: &'a Locks, tx: &'a Tx, resource: &'a str) -> Self {
         let now = locks.space.now();
-        let (holders, expired, next) = (Vec::new(), Vec::new(), QueueHead::Unknown);
+        let holders = Vec::new();
+        let expired = Vec::new();
+        let next = QueueHead::Unknown;
         Self { locks, tx, resource, now, holders, expired, next }
     }
 
@@ -200,7 +202,8 @@ impl<'a> LockState<'a> {
     /// Inserts or updates a holder.
     pub(super) fn put_holder(&mut self, holder: HolderEntry) {
         let HolderEntry { slot, row, expires_at, .. } = &holder;
-        let (store, resource) = (self.locks.store(), self.resource.to_owned());
+        let store = self.locks.store();
+        let resource = self.resource.to_owned();
         let session = row.session.clone();
         let expires_at = session.is_empty().then_some(*expires_at);
         let key = (store.clone(), resource.clone(), HOLDS, *slot);
@@ -243,7 +246,8 @@ impl<'a> LockState<'a> {
     }
 
     fn remove(&self, HolderEntry { slot, row, .. }: HolderEntry) {
-        let (store, resource) = (self.locks.store(), self.resource.to_owned());
+        let store = self.locks.store();
+        let resource = self.resource.to_owned();
         self.tx.delete(&HOLDERS, &(store.clone(), resource.clone(), HOLDS, slot));
         if !row.session.is_empty() {
             self.tx.delete(&SESSION_LOCKS, &(store, row.session, resource, row.grant));
@@ -287,7 +291,8 @@ impl<'a> LockState<'a> {
 
     /// Removes an entry from the queue.
     pub(super) fn remove_waiter(&self, stamp: Stamp, waiter: &WaiterRow) {
-        let (store, resource) = (self.locks.store(), self.resource.to_owned());
+        let store = self.locks.store();
+        let resource = self.resource.to_owned();
         self.tx.delete(&WAITERS, &(store.clone(), resource.clone(), WAITS, stamp));
         let key = (store, waiter.owner.clone(), resource, waiter.grant);
         self.tx.delete(&OWNER_WAITS, &key);

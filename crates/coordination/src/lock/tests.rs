@@ -58,9 +58,10 @@ impl Fixture {
         request: LockRequest,
     ) -> tokio::task::JoinHandle<Result<Held, LockError>> {
         let before = self.waiting(&request.resource).await.len();
-        let (locks, deadline) = (self.locks.clone(), self.within(MINUTE));
-        let (resource, taking) =
-            (request.resource.clone(), async move { locks.acquire(&request, deadline).await });
+        let locks = self.locks.clone();
+        let deadline = self.within(MINUTE);
+        let resource = request.resource.clone();
+        let taking = async move { locks.acquire(&request, deadline).await };
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
         let task = tokio::spawn(taking);
         while self.waiting(&resource).await.len() == before && !task.is_finished() {
@@ -514,7 +515,9 @@ proptest! {
             let mut tasks = Vec::new();
             let staying = uses.iter().filter(|usage| usage.cancels_after_ms.is_none()).count();
             for usage in uses {
-                let (world, locks, turns) = (Arc::clone(&f.world), f.locks.clone(), Arc::clone(&turns));
+                let world = Arc::clone(&f.world);
+                let locks = f.locks.clone();
+                let turns = Arc::clone(&turns);
                 #[expect(clippy::disallowed_methods, reason = "a test's own task")]
                 tasks.push(tokio::spawn(run_use(world, locks, usage, turns)));
             }

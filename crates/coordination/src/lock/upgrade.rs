@@ -50,7 +50,9 @@ impl LockState<'_> {
         // Never shorten the lifetime: the first request relies on it.
         let expires_at = expires_at.max(shared.expires_at);
         let depth = shared.row.depth.saturating_add(1);
-        let (mode, grant, ttl_ms) = (waiter.mode, waiter.grant, waiter.ttl_ms);
+        let mode = waiter.mode;
+        let grant = waiter.grant;
+        let ttl_ms = waiter.ttl_ms;
         let row = HolderRow { mode, grant, ttl_ms, depth, token: 0, ..shared.row };
         // Under the key that the waiting request watches.
         self.put_holder(HolderEntry { slot: grant, row, token: 0, expires_at });

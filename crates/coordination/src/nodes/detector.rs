@@ -70,7 +70,8 @@ impl Detector {
             Self { detection, slowdown: 1, last: now, gaps: VecDeque::new(), sum: 0, squares: 0 };
         if let Detection::Accrual(Accrual { interval, .. }) = detection {
             // The prior: two gaps, which a few real heartbeats outweigh.
-            let (interval, spread) = (micros(interval), micros(interval / 4));
+            let spread = micros(interval / 4);
+            let interval = micros(interval);
             detector.record_gap(interval.saturating_sub(spread));
             detector.record_gap(interval + spread);
         }

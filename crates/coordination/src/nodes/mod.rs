@@ -192,7 +192,8 @@ impl Membership {
             };
             (id.clone(), heartbeat)
         };
-        let (rounds, round) = (self.rounds() as usize, self.sent);
+        let rounds = self.rounds() as usize;
+        let round = self.sent;
         self.sent = self.sent.wrapping_add(1);
         self.peers.iter().skip(round % rounds).step_by(rounds).map(to).collect()
     }

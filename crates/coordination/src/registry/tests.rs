@@ -38,7 +38,8 @@ fn app(id: &str, protocol: Option<&str>) -> App {
 #[tokio::test(start_paused = true)]
 async fn announcement_is_listed_and_replaced_whole() {
     let registry = registry();
-    let (one, two) = (instance("a", 1), instance("b", 2));
+    let one = instance("a", 1);
+    let two = instance("b", 2);
     let apps = [app("orders", Some("http")), app("shop", None)];
     registry.announce(&one, &apps).await.unwrap();
     registry.announce(&two, &[app("orders", Some("grpc"))]).await.unwrap();

@@ -209,7 +209,8 @@ impl Sessions {
             });
             last.map(Deadline)
         };
-        let (mut work, mut suspicions) = (pin!(work), self.suspicions());
+        let mut work = pin!(work);
+        let mut suspicions = self.suspicions();
         loop {
             // No lease here: the process that has the lease enforces it.
             let Some(deadline) = until() else { return Some(work.await) };

@@ -94,7 +94,8 @@ impl Shared {
                 if let Some((task, _)) = late {
                     task.abort();
                 }
-                let (world, suspicions) = (Arc::clone(self.world()), self.sessions.suspicions());
+                let world = Arc::clone(self.world());
+                let suspicions = self.sessions.suspicions();
                 let renewing = renew_when_due(Arc::downgrade(self), world, suspicions, due);
                 let task = self.world().spawn("session renewer", Box::pin(renewing));
                 state.task = Some((task, due));
@@ -230,7 +231,8 @@ impl Drop for RenewedSession {
             return;
         }
         self.stop_renewing();
-        let (sessions, id) = (self.renewer.sessions.clone(), self.id().to_owned());
+        let sessions = self.renewer.sessions.clone();
+        let id = self.id().to_owned();
         let world = Arc::clone(self.renewer.world());
         let closing = async move {
             let deadline = Deadline::after(&**sessions.space().world(), CLOSE_TIMEOUT);

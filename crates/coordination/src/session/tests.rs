@@ -87,7 +87,8 @@ impl Fixture {
         let body = async |tx: Tx| {
             let alive = self.sessions.read(&tx, id).await?.is_some();
             if alive {
-                let (key, value) = (Bytes::from_static(b"\xff work"), Bytes::from_static(b"done"));
+                let key = Bytes::from_static(b"\xff work");
+                let value = Bytes::from_static(b"done");
                 tx.write(Write::Put { key, value, expires_at: None });
             }
             Ok(alive)
@@ -129,14 +130,16 @@ async fn session_that_expires_before_the_commit_aborts_it() {
     let body = |tx: Tx| {
         let attempt = seen.len();
         seen.push(());
-        let (f, id) = (&f, &session.id);
+        let f = &f;
+        let id = &session.id;
         async move {
             let alive = f.sessions.read(&tx, id).await?.is_some();
             if attempt == 0 {
                 // The session is read while it is alive, and expires before the commit.
                 f.world.sleep(2 * SECOND).await;
             }
-            let (key, value) = (Bytes::from_static(b"\xff work"), Bytes::from_static(b"done"));
+            let key = Bytes::from_static(b"\xff work");
+            let value = Bytes::from_static(b"done");
             tx.write(Write::Put { key, value, expires_at: None });
             Ok(alive)
         }

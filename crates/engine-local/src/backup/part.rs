@@ -104,7 +104,8 @@ impl PartReader {
             let reason = format!("it has {length} bytes and was written with {}", expected.bytes);
             return Err(BackupError::damaged(name, reason));
         }
-        let (name, digest) = (name.to_owned(), Digest::default());
+        let name = name.to_owned();
+        let digest = Digest::default();
         Ok(Self { name, file, expected, digest, chunk: Vec::new(), at: 0 })
     }
 

@@ -187,7 +187,8 @@ pub(super) fn plans(
     let name = format!("{}-{ordinal:06}", PartKind::Plans.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
-    let (from, mut last) = (last.last.revision, last.last);
+    let from = last.last.revision;
+    let mut last = last.last;
     for plan in plans {
         let plan = plan?;
         writer.push(|out| encode_plan(&plan, out)).map_err(failed)?;

@@ -29,7 +29,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+        let folder = tempfile::tempdir().unwrap();
+        let clock = clock();
         let engine = open(&folder.path().join("origin"), &clock);
         Self { folder, clock, engine, restored: 0 }
     }

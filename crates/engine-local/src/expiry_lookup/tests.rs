@@ -67,7 +67,8 @@ fn of_one_instant(count: u64) -> (WantedExpiries, Arc<AtomicUsize>) {
 fn all_expiries_of_one_instant_are_found_in_one_pass() {
     let count = 10 * FOUND_MAX;
     let (mut wanted, seen) = of_one_instant(count as u64);
-    let (mut all, mut rounds) = (BTreeSet::new(), 0);
+    let mut all = BTreeSet::new();
+    let mut rounds = 0;
     loop {
         let FoundExpiries { expiries, horizon } = find(&wanted, &mut || true).unwrap().unwrap();
         assert!(expiries.len() <= FOUND_MAX);
@@ -98,7 +99,8 @@ fn a_lookup_yields_periodically_and_can_be_cancelled() {
 }
 
 fn put_until(sequencer: &mut Sequencer, stack: &Stack, key: u64, at: u64) {
-    let (key, expires_at) = (Bytes::from(key.to_string()), Some(Wall(at)));
+    let key = Bytes::from(key.to_string());
+    let expires_at = Some(Wall(at));
     let writes = vec![Write::Put { key, value: Bytes::new(), expires_at }];
     sequencer.sequence(Mono(0), Transaction { writes, ..Transaction::default() }, stack).unwrap();
 }
@@ -110,8 +112,10 @@ fn empty_stack() -> Stack {
 
 #[test]
 fn memory_is_bounded_during_a_lookup() {
-    let (mut sequencer, time) = (Sequencer::new(0, Wall(1)), Time::new(Wall(1)));
-    let (stack, mut expiry_lookup) = (empty_stack(), ExpiryLookup::default());
+    let mut sequencer = Sequencer::new(0, Wall(1));
+    let time = Time::new(Wall(1));
+    let stack = empty_stack();
+    let mut expiry_lookup = ExpiryLookup::default();
     let max = EXPIRIES_MAX as u64;
     for n in 0..=max {
         put_until(&mut sequencer, &stack, n, 10 + n);
@@ -174,8 +178,10 @@ fn the_nearest_are_found_key_by_key_within_one_instant() {
 
 #[test]
 fn the_index_is_bounded_and_requests_a_lookup_when_half_empty() {
-    let (mut sequencer, time) = (Sequencer::new(0, Wall(1)), Time::new(Wall(1)));
-    let (stack, mut expiry_lookup) = (empty_stack(), ExpiryLookup::default());
+    let mut sequencer = Sequencer::new(0, Wall(1));
+    let time = Time::new(Wall(1));
+    let stack = empty_stack();
+    let mut expiry_lookup = ExpiryLookup::default();
     let many = 3 * EXPIRIES_MAX as u64;
     for n in 0..many {
         put_until(&mut sequencer, &stack, n, 10 + n * 7 % many);

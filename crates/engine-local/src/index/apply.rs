@@ -166,7 +166,9 @@ impl<'a> RunWriter<'a> {
         let mut joiner = ExtentJoiner::new(&below);
         let mut sample = OverwriteSample::new(&below);
         let mut narrow = NarrowExtents::new(&below);
-        let (mut copies, mut name, mut head) = (ByteArena::default(), Vec::new(), Vec::new());
+        let mut copies = ByteArena::default();
+        let mut name = Vec::new();
+        let mut head = Vec::new();
         for (key, cell) in cells {
             name.clear();
             name.push(family as u8);
@@ -175,7 +177,8 @@ impl<'a> RunWriter<'a> {
                 Cell::Live(value) => value,
                 Cell::Deleted { .. } if planted::is(Bug::ForgetRemovals) => continue,
                 Cell::Deleted { end } => {
-                    let (start, end) = (copies.copy(&name), family.end(end.as_deref().map(cut)));
+                    let start = copies.copy(&name);
+                    let end = family.end(end.as_deref().map(cut));
                     if start < end
                         && let Some(extent) = joiner.push(start, end)?
                     {
@@ -227,7 +230,8 @@ impl<'a> RunWriter<'a> {
         let writer = match &mut self.writer {
             Some(writer) => writer,
             none => {
-                let (disk, id) = (&*self.index.disk, Index::next_id(state));
+                let disk = &*self.index.disk;
+                let id = Index::next_id(state);
                 none.insert(TableWriter::new(disk, id, self.index.sizes.block_bytes)?)
             }
         };
@@ -399,7 +403,8 @@ impl<'a> NarrowExtents<'a> {
             self.bytes += row_bytes(self.below, start)?;
             return Ok(());
         }
-        let (start, end) = (start.clone(), end.clone());
+        let start = start.clone();
+        let end = end.clone();
         let mut rows = MergedRows::new(self.below, start, end, Direction::Forward)?;
         for _ in 0..NARROW_ROWS_MAX {
             let Some((key, payload)) = rows.next_row()? else { break };

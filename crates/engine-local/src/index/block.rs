@@ -151,7 +151,8 @@ impl Block {
 
     /// How many cells start before `key`, or at it when `or_at`.
     pub(super) fn before(&self, key: &[u8], or_at: bool) -> Result<usize, ReadError> {
-        let (mut low, mut high) = (0, self.count);
+        let mut low = 0;
+        let mut high = self.count;
         while low < high {
             let middle = low.midpoint(high);
             let this = self.key(middle)?;

@@ -166,9 +166,11 @@ impl Index {
             None => self.fold_tables(state, &folded, pace)?,
         };
         let run = (!tables.is_empty()).then(|| Run { tables, from: Bytes::new() });
-        let (newer, older) = (&state.runs[..at.start], &state.runs[at.end..]);
+        let newer = &state.runs[..at.start];
+        let older = &state.runs[at.end..];
         let runs = newer.iter().cloned().chain(run).chain(older.iter().cloned()).collect();
-        let (draining, checkpoint) = (state.draining, state.checkpoint.clone());
+        let draining = state.draining;
+        let checkpoint = state.checkpoint.clone();
         self.publish(state, runs, draining, checkpoint)?;
         Ok(())
     }
@@ -241,8 +243,8 @@ impl Index {
             }
         }
         runs.push(Run { tables: merged, from: Bytes::new() });
-        let (draining, checkpoint) =
-            (if ended { 0 } else { state.draining }, state.checkpoint.clone());
+        let draining = if ended { 0 } else { state.draining };
+        let checkpoint = state.checkpoint.clone();
         self.publish(state, runs, draining, checkpoint)?;
         Ok(())
     }
@@ -289,7 +291,8 @@ impl Index {
     ) -> Result<Arc<Table>, IndexError> {
         let mut tables = RunWriter::new(self, u64::MAX);
         let alone = Run { tables: vec![table.clone()], from: Bytes::new() };
-        let (mut cursor, mut row) = (Cursor::through(&alone), Vec::new());
+        let mut cursor = Cursor::through(&alone);
+        let mut row = Vec::new();
         cursor.seek(&[])?;
         while let Some(entry) = cursor.take() {
             let mut cell = entry.written();

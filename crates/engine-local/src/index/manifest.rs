@@ -76,7 +76,8 @@ impl Manifest {
     /// Decodes the manifest only if both copies are valid and equal.
     pub(super) fn decode_both(file: &[u8]) -> Result<Self, Unreadable> {
         let (first, second) = file.split_at(file.len() / 2);
-        let (first, second) = (decode_copy(first)?, decode_copy(second)?);
+        let first = decode_copy(first)?;
+        let second = decode_copy(second)?;
         if first == second { Ok(first) } else { Err(Unreadable::Damaged) }
     }
 
@@ -236,10 +237,16 @@ impl<'a> Decoder<'a> {
     }
 
     fn table(&mut self) -> Option<TableInfo> {
-        let (id, bytes, puts, put_bytes) = (self.u64()?, self.u64()?, self.u64()?, self.u64()?);
-        let (extents, hidden_bytes) = (self.u64()?, self.u64()?);
-        let (map, filter) = (self.section()?, self.section()?);
-        let (first, last) = (self.bytes()?, self.bytes()?);
+        let id = self.u64()?;
+        let bytes = self.u64()?;
+        let puts = self.u64()?;
+        let put_bytes = self.u64()?;
+        let extents = self.u64()?;
+        let hidden_bytes = self.u64()?;
+        let map = self.section()?;
+        let filter = self.section()?;
+        let first = self.bytes()?;
+        let last = self.bytes()?;
         let hull = (self.bytes()?, self.bytes()?);
         let hull = (hull.0 < hull.1).then_some(hull);
         let refs = self.values(|file, bytes| (file, bytes))?.into_iter().collect();

@@ -239,9 +239,10 @@ impl Index {
             obsolete_values: Vec::new(),
             failed: None,
         };
-        let (view, state) = (Mutex::new(view), Mutex::new(state));
-        let (sizes, idle_other_bytes) =
-            (Sizes::for_layers_of(options.layer_bytes), AtomicU64::new(BUSY));
+        let view = Mutex::new(view);
+        let state = Mutex::new(state);
+        let sizes = Sizes::for_layers_of(options.layer_bytes);
+        let idle_other_bytes = AtomicU64::new(BUSY);
         Self {
             disk,
             sizes,
@@ -402,7 +403,8 @@ impl Index {
 
 /// For each value file, the bytes that the rows of `runs` refer to.
 fn refs(runs: &[Run]) -> Refs {
-    let (mut refs, mut seen) = (Refs::new(), BTreeSet::new());
+    let mut refs = Refs::new();
+    let mut seen = BTreeSet::new();
     for table in runs.iter().flat_map(|run| &run.tables) {
         // While a run is being drained, a file of it may be part of the base already.
         if seen.insert(table.info.id) {

@@ -170,7 +170,8 @@ impl TableMeta {
     /// The block in which the last cell that starts before `key` lies, or at it when `or_at`; the first block when there
     /// is no such cell.
     pub(super) fn block_before(&self, key: &[u8], or_at: bool) -> usize {
-        let (mut low, mut high) = (0, self.entry_offsets.len());
+        let mut low = 0;
+        let mut high = self.entry_offsets.len();
         while low < high {
             let middle = low.midpoint(high);
             let first = self.block_entry(middle).map_or(&[][..], |(_, first)| first);
@@ -190,7 +191,8 @@ impl Table {
         disk: Arc<dyn Disk>,
         block_cache: Arc<BlockCache>,
     ) -> Arc<Self> {
-        let (meta, used) = (ArcSwapOption::empty(), AtomicU64::new(0));
+        let meta = ArcSwapOption::empty();
+        let used = AtomicU64::new(0);
         Arc::new(Self { info, disk, block_cache, meta, used })
     }
 

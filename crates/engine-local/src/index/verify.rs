@@ -77,7 +77,10 @@ fn verify_table(
     verified: &mut VerifiedIndex,
 ) -> Result<(), IndexError> {
     let meta = table.meta()?;
-    let (mut puts, mut extents, mut last, mut refs) = (0, 0, Bytes::new(), Refs::new());
+    let mut puts = 0;
+    let mut extents = 0;
+    let mut last = Bytes::new();
+    let mut refs = Refs::new();
     for index in 0..meta.blocks() {
         let block = table.block(&meta, index)?;
         for at in 0..block.count() {

@@ -112,7 +112,8 @@ impl Rows<'_> {
     fn read(&mut self) -> Result<Option<(Bytes, Value)>, ReadError> {
         if let ScanState::New { start, end, direction } = &mut self.state {
             self.view.block_cache.note_scan(self.view.runs.len());
-            let (start, end) = (std::mem::take(start), std::mem::take(end));
+            let start = std::mem::take(start);
+            let end = std::mem::take(end);
             self.state = ScanState::Open(MergedRows::new(&self.view.runs, start, end, *direction)?);
         }
         let ScanState::Open(merged) = &mut self.state else { return Ok(None) };

@@ -90,7 +90,8 @@ impl TableWriter {
 
     /// Adds a cell, which must come after those added before.
     pub(super) fn push(&mut self, cell: &CellRef<'_>) -> io::Result<()> {
-        let (key, bytes) = (cell.key, cell.bytes());
+        let key = cell.key;
+        let bytes = cell.bytes();
         let end = match cell.content {
             Content::Put(..) => 0,
             Content::Deleted(end) => end.len(),

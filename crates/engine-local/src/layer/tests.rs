@@ -38,7 +38,8 @@ pub(crate) fn value(revision: u64) -> Value {
 
 pub(crate) fn plan(revision: u64, step: &Step) -> Plan {
     let committed = Committed { revision, time: Wall(revision) };
-    let (mut clears, mut changes) = (Vec::new(), Vec::new());
+    let mut clears = Vec::new();
+    let mut changes = Vec::new();
     match *step {
         Step::Put(byte) => changes.push(Change { key: key(byte), value: Some(value(revision)) }),
         Step::Delete(byte) => changes.push(Change { key: key(byte), value: None }),
@@ -86,7 +87,8 @@ fn check_invariants(layer: &Layer) -> Result<(), TestCaseError> {
 proptest! {
     #[test]
     fn a_layer_returns_the_last_write_of_each_key(steps in steps(60)) {
-        let (mut layer, mut model) = (Layer::default(), Model::new());
+        let mut layer = Layer::default();
+        let mut model = Model::new();
         for (step, revision) in steps.iter().zip(1..) {
             layer.apply(&plan(revision, step));
             apply_to_model(&mut model, revision, step);

@@ -427,7 +427,8 @@ mod tests {
     fn check(tree: &Tree, arena: &Vec<Vec<u8>>, model: &Model) {
         check_node(&tree.root, arena, true);
         let mut forward = Vec::new();
-        let (mut path, end) = (tree.begin(), tree.end());
+        let mut path = tree.begin();
+        let end = tree.end();
         while !path.is_at(&end) {
             forward.extend(path.slot());
             path.advance();
@@ -466,7 +467,9 @@ mod tests {
     proptest! {
         #[test]
         fn a_tree_is_an_ordered_map_and_its_clones_stay_as_they_are(steps in steps(), sought in keys()) {
-            let (mut tree, mut arena, mut model) = (Tree::default(), Vec::new(), Model::new());
+            let mut tree = Tree::default();
+            let mut arena = Vec::new();
+            let mut model = Model::new();
             let mut kept = Vec::new();
             for step in steps {
                 match step {

@@ -55,7 +55,8 @@ fn no_expiries_are_looked_up_once_the_store_is_closed() {
     let disk = Arc::new(SimDisk::new(1));
     let (local, _driver) = Local::open_with_driver(disk, clock(), Options::default()).unwrap();
     let engine = &local.engine;
-    let ((begun, has_begun), has_returned) = (sync_channel(1), Arc::new(AtomicBool::new(false)));
+    let (begun, has_begun) = sync_channel(1);
+    let has_returned = Arc::new(AtomicBool::new(false));
     let index = Arc::new(EndlessIndex { begun, has_returned: has_returned.clone() });
     let stack = Stack { active: Layer::default(), sealed: None, index };
     engine

@@ -79,7 +79,8 @@ impl LogError {
     }
 
     pub(crate) fn short(file: impl Into<String>, offset: u64, known: super::Position) -> Self {
-        let (segment, expected) = (known.segment, known.offset);
+        let segment = known.segment;
+        let expected = known.offset;
         Self::Short { file: file.into(), offset, segment, expected, remedy: REMEDY_LOST_WRITES }
     }
 

@@ -160,7 +160,8 @@ mod inspection {
             let readable = self.segment_pool.readable();
             let Some((number, _)) = readable.first().copied() else { return Ok(None) };
             let _pin = Pin::new(&self.segment_pool, number)?;
-            let (disk, store_id) = (&*self.segment_pool.disk, self.segment_pool.store_id);
+            let disk = &*self.segment_pool.disk;
+            let store_id = self.segment_pool.store_id;
             let mut segment = segment::SegmentReader::open(disk, store_id, number)?;
             match frame_at(&mut segment, FRAMES_START)? {
                 Some(first) => {

@@ -226,12 +226,15 @@ impl Log {
         let mut records = Vec::new();
         let keep = &mut |record: &[u8]| records.push(Bytes::copy_from_slice(record));
         let recovered = recover::recover(&disk, store_id, from, visit, keep)?;
-        let (opened, end, found) = (recovered.opened, recovered.end, recovered.segment);
+        let opened = recovered.opened;
+        let end = recovered.end;
+        let found = recovered.segment;
         let segment_pool =
             SegmentPool::new(disk, store_id, options, recovered.begun, recovered.ready);
         segment_pool.note_indexed(from.segment);
         let last_revision = opened.last.map_or(0, |last| last.revision);
-        let (file, size) = (Arc::clone(&found.file), found.header.bytes);
+        let file = Arc::clone(&found.file);
+        let size = found.header.bytes;
         let mut log = Self::from_parts(segment_pool, file, size, end, last_revision)?;
         let begun = log.write(Kind::Opening, &mut Frame::note(&nonce.to_le_bytes()));
         begun.map_err(LogError::io(found.name))?;

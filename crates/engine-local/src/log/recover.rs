@@ -351,7 +351,8 @@ impl Cut {
         } else if let Some(end) = end {
             zeros.push((from, end));
         }
-        let (file, name) = (Arc::clone(&segment.file), segment.name.clone());
+        let file = Arc::clone(&segment.file);
+        let name = segment.name.clone();
         Ok(if zeros.is_empty() { None } else { Some(Self { file, name, bytes, zeros }) })
     }
 

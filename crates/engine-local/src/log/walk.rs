@@ -158,7 +158,8 @@ pub(crate) fn search_claims(
 
 /// The first offset from `from` on at which something looks like a frame.
 fn next_candidate(segment: &mut SegmentReader, from: u64) -> Result<Option<u64>, LogError> {
-    let (salt, size) = (segment.salt, segment.header.bytes);
+    let salt = segment.salt;
+    let size = segment.header.bytes;
     // A frame is recognised by its place, in the second word of its header. That word is never zero: it also holds the
     // kind.
     let mut at = from + frame::PLACE_AT as u64;

@@ -65,7 +65,8 @@ async fn last(dir: &Path, clock: &Arc<Clock>) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_commit_gets_a_correct_result() {
     for closed_after in [u64::MAX, 400, 100, 1] {
-        let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+        let folder = tempfile::tempdir().unwrap();
+        let clock = clock();
         let engine = Local::open(folder.path(), clock.clone(), tiny()).unwrap();
         let closing = async {
             while engine.stats().commits < closed_after.min(WRITERS * COMMITS) {
@@ -89,7 +90,8 @@ async fn every_commit_gets_a_correct_result() {
 /// On one thread, each inline commit completes before the next commit is submitted.
 #[tokio::test]
 async fn commits_that_queue_for_a_thread_come_to_share_batches() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let engine = super::open(folder.path(), &clock);
     let commit = |_| super::write(&engine, vec![put("key", "1")]);
     for alone in 0..10 {

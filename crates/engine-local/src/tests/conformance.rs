@@ -22,7 +22,8 @@ impl Drop for Folder {
 /// A suite, and the temporary folder that holds its engines.
 fn suite(seed: u64) -> (Folder, Suite) {
     let folder = tempfile::tempdir().unwrap();
-    let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));
+    let parent = folder.path().to_owned();
+    let opened = AtomicU64::new(0);
     let suite = Suite::new(SimWorld::new(seed), move |world| {
         let dir = parent.join(opened.fetch_add(1, Ordering::SeqCst).to_string());
         async move { Local::open(&dir, world, Options::default()).unwrap() as Arc<dyn KeySpace> }

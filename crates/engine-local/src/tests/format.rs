@@ -166,7 +166,8 @@ async fn a_store_of_format_2_is_opened_and_goes_on() {
 
 #[tokio::test]
 async fn a_newly_written_store_reads_like_the_fixture() {
-    let (folder, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let engine = fill(folder.path()).await;
     to_folder(&to_text(folder.path()), copy.path());
     check(&engine).await;

@@ -199,7 +199,8 @@ async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
     // First full for the log, which ends up using all remaining space; then full for all but deletes, with space for
     // the index.
     for (reserve, room, least) in [(0, 15, 200), (64, 72, 1_000)] {
-        let (disk, clock) = (SimDisk::new(1), clock());
+        let disk = SimDisk::new(1);
+        let clock = clock();
         let options = Options { reserve_bytes: Some(reserve * 1024), ..options() };
         let (engine, mut driver) =
             Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options).unwrap();
@@ -212,7 +213,8 @@ async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
             commit(&engine, &mut driver, vec![write(number)]).unwrap();
         }
         disk.set_capacity(disk.used_bytes() + room * 1024);
-        let (mut refused, mut taken) = (0, 0);
+        let mut refused = 0;
+        let mut taken = 0;
         for number in 0..2_000 {
             clock.advance_ms(20);
             match commit(&engine, &mut driver, vec![write(number)]) {
@@ -262,7 +264,8 @@ async fn the_retained_log_is_released_when_the_disk_is_full() {
 /// Removing the expired keys needs more space than there is: it waits, and so do only the commits that depend on it.
 #[tokio::test]
 async fn a_time_step_without_space_rejects_only_dependent_commits() {
-    let (disk, clock) = (SimDisk::new(1), clock());
+    let disk = SimDisk::new(1);
+    let clock = clock();
     let (engine, mut driver) =
         Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options()).unwrap();
     let due = Wall(clock.wall().0 + 10);
@@ -317,7 +320,8 @@ async fn a_time_step_without_space_rejects_only_dependent_commits() {
 
 #[tokio::test]
 async fn deleted_rows_free_their_space_while_small_commits_go_on() {
-    let (disk, clock) = (SimDisk::new(1), clock());
+    let disk = SimDisk::new(1);
+    let clock = clock();
     // The rows are fewer than a busy store lets lie.
     let options = Options { layer_bytes_max: 1 << 20, log_bytes_kept: 0, ..options() };
     let (engine, mut driver) =

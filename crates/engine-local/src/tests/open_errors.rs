@@ -7,7 +7,8 @@ use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
 #[tokio::test]
 async fn a_folder_in_use_names_its_holder() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let engine = open(folder.path(), &clock);
     let error = refused(folder.path());
     let me = std::process::id();
@@ -19,7 +20,8 @@ async fn a_folder_in_use_names_its_holder() {
 
 #[tokio::test]
 async fn a_folder_is_private() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let dir = folder.path().join("a/b");
     let engine = open(&dir, &clock);
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
@@ -33,7 +35,8 @@ async fn a_folder_is_private() {
 
 #[tokio::test]
 async fn newer_early_and_damaged_folders_are_left_alone() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     open(folder.path(), &clock).close().await;
     let format = folder.path().join("FORMAT");
     let right = fs::read_to_string(&format).unwrap();
@@ -56,7 +59,8 @@ async fn newer_early_and_damaged_folders_are_left_alone() {
 
 #[tokio::test]
 async fn an_unfinished_store_is_recreated() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     // The files that a crash in the middle of the first opening leaves.
     for unfinished in ["NEW", "index.new", "log-00000000000000000001", "stranger"] {
         fs::write(folder.path().join(unfinished), "half").unwrap();
@@ -88,7 +92,8 @@ fn a_file_in_place_of_the_folder_is_an_io_error() {
 
 #[tokio::test]
 async fn a_full_disk_takes_deletes_only_and_recovers() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     open(folder.path(), &clock).close().await;
     let engine = open(folder.path(), &clock);
     write(&engine, vec![put("a", "1"), put("b", "1")]).await.unwrap();
@@ -112,7 +117,8 @@ async fn a_full_disk_takes_deletes_only_and_recovers() {
 
 #[tokio::test]
 async fn a_full_store_can_be_drained() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let system = nix::sys::statvfs::statvfs(folder.path()).unwrap();
     let free = system.blocks_available() * system.fragment_size();
     // (the reserve, whether a commit that makes room is accepted)
@@ -137,7 +143,8 @@ async fn a_full_store_can_be_drained() {
 #[tokio::test]
 async fn a_store_that_has_lost_a_part_is_damaged_not_empty() {
     for lost in ["FORMAT", "index", "log-"] {
-        let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+        let folder = tempfile::tempdir().unwrap();
+        let clock = clock();
         let engine = open(folder.path(), &clock);
         write(&engine, vec![put("a", "1")]).await.unwrap();
         engine.close().await;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 #[tokio::test]
 async fn data_survives_a_restart_and_revisions_continue() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let mut last = 0;
     for round in 0..4 {
         let engine = open(folder.path(), &clock);
@@ -32,7 +33,8 @@ async fn data_survives_a_restart_and_revisions_continue() {
 
 #[tokio::test]
 async fn expiries_survive_a_restart() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let soon = now(&clock).plus(Duration::from_secs(1));
     let later = now(&clock).plus(Duration::from_secs(2));
     let engine = open(folder.path(), &clock);
@@ -61,7 +63,8 @@ async fn expiries_survive_a_restart() {
 
 #[tokio::test]
 async fn a_visible_revision_is_never_reused() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let engine = open(folder.path(), &clock);
     let soon = now(&clock).plus(Duration::from_millis(5));
     write(&engine, vec![put_until("a", soon)]).await.unwrap();
@@ -77,7 +80,8 @@ async fn a_visible_revision_is_never_reused() {
 
 #[tokio::test]
 async fn a_closed_engine_returns_unavailable() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let engine = open(folder.path(), &clock);
     let snapshot = engine.snapshot(Level::Local).await.unwrap();
     engine.close().await;
@@ -98,7 +102,8 @@ async fn a_closed_engine_returns_unavailable() {
 /// A range bound may be longer than any key; its stored form may not.
 #[tokio::test]
 async fn bounds_longer_than_any_key_do_no_harm() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let engine = open(folder.path(), &clock);
     let long = "b".repeat(100_000);
     write(&engine, vec![put("a", "1"), put("bb", "1"), put("c", "1"), put("d", "1")])

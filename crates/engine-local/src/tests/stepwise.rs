@@ -253,10 +253,10 @@ async fn a_failed_flush_stops_the_engine_and_fails_pending_commits() {
     for fault in [IoFault::Fails, IoFault::FailsAndForgets, IoFault::FailsAndReverts] {
         let mut bench = Bench::new();
         bench.commit(vec![put("a", "1")]);
-        let (mut one, mut first) =
-            (bench.submit_writes(vec![put("b", "1")]), bench.driver.sequence());
-        let (mut two, mut second) =
-            (bench.submit_writes(vec![put("c", "1")]), bench.driver.sequence());
+        let mut one = bench.submit_writes(vec![put("b", "1")]);
+        let mut first = bench.driver.sequence();
+        let mut two = bench.submit_writes(vec![put("c", "1")]);
+        let mut second = bench.driver.sequence();
         let mut three = bench.submit_writes(vec![put("d", "1")]);
         bench.disk.plan(Kind::Sync, 0, fault);
         for batch in [&mut first, &mut second] {
@@ -426,7 +426,8 @@ async fn time_moves_without_a_write_and_is_remembered() {
     let mut bench = Bench::new();
     let due = bench.clock.wall().plus(Duration::from_millis(10));
     bench.commit(vec![put_until("due", due), put("stays", "1")]);
-    let (written, syncs) = (bench.engine.stats().log_bytes_written, bench.syncs());
+    let written = bench.engine.stats().log_bytes_written;
+    let syncs = bench.syncs();
     bench.clock.advance_ms(10);
     let engine = bench.engine.clone();
     let mut reading: BoxFuture<'_, _> = Box::pin(async move {

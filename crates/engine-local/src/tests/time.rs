@@ -20,7 +20,8 @@ use std::{
 
 #[tokio::test]
 async fn a_lifetime_counts_from_the_time_of_the_store() {
-    let (folder, world) = (tempfile::tempdir().unwrap(), SimWorld::new(1));
+    let folder = tempfile::tempdir().unwrap();
+    let world = SimWorld::new(1);
     // The machine booted with a clock that was an hour ahead, and something was written.
     world.jump_wall(3_600_000);
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
@@ -40,7 +41,8 @@ async fn a_lifetime_counts_from_the_time_of_the_store() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_keys_expire_than_fit_the_expiry_index() {
     const KEYS: u64 = 3 * crate::expiry_lookup::EXPIRIES_MAX as u64;
-    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let folder = tempfile::tempdir().unwrap();
+    let clock = clock();
     let mut engine = open(folder.path(), &clock);
     let first = now(&clock).0 + 10_000;
     // Expiries in scattered order; every tenth key is later put without an expiry, and every eleventh with a later
@@ -98,7 +100,8 @@ impl AtHorizon {
 
     /// The keys are in the index if they are `stored`, otherwise in a layer.
     fn new(stored: bool) -> Self {
-        let (clock, disk) = (clock(), SimDisk::new(1));
+        let clock = clock();
+        let disk = SimDisk::new(1);
         let options = Options { log_first_bytes: 64 * 1024, ..Options::default() };
         let opened = Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options);
         let (engine, mut driver) = opened.unwrap();
@@ -241,7 +244,8 @@ struct BlockedCaller {
 impl World for BlockedCaller {
     fn wall(&self) -> Wall {
         if thread::current().id() == self.thread {
-            let (shut, timeout) = (self.shut.lock().unwrap(), Duration::from_secs(30));
+            let shut = self.shut.lock().unwrap();
+            let timeout = Duration::from_secs(30);
             let waited = self.opened.wait_timeout_while(shut, timeout, |shut| *shut).unwrap();
             assert!(!waited.1.timed_out(), "relief was not asked for");
         }
@@ -292,7 +296,8 @@ async fn a_slow_inline_commit_triggers_relieve() {
 #[tokio::test]
 async fn a_reader_does_not_wait_for_a_stalled_disk() {
     let folder = tempfile::tempdir().unwrap();
-    let (shut, opened) = (Mutex::new(false), Condvar::new());
+    let shut = Mutex::new(false);
+    let opened = Condvar::new();
     let world = Arc::new(BlockingClock { clock: clock(), shut, opened });
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
     let due = world.clock.wall().plus(Duration::from_millis(10));

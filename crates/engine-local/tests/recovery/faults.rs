@@ -48,7 +48,8 @@ fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<
     }
     failed |= run.store.engine.status().failed.is_some();
     run.gather()?;
-    let (clocks, full) = (run.clocks(), run.full);
+    let clocks = run.clocks();
+    let full = run.full;
     if !failed {
         check_reader(&mut run)?;
     }
@@ -233,7 +234,8 @@ pub(crate) fn each(
     let acts = script::recorded();
     let whole = Run::whole(&acts, 3)?;
     let operations = whole.disk.seen(kind);
-    let (mut runs, mut stopped) = (0, 0);
+    let mut runs = 0;
+    let mut stopped = 0;
     for nth in (0..operations).step_by(stride) {
         for fault in fault_plan {
             let ended = play(&acts, |disk| disk.plan(kind, nth, *fault))

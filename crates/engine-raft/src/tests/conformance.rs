@@ -35,12 +35,14 @@ async fn start(
     let node = Cluster::open(replica, options, client, Blocking::on_threads(), world.clone())
         .await
         .unwrap();
-    let (acceptor, serving) = (TlsAcceptor::from(Arc::new(server)), node.clone());
+    let acceptor = TlsAcceptor::from(Arc::new(server));
+    let serving = node.clone();
     let accepting = async move {
         while let Some(Ok((stream, _))) = serving.stop.run_until_cancelled(listener.accept()).await
         {
             stream.set_nodelay(true).unwrap();
-            let (handshake, node) = (acceptor.accept(stream), serving.clone());
+            let handshake = acceptor.accept(stream);
+            let node = serving.clone();
             let connection = async move {
                 let Ok(stream) = handshake.await else { return };
                 node.stop
@@ -75,10 +77,11 @@ async fn three_voters(clock: Arc<dyn World>, world: Arc<dyn World>) -> Vec<Start
 }
 
 fn suite(at: usize) -> Suite {
-    let (world, running): (Arc<dyn World>, _) =
-        (SimWorld::new(1), Arc::new(Mutex::new(Vec::<Started>::new())));
+    let world: Arc<dyn World> = SimWorld::new(1);
+    let running = Arc::new(Mutex::new(Vec::<Started>::new()));
     Suite::new(world.clone(), move |clock| {
-        let (world, running) = (world.clone(), running.clone());
+        let world = world.clone();
+        let running = running.clone();
         crate::runtime::in_world(world.clone(), async move {
             let mut running = running.lock().await;
             running.iter().for_each(|(node, _)| node.stop.cancel());
@@ -118,7 +121,8 @@ async fn both_sides_must_know_the_secret() {
     let call = async |config| {
         status(&tls::Client::new(config, world.clone()), &node.options.address).await
     };
-    let (mut right, wrong) = (tls::configs("secret").unwrap().0, tls::configs("other").unwrap().0);
+    let mut right = tls::configs("secret").unwrap().0;
+    let wrong = tls::configs("other").unwrap().0;
     assert!(call(wrong.clone()).await.unwrap_err().to_string().contains("another cluster secret"));
     // A client that trusts the node, but cannot authenticate itself.
     right.client_auth_cert_resolver = wrong.client_auth_cert_resolver;

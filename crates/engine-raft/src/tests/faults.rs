@@ -28,7 +28,8 @@ use std::{
 const FAULTS: usize = 14;
 
 pub(super) fn rows(node: &Cluster) -> Vec<Entry> {
-    let (view, all) = (node.machine.view(), KeyRange::all());
+    let view = node.machine.view();
+    let all = KeyRange::all();
     view.scan(&all, usize::MAX, Direction::Forward).now_or_never().unwrap().unwrap().entries
 }
 
@@ -104,7 +105,8 @@ impl Run {
                 );
                 self.crash(at);
             } else if node.has_data() {
-                let (revision, rows) = (node.machine.last().revision, rows(&node));
+                let revision = node.machine.last().revision;
+                let rows = rows(&node);
                 assert!(
                     *self.states.entry(revision).or_insert_with(|| rows.clone()) == rows,
                     "nodes differ at {revision}"
@@ -180,7 +182,8 @@ impl Run {
     fn fault(&mut self) {
         let any = self.random.below(self.count as u64) as usize;
         let at = self.hosts.leader().filter(|_| self.random.chance(500)).unwrap_or(any);
-        let (host, network) = (self.hosts.host(at), self.hosts.simulation.network());
+        let host = self.hosts.host(at);
+        let network = self.hosts.simulation.network();
         let others = (0..self.count).filter(|other| *other != at);
         let others: Vec<_> = others.map(|other| self.hosts.host(other).machine).collect();
         match self.random.below(46) {
@@ -257,8 +260,9 @@ fn run(seed: u64) -> u64 {
     if env::var_os("OUTRIGGER_SHOW").is_some() {
         hosts.simulation.keep_trace();
     }
-    let (random, voted, has_disk_fault) =
-        (hosts.simulation.stream("faults"), vec![0; count], vec![false; count]);
+    let random = hosts.simulation.stream("faults");
+    let voted = vec![0; count];
+    let has_disk_fault = vec![false; count];
     let mut run = Run {
         hosts,
         count,

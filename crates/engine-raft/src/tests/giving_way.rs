@@ -28,7 +28,8 @@ impl Hosts {
     }
 
     fn sever(&self, one: usize, other: usize) {
-        let (one, other) = (self.host(one).machine, self.host(other).machine);
+        let one = self.host(one).machine;
+        let other = self.host(other).machine;
         self.simulation.network().cut(&one, &other);
         self.simulation.network().cut(&other, &one);
     }

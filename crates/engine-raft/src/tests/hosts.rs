@@ -105,11 +105,13 @@ impl Hosts {
             None => found(&mut replica, &options.address, &*process).map(drop).unwrap(),
         }
         let wire = Arc::new(Wire { from: process.clone(), hosts: Arc::downgrade(&self.all) });
-        let (world, hosts) = (process.clone(), Arc::downgrade(&self.all));
+        let world = process.clone();
+        let hosts = Arc::downgrade(&self.all);
         let blocking = Blocking(Arc::new(move |job| {
             let longest = hosts.upgrade().unwrap().lock().unwrap()[at].disk_time;
             let wait = world.sleep(longest / 100 * (world.random() % 100) as u32);
-            let (hosts, clock) = (hosts.clone(), world.clone());
+            let hosts = hosts.clone();
+            let clock = world.clone();
             drop(world.spawn(
                 "disk",
                 Box::pin(async move {
@@ -194,7 +196,8 @@ impl Transport for Wire {
         address: &'a str,
         request: Vec<u8>,
     ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
-        let (hosts, now) = (self.hosts.upgrade().unwrap(), self.from.mono());
+        let hosts = self.hosts.upgrade().unwrap();
+        let now = self.from.mono();
         let from = self.from.node().name().parse::<usize>().unwrap();
         let sent = hosts.lock().unwrap()[from].uplink.as_mut().map(|(rate, busy)| {
             *busy = now.max(*busy).plus(Duration::from_secs(request.len() as u64) / *rate);
@@ -210,9 +213,11 @@ impl Transport for Wire {
 
 impl Wire {
     fn deliver(&self, address: &str, request: Vec<u8>) -> BoxFuture<'static, io::Result<Vec<u8>>> {
-        let (at, hosts) = (address.parse::<usize>().unwrap(), self.hosts.clone());
+        let at = address.parse::<usize>().unwrap();
+        let hosts = self.hosts.clone();
         let host = move || hosts.upgrade().unwrap().lock().unwrap()[at].clone();
-        let (from, (sender, mut receiver)) = (self.from.node(), mpsc::channel(1));
+        let from = self.from.node();
+        let (sender, mut receiver) = mpsc::channel(1);
         // A lost message causes no error: the reply just never arrives.
         let open = sender.clone();
         self.from.send(&host().machine, "request", move || {
@@ -222,8 +227,10 @@ impl Wire {
             if closed_to.contains(&from.name().parse().unwrap()) {
                 return;
             }
-            let (request, sender, from, process) =
-                (request.clone(), sender.clone(), from.clone(), machine.process());
+            let request = request.clone();
+            let sender = sender.clone();
+            let from = from.clone();
+            let process = machine.process();
             let answering = async move {
                 let is_piece = || {
                     matches!(decode(&request), Ok(Envelope { request: Request::Piece { .. }, .. }))

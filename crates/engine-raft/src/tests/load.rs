@@ -74,10 +74,12 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
     let below = |bound: u64| node.world.random() % bound;
     while !history.lock().unwrap().is_over {
         node.world.sleep(Duration::from_millis(below(300))).await;
-        let (invoked, key) = (history.lock().unwrap().tick(), below(LISTS));
+        let invoked = history.lock().unwrap().tick();
+        let key = below(LISTS);
         let (reads, writes) = [(true, false), (true, true), (false, true)][below(3) as usize];
-        let (mut transaction, mut ops, mut list) =
-            (Transaction::default(), Vec::new(), Bytes::new());
+        let mut transaction = Transaction::default();
+        let mut ops = Vec::new();
+        let mut list = Bytes::new();
         if reads {
             let Ok(snapshot) = node.snapshot(Level::Linearizable).await else { continue };
             list = snapshot

@@ -103,7 +103,8 @@ fn a_second_node_stays_a_learner_and_a_spare_replaces_a_dead_voter() {
 #[test]
 fn a_node_that_asks_another_cluster_stays_with_that_one() {
     let mut hosts = Hosts::new(1, 1);
-    let (disk, world) = (hosts.host(0).disk, hosts.host(0).machine.start());
+    let disk = hosts.host(0).disk;
+    let world = hosts.host(0).machine.start();
     for cluster in [7, 8] {
         let mut replica = storage(&disk, &*world).unwrap();
         assert!(is_new(&replica).unwrap());
@@ -186,7 +187,8 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     // A new node asks the old cluster in vain.
     hosts.start(3);
     hosts.crash(3, Survivors::Nothing);
-    let (disk, world) = (hosts.host(1).disk, hosts.host(1).machine.process());
+    let disk = hosts.host(1).disk;
+    let world = hosts.host(1).machine.process();
     assert_eq!(recover(storage(&disk, &*world).unwrap(), "1", &*world).unwrap(), last);
     hosts.cluster = None;
     let survivor = hosts.start(1);
@@ -206,7 +208,8 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
 fn a_snapshot_replaces_everything_and_wakes_watches() {
     let hosts = three_voters();
     hosts.put(2, "old").unwrap();
-    let (behind, network) = (hosts.node(2), hosts.simulation.network());
+    let behind = hosts.node(2);
+    let network = hosts.simulation.network();
     let mut watch = behind.watch(KeyRange::prefix("old"));
     network.cut(&hosts.host(0).machine, &hosts.host(2).machine);
     let never = Some(Wall(u64::MAX / 2));
@@ -230,7 +233,8 @@ fn lead_again(by_snapshot: bool) {
     hosts.put(0, "a").unwrap();
     let named = |at: usize, name: u8| {
         let writes = vec![Write::Add { key: vec![name].into(), delta: 1 }];
-        let (node, id) = (hosts.node(at), Some(CommitId([name; 16])));
+        let node = hosts.node(at);
+        let id = Some(CommitId([name; 16]));
         async move { node.commit(Transaction { writes, id, ..Transaction::default() }).await }
     };
     let network = hosts.simulation.network();
@@ -322,14 +326,17 @@ fn deleted_rows_free_their_space_while_small_commits_go_on() {
 
 #[test]
 fn any_node_continues_a_backup() {
-    let (hosts, folder) = (three_voters(), tempfile::tempdir().unwrap());
+    let hosts = three_voters();
+    let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
     for at in 0..3 {
         let last = hosts.put(0, &at.to_string()).unwrap();
-        let (node, target) = (hosts.node(at), backup.clone());
+        let node = hosts.node(at);
+        let target = backup.clone();
         assert_eq!(hosts.run(at, async move { node.checkpoint(&target).await }), Ok(last.revision));
     }
-    let (world, data) = (hosts.host(0).machine.process(), folder.path().join("data"));
+    let world = hosts.host(0).machine.process();
+    let data = folder.path().join("data");
     let restored = restore(&backup, &data, Goal::Latest, &*world, &Options::default()).unwrap();
     assert_eq!((restored.commits, restored.last), (2, hosts.node(0).machine.last()));
     assert_eq!(outrigger_engine_local::verify(&data).unwrap().rows, 3);

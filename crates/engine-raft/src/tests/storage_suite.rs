@@ -33,7 +33,8 @@ impl RaftStateMachine<Types> for Receiving {
         data: SnapshotData,
     ) -> io::Result<()> {
         let SnapshotData::ToSend(head, view) = data else { panic!("a snapshot without data") };
-        let (all, mut receiver) = (KeyRange::all(), Receiver::default());
+        let all = KeyRange::all();
+        let mut receiver = Receiver::default();
         let page = view.scan(&all, usize::MAX, Direction::Forward).await.unwrap();
         receiver.add(&self.0.machine, 1, 0, page.entries).await?;
         self.0.install_snapshot(meta, SnapshotData::Received(head, receiver.take(1, 1)?)).await
@@ -70,7 +71,8 @@ impl StoreBuilder<Types, Log, Receiving> for Joined {
     async fn build(&self) -> Result<((), Log, Receiving), StorageError<Types>> {
         let mut replica = storage(&SimDisk::new(1), &*self.0).unwrap();
         join(&mut replica, 1).unwrap();
-        let (options, inline) = (Options::at(String::new()), Blocking(Arc::new(|job| job())));
+        let options = Options::at(String::new());
+        let inline = Blocking(Arc::new(|job| job()));
         let state = StateMachine::open(replica, &options, inline, self.0.clone()).await.unwrap();
         Ok(((), state.machine.log.clone(), Receiving(state)))
     }

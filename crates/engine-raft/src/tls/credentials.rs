@@ -255,7 +255,8 @@ fn root(
     (purpose, name): (&str, &str),
 ) -> Fallible<(CertificateDer<'static>, Issuer<'static, KeyPair>)> {
     let key = Ed25519KeyPair::from_seed_unchecked(&derive(secret, purpose))?;
-    let (key, root) = (KeyPair::try_from(key.to_pkcs8v1()?.as_ref())?, authority(name));
+    let key = KeyPair::try_from(key.to_pkcs8v1()?.as_ref())?;
+    let root = authority(name);
     Ok((root.self_signed(&key)?.into(), Issuer::new(root, key)))
 }
 
@@ -327,7 +328,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_host_is_a_runtime_and_never_a_node() {
-        let (node, south) = (secret("one", None), host("one", u64::MAX));
+        let node = secret("one", None);
+        let south = host("one", u64::MAX);
         assert_eq!(at_node(&south, &node).await, Some(false));
         assert_eq!(at_node(&node, &south).await, None);
         assert_eq!(at_node(&host("one", u64::MAX), &south).await, None);

@@ -22,7 +22,8 @@ impl Follower {
         let bytes = sequencer::size(&transaction)?;
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
         let transaction = Arc::new(transaction);
-        let (until, known) = (self.timeout(), self.state.revision());
+        let until = self.timeout();
+        let known = self.state.revision();
         let mut sent = false;
         loop {
             let commit = Commit { resent: sent.then_some(known), transaction: transaction.clone() };

@@ -55,8 +55,10 @@ impl RemoteSnapshot {
         follower: &Arc<Follower>,
         level: Level,
     ) -> Result<Arc<dyn Snapshot>, ReadError> {
-        let (number, floor) = (follower.number(), follower.state.revision());
-        let (pinned, sent_to) = (OnceLock::new(), Mutex::default());
+        let number = follower.number();
+        let floor = follower.state.revision();
+        let pinned = OnceLock::new();
+        let sent_to = Mutex::default();
         let durable = follower.state.durable_revision();
         let snapshot =
             Self { follower: follower.clone(), level, number, floor, durable, pinned, sent_to };
@@ -91,7 +93,8 @@ impl RemoteSnapshot {
                 Read::Many(keys) => keys.iter().map(Bytes::len).sum(),
                 _ => 0,
             };
-            let (snapshot, read) = (self.number, read.clone());
+            let snapshot = self.number;
+            let read = read.clone();
             let request = |id| Request::Read { id, snapshot, at, read };
             match connection.call(bytes, Some(until), request).await {
                 Ok(frame) => return self.check(connection, &frame),
@@ -166,7 +169,8 @@ impl RemoteSnapshot {
 
 /// Performs `read` on an engine in this process. The response's id and revision are unused.
 async fn read_own(snapshot: &dyn Snapshot, read: Read) -> Result<Response, ReadError> {
-    let (id, revision) = (0, 0);
+    let id = 0;
+    let revision = 0;
     Ok(match read {
         Read::Pin => Response::Pinned { id, revision },
         Read::Get(key) => Response::Value { id, revision, value: snapshot.get(&key).await? },

@@ -65,7 +65,8 @@ impl Server {
         world: Arc<dyn World>,
         departures: Arc<watch::Sender<u64>>,
     ) -> Self {
-        let (draining, busy) = (watch::channel(false).0, Arc::new(watch::channel(0).0));
+        let draining = watch::channel(false).0;
+        let busy = Arc::new(watch::channel(0).0);
         Self { engine, world, draining, busy, connections: Arc::default(), departures }
     }
 
@@ -93,13 +94,16 @@ impl Server {
             Err(error) => return tracing::debug!(%error, "a connection ended at once"),
         }
         let before = self.connections.fetch_add(1, Ordering::SeqCst);
-        let (connections, departures) = (self.connections.clone(), self.departures.clone());
+        let connections = self.connections.clone();
+        let departures = self.departures.clone();
         let ended = OnDrop(move || {
             connections.fetch_sub(1, Ordering::SeqCst);
             departures.send_modify(|departures| *departures += 1);
         });
-        let (engine, world) = (self.engine.clone(), self.world.clone());
-        let (draining, busy) = (self.draining.subscribe(), self.busy.clone());
+        let engine = self.engine.clone();
+        let world = self.world.clone();
+        let draining = self.draining.subscribe();
+        let busy = self.busy.clone();
         let connection = async move {
             let _ended = ended;
             if let Err(error) = serve_client(stream, engine, &*world, draining, busy, before).await

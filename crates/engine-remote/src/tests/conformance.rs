@@ -13,7 +13,8 @@ use tempfile::TempDir;
 /// The suite for a client of the memory engine. The sockets are in the returned folder.
 fn over_memory(seed: u64) -> (TempDir, Suite) {
     let folder = tempfile::tempdir().unwrap();
-    let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));
+    let parent = folder.path().to_owned();
+    let opened = AtomicU64::new(0);
     let suite = Suite::new(SimWorld::new(seed), move |world: Arc<dyn World>| {
         let dir = parent.join(opened.fetch_add(1, Ordering::SeqCst).to_string());
         async move {
@@ -28,7 +29,8 @@ fn over_memory(seed: u64) -> (TempDir, Suite) {
 /// The suite for a follower of a holder with the local engine.
 fn over_local(seed: u64) -> (TempDir, Suite) {
     let folder = tempfile::tempdir().unwrap();
-    let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));
+    let parent = folder.path().to_owned();
+    let opened = AtomicU64::new(0);
     let suite = Suite::new(SimWorld::new(seed), move |world: Arc<dyn World>| {
         let dir = parent.join(opened.fetch_add(1, Ordering::SeqCst).to_string());
         async move {

@@ -10,7 +10,8 @@ use std::{sync::Arc, time::Duration};
 async fn a_follower_gives_up_a_store_that_has_lost_durable_commits() {
     // A power loss may undo the latest commit, so that alone is no reason.
     for is_durable in [false, true] {
-        let (folder, world): (_, Arc<dyn World>) = (tempfile::tempdir().unwrap(), SimWorld::new(7));
+        let folder = tempfile::tempdir().unwrap();
+        let world: Arc<dyn World> = SimWorld::new(7);
         let holder = share(folder.path(), &world).await.unwrap();
         let follower = connect(folder.path(), &world).await;
         write(&*follower, vec![put("a", "1")]).await.unwrap();

@@ -35,7 +35,8 @@ fn opener(
     let folder = folder.to_owned();
     move || match Local::open(&folder, world.clone(), Options::default()) {
         Ok(local) => {
-            let (failing, closing) = (local.clone(), local.clone());
+            let failing = local.clone();
+            let closing = local.clone();
             Ok(Opened {
                 engine: local,
                 failure: Box::pin(async move { failing.failure().await }),
@@ -52,7 +53,8 @@ async fn share(folder: &Path, world: &Arc<dyn World>) -> Result<Arc<Shared>, Sha
 }
 
 fn put(key: &str, value: &str) -> Write {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     Write::Put { key, value, expires_at: None }
 }
 

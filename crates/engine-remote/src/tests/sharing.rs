@@ -326,8 +326,8 @@ async fn a_removed_socket_is_recreated() {
 async fn a_listener_notices_that_its_socket_was_removed() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
-    let (socket, other) =
-        (SocketPath::of_folder(folder.path()), SocketPath::new(&folder.path().join("other")));
+    let socket = SocketPath::of_folder(folder.path());
+    let other = SocketPath::new(&folder.path().join("other"));
     SocketPath::removed(&[&socket], &*world).await;
     let _other = other.listen().unwrap();
     for _ in 0..3 {
@@ -349,9 +349,12 @@ async fn departures_notify_the_holder_and_takeovers_notify_all() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
     let first = share(folder.path(), &world).await.unwrap();
-    let (second, third) = (share(folder.path(), &world), share(folder.path(), &world));
-    let (second, third) = (second.await.unwrap(), third.await.unwrap());
-    let (mut of_first, mut of_third) = (first.changes(), third.changes());
+    let second = share(folder.path(), &world);
+    let third = share(folder.path(), &world);
+    let second = second.await.unwrap();
+    let third = third.await.unwrap();
+    let mut of_first = first.changes();
+    let mut of_third = third.changes();
     assert_eq!(of_first.next().now_or_never(), None);
     second.close(GRACE).await;
     assert_eq!(of_first.next().await, Change::Departure);

@@ -110,7 +110,8 @@ impl Wire for Read {
             4 => Direction::Backward,
             _ => return Err(Malformed("unknown kind of read")),
         };
-        let (range, limit) = (frame.take()?, frame.take::<usize>()?);
+        let range = frame.take()?;
+        let limit = frame.take::<usize>()?;
         // A scan returns at most one page, whatever the limit.
         Ok(Self::Scan { range, limit: limit.min(limits::PAGE_ENTRIES_MAX), direction })
     }

@@ -129,7 +129,8 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
 }
 
 fn response() -> impl Strategy<Value = Response> {
-    let (id, revision) = (any::<u64>, any::<u64>);
+    let id = any::<u64>;
+    let revision = any::<u64>;
     let entry = (key(), value()).prop_map(|(key, value)| Entry { key, value });
     let page = (vec(entry, 0..5), any::<bool>()).prop_map(|(entries, more)| Page { entries, more });
     let read_error = prop_oneof![
@@ -237,7 +238,9 @@ proptest! {
                 frame(out, |out| out.extend_from_slice(content));
             }
         });
-        let (mut inbox, mut found, mut rest) = (BytesMut::new(), Vec::new(), &stream[..]);
+        let mut inbox = BytesMut::new();
+        let mut found = Vec::new();
+        let mut rest = &stream[..];
         for cut in cuts.iter().cycle() {
             while let Some(frame) = take_frame(&mut inbox).unwrap() {
                 found.push(frame.to_vec());

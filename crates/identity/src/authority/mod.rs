@@ -233,7 +233,8 @@ impl Authority {
             host,
             ..TokenRow::default()
         };
-        let (key, row, token) = (token_key(token.secret()), &row, token);
+        let key = token_key(token.secret());
+        let row = &row;
         let delete_at = Some(expires.plus(TOKEN_RETENTION));
         let body = async |tx: Tx| {
             if row.host.is_empty() && is_store(namespace, app_id) {
@@ -305,7 +306,8 @@ impl Authority {
         proof: Proof<'_>,
         ttl: Duration,
     ) -> Result<EnrolAnswer, AuthorityError> {
-        let (now, proof) = (self.now(), &proof);
+        let now = self.now();
+        let proof = &proof;
         let body = async |tx: Tx| {
             let roots = Roots::read(&tx).await?;
             let host = match proof {
@@ -344,7 +346,8 @@ impl Authority {
         request: &EnrolRequest,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), AuthorityError> {
-        let (now, (_, row)) = (self.now(), roots.signing().ok_or(AuthorityError::Absent)?);
+        let now = self.now();
+        let (_, row) = roots.signing().ok_or(AuthorityError::Absent)?;
         let bundle: Vec<_> = roots.bundle(now).into_iter().map(CertificateDer::from).collect();
         let trust = Trust::new(&row.trust_domain, &bundle, self.settings.skew)?;
         let found = trust.app(chain, Usage::Client, now)?;
@@ -432,9 +435,12 @@ impl Authority {
         &self,
         condition: impl Fn(&Roots) -> bool,
     ) -> Result<AuthorityStatus, AuthorityError> {
-        let (status, condition) = (self.status().await?, &condition);
+        let status = self.status().await?;
+        let condition = &condition;
         let (new, new_row) = self.new_root(&status.trust_domain)?;
-        let (new, new_row, now) = (&new, &new_row, self.now());
+        let new = &new;
+        let new_row = &new_row;
+        let now = self.now();
         let body = async |tx: Tx| {
             let roots = Roots::read(&tx).await?;
             if !condition(&roots) {

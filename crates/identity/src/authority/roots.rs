@@ -60,7 +60,8 @@ impl RootStatus {
     /// The status of a root as seen from a trust bundle: trusted until it expires.
     pub(crate) fn trusted(der: &CertificateDer<'_>) -> Result<Self, Refused> {
         let times = times_of(der)?;
-        let (not_before, not_after) = (wall(times.not_before), wall(times.not_after));
+        let not_before = wall(times.not_before);
+        let not_after = wall(times.not_after);
         Ok(Self {
             fingerprint: fingerprint(der),
             certificate: der.to_vec(),
@@ -128,7 +129,8 @@ impl Roots {
     pub(super) fn is_old(&self, now: Wall) -> bool {
         let Some((_, row)) = self.signing() else { return false };
         let Ok(times) = times_of(&CertificateDer::from(&row.certificate[..])) else { return false };
-        let (from, to) = (wall(times.not_before), wall(times.not_after));
+        let from = wall(times.not_before);
+        let to = wall(times.not_after);
         from.plus(to.since(from) / 3 * 2) <= now
     }
 

@@ -21,7 +21,8 @@ fn parts(credentials: &Credentials) -> [Vec<CertificateDer<'static>>; 2] {
 
 /// Whether a host with `own` trusts the certificate of `shown`.
 fn trusts(fixture: &Fixture, own: &Credentials, shown: &Credentials) -> bool {
-    let ([_, bundle], [chain, _]) = (parts(own), parts(shown));
+    let [_, bundle] = parts(own);
+    let [chain, _] = parts(shown);
     let trust = Trust::new("public", &bundle, Duration::from_secs(900)).unwrap();
     let now = fixture.world.wall();
     let judged = [Usage::Client, Usage::Server].map(|usage| trust.app(&chain, usage, now));
@@ -101,7 +102,8 @@ async fn an_answer_that_was_lost_is_given_again() {
         assert!(!format!("{request:?}").contains("secret"));
         fixture.authority.enrol(&request, None).await
     };
-    let (own, other) = (KeyRequest::new().unwrap(), KeyRequest::new().unwrap());
+    let own = KeyRequest::new().unwrap();
+    let other = KeyRequest::new().unwrap();
     ask(&own).await.unwrap();
     assert_eq!(code(&ask(&other).await.unwrap_err()), "ERR_IDENTITY_TOKEN_USED");
     let answer = ask(&own).await.unwrap();
@@ -130,7 +132,8 @@ async fn a_host_renews_with_the_certificate_it_has() {
         held = next;
     }
     // The certificate of another app is not taken, and what was there stays.
-    let (own, other) = (fixture.own(held), fixture.authority.issue("prod", "bank").await.unwrap());
+    let own = fixture.own(held);
+    let other = fixture.authority.issue("prod", "bank").await.unwrap();
     let before = own.expires();
     assert_eq!(own.replace(other).unwrap_err().code(), "ERR_IDENTITY_SOMEBODY_ELSE");
     assert_eq!(own.expires(), before);

@@ -43,7 +43,8 @@ async fn shake(
 #[tokio::test(start_paused = true)]
 async fn both_ends_prove_themselves() {
     let fixture = Fixture::new("public").await;
-    let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
+    let shop = fixture.workload("shop").await;
+    let bank = fixture.workload("bank").await;
     let shown = shake(bank.server().unwrap(), shop.calling("", "bank").unwrap()).await.unwrap();
     let (who, until) = shown.unwrap();
     assert_eq!(who, shop.identity());
@@ -53,7 +54,8 @@ async fn both_ends_prove_themselves() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_refuses_another_app_than_it_asked_for() {
     let fixture = Fixture::new("public").await;
-    let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
+    let shop = fixture.workload("shop").await;
+    let bank = fixture.workload("bank").await;
     for (namespace, app) in [("", "bonk"), ("prod", "bank"), ("", "Bank")] {
         let outcome = shake(bank.server().unwrap(), shop.calling(namespace, app).unwrap()).await;
         assert!(outcome.unwrap_err().contains("ERR_IDENTITY_SOMEBODY_ELSE"));
@@ -62,8 +64,10 @@ async fn a_caller_refuses_another_app_than_it_asked_for() {
 
 #[tokio::test(start_paused = true)]
 async fn certificates_of_another_authority_are_refused_by_both_ends() {
-    let (fixture, other) = (Fixture::new("public").await, Fixture::new("public").await);
-    let (shop, bank) = (other.workload("shop").await, fixture.workload("bank").await);
+    let fixture = Fixture::new("public").await;
+    let other = Fixture::new("public").await;
+    let shop = other.workload("shop").await;
+    let bank = fixture.workload("bank").await;
     let outcome =
         shake(bank.server().unwrap(), shop.calling("", "bank").unwrap()).await.unwrap_err();
     assert!(outcome.contains("ERR_IDENTITY_UNTRUSTED"), "{outcome}");
@@ -143,7 +147,8 @@ impl rustls::client::danger::ServerCertVerifier for TrustsAll {
 
 #[tokio::test(start_paused = true)]
 async fn an_authority_is_known_by_the_root_in_the_token() {
-    let (fixture, other) = (Fixture::new("public").await, Fixture::new("public").await);
+    let fixture = Fixture::new("public").await;
+    let other = Fixture::new("public").await;
     let token = fixture.authority.token("", "shop").await.unwrap();
     let (server, _) = fixture.authority.server().await.unwrap();
     let config = || joining(&token, fixture.world.clone()).unwrap();
@@ -167,8 +172,10 @@ async fn an_authority_is_known_by_the_root_in_the_token() {
 #[tokio::test(start_paused = true)]
 async fn a_new_certificate_is_used_from_the_next_connection_on() {
     let fixture = Fixture::new("public").await;
-    let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
-    let (server, client) = (bank.server().unwrap(), shop.calling("", "bank").unwrap());
+    let shop = fixture.workload("shop").await;
+    let bank = fixture.workload("bank").await;
+    let server = bank.server().unwrap();
+    let client = shop.calling("", "bank").unwrap();
     fixture.pass(HOUR * 20);
     fixture.authority.rotate().await.unwrap();
     shop.replace(fixture.authority.issue("", "shop").await.unwrap()).unwrap();

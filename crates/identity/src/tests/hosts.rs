@@ -66,7 +66,8 @@ async fn revoking_a_name_ends_its_connections_renewals_and_unused_tokens() {
     let fixture = Fixture::new("public").await;
     let revocations = Revocations::new(fixture.space.clone());
     drop(fixture.world.spawn("follow", Box::pin(revocations.clone().follow())));
-    let (south, other) = (fixture.host("south", HOUR).await, fixture.host("south-2", HOUR).await);
+    let south = fixture.host("south", HOUR).await;
+    let other = fixture.host("south-2", HOUR).await;
     let (unused, _) = fixture.authority.host_token("south", HOUR).await.unwrap();
     let mut open = pin!(revocations.refused(&south.chain, None));
     assert_eq!(fixture.soon(&mut open).await, None);
@@ -87,11 +88,11 @@ async fn revoking_a_name_ends_its_connections_renewals_and_unused_tokens() {
 #[tokio::test(start_paused = true)]
 async fn a_credential_that_the_copy_lacks_is_looked_up() {
     let fixture = Fixture::new("public").await;
-    let (revocations, lost) =
-        (Revocations::new(fixture.space.clone()), fixture.host("a", HOUR).await);
+    let revocations = Revocations::new(fixture.space.clone());
+    let lost = fixture.host("a", HOUR).await;
     fixture.lose_list().await;
-    let (new, unnamed) =
-        (fixture.host("b", HOUR).await, fixture.workload("shop").await.credentials());
+    let new = fixture.host("b", HOUR).await;
+    let unnamed = fixture.workload("shop").await.credentials();
     let refused =
         async |held: &Credentials| fixture.soon(revocations.refused(&held.chain, None)).await;
     assert_eq!(refused(&lost).await, Some("ERR_IDENTITY_HOST_UNKNOWN"));
@@ -105,10 +106,12 @@ async fn a_credential_that_the_copy_lacks_is_looked_up() {
 #[tokio::test(start_paused = true)]
 async fn retiring_a_root_ends_only_the_connections_that_depend_on_it() {
     let fixture = Fixture::new("public").await;
-    let (own, old) = (fixture.workload("shop").await, fixture.host("old", HOUR).await);
+    let own = fixture.workload("shop").await;
+    let old = fixture.host("old", HOUR).await;
     let first = fixture.authority.rotate().await.unwrap().roots[0].hex();
     let new = fixture.host("new", HOUR).await;
-    let (mut old_open, new_open) = (pin!(own.distrusted(&old.chain)), own.distrusted(&new.chain));
+    let mut old_open = pin!(own.distrusted(&old.chain));
+    let new_open = own.distrusted(&new.chain);
     own.replace(fixture.authority.issue("", "shop").await.unwrap()).unwrap();
     assert_eq!(fixture.soon(&mut old_open).await, None);
 

@@ -66,7 +66,8 @@ fn all_refused(root: &RootKey, table: Vec<Case>) {
 fn certificates_that_cannot_be_read() {
     let root = root();
     let good = leaf(&root, named(&[SHOP]));
-    let (half, more) = (good[..good.len() / 2].to_vec(), [&good[..], &[0]].concat());
+    let half = good[..good.len() / 2].to_vec();
+    let more = [&good[..], &[0]].concat();
     let table: Vec<Case> = vec![
         ("nothing", vec![], Usage::Client, "NO_CERTIFICATE"),
         ("no certificate", vec![b"hello".to_vec().into()], Usage::Client, "UNREADABLE"),
@@ -111,7 +112,8 @@ fn certificates_that_name_no_app() {
 #[test]
 fn certificates_out_of_their_time() {
     let root = root();
-    let (hour, minute) = (3_600_000, 60_000);
+    let hour = 3_600_000;
+    let minute = 60_000;
     let at = |from, lasts| written(&root, span(from, lasts), named(&[SHOP])).0;
     let table: Vec<Case> = vec![
         ("expired", vec![at(NOW.0 - 3 * hour, HOUR)], Usage::Client, "EXPIRED"),
@@ -131,7 +133,8 @@ fn certificates_out_of_their_time() {
 
 #[test]
 fn certificates_that_lead_nowhere() {
-    let (root, other) = (root(), root());
+    let other = root();
+    let root = root();
     let good = leaf(&root, named(&[SHOP]));
     let (inner, inner_key) = written(&root, day(), named(&[SHOP]));
     let inner = RootKey { der: inner, key: inner_key.serialize_der() };
@@ -240,7 +243,8 @@ async fn tokens_and_requests_that_get_nothing() {
     let mut forged = key.request().to_vec();
     *forged.last_mut().unwrap() ^= 1;
     let asking = |write: &dyn Fn(&mut CertificateParams)| {
-        let (pair, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        let pair = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
         write(&mut params);
         params.serialize_request(&pair).unwrap().der().to_vec()
     };

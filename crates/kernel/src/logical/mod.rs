@@ -12,13 +12,15 @@
 //! use outrigger_kernel::{Wall, logical::{Causality, HybridClock, VersionVector}};
 //! use std::time::Duration;
 //!
-//! let (mut paris, mut tokyo) = (HybridClock::new(), HybridClock::new());
+//! let mut paris = HybridClock::new();
+//! let mut tokyo = HybridClock::new();
 //! let sent = paris.tick(Wall(5_000));
 //! // Tokyo's clock is 40 ms slow, but its next stamp is still later than the received stamp.
 //! let received = tokyo.observe(sent, Wall(4_960), Duration::from_millis(500)).unwrap();
 //! assert!(received > sent);
 //!
-//! let (mut left, mut right) = (VersionVector::new(), VersionVector::new());
+//! let mut left = VersionVector::new();
+//! let mut right = VersionVector::new();
 //! left.advance("a");
 //! right.advance("b");
 //! assert_eq!(left.compare(&right), Causality::Concurrent);

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn an_observed_stamp_is_earlier_than_the_next_stamp() {
-        let (ours, theirs) = (SharedClock::new(), SharedClock::new());
+        let ours = SharedClock::new();
+        let theirs = SharedClock::new();
         let received = theirs.tick(Wall(1_400));
         ours.observe(received, Wall(1_000)).unwrap();
         assert!(ours.tick(Wall(1_001)) > received);

@@ -300,7 +300,8 @@ mod values {
                     }
                 }
             }
-            let (mut forward, mut backward) = (Siblings::new(), Siblings::new());
+            let mut forward = Siblings::new();
+            let mut backward = Siblings::new();
             replicas.iter().cloned().for_each(|replica| forward.merge(replica));
             replicas.iter().rev().cloned().for_each(|replica| backward.merge(replica));
             prop_assert_eq!(&forward, &backward);

@@ -47,7 +47,8 @@ pub(super) async fn a_huge_range_goes_in_one_commit(fixture: &Fixture) {
 }
 
 async fn count(fixture: &Fixture, snapshot: &Arc<dyn Snapshot>, range: &KeyRange) -> usize {
-    let (mut rest, mut found) = (range.clone(), 0);
+    let mut rest = range.clone();
+    let mut found = 0;
     loop {
         let page = fixture.expect_ok(snapshot.scan(&rest, usize::MAX, Direction::Forward).await);
         found += page.entries.len();
@@ -63,7 +64,8 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
     let read_revision = fixture.pinned().await.revision();
     fixture.write(vec![clear("c", "f")]).await;
     let reading = async |read_keys: &[&str], read_ranges: &[KeyRange]| {
-        let (read_keys, read_ranges) = (keys(read_keys), read_ranges.to_vec());
+        let read_keys = keys(read_keys);
+        let read_ranges = read_ranges.to_vec();
         let writes = vec![put("~", "1")];
         let transaction =
             Transaction { read_revision, read_keys, read_ranges, writes, ..<_>::default() };
@@ -88,7 +90,8 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
         fixture.check_eq(outcome, Ok(()), "a clear changes no range beside it, and no empty one");
     }
     let fresh = fixture.pinned().await.revision();
-    let (read_keys, writes) = (keys(&["d"]), vec![put("d", "2")]);
+    let read_keys = keys(&["d"]);
+    let writes = vec![put("d", "2")];
     let later = Transaction { read_revision: fresh, read_keys, writes, ..<_>::default() };
     fixture.expect_ok(fixture.engine.commit(later).await);
 }

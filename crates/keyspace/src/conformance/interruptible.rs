@@ -31,7 +31,8 @@ impl Interruptible {
     /// An empty store that works, and a space over it.
     #[must_use]
     pub fn open(world: Arc<dyn World>) -> (Arc<Self>, Space) {
-        let (engine, interruption) = (Memory::new(Arc::clone(&world)), watch::Sender::default());
+        let engine = Memory::new(Arc::clone(&world));
+        let interruption = watch::Sender::default();
         let holds_commits = watch::Sender::new(false);
         let store =
             Arc::new(Self { engine, world: Arc::clone(&world), interruption, holds_commits });

@@ -56,7 +56,8 @@ pub(super) async fn a_repeated_commit_is_applied_once(fixture: &Fixture) {
 
 pub(super) async fn a_repeat_is_known_whatever_changed_since(fixture: &Fixture) {
     let read_revision = fixture.write(vec![put("a", "1")]).await.revision;
-    let (read_keys, read_ranges) = (keys(&["a"]), vec![KeyRange::prefix("a")]);
+    let read_keys = keys(&["a"]);
+    let read_ranges = vec![KeyRange::prefix("a")];
     let writes = vec![put("a", "2"), add("n", 1)];
     let update = named(fixture, writes);
     let update = Transaction { read_revision, read_keys, read_ranges, ..update };
@@ -96,7 +97,8 @@ pub(super) async fn concurrent_repeats_are_applied_once(fixture: &Fixture) {
 pub(super) async fn a_refused_commit_runs_again(fixture: &Fixture) {
     let old = fixture.write(vec![put("a", "1"), put("n", "text")]).await.revision;
     let new = fixture.write(vec![put("a", "2")]).await.revision;
-    let (id, read_keys) = (Some(CommitId::random(&*fixture.clock)), keys(&["a"]));
+    let id = Some(CommitId::random(&*fixture.clock));
+    let read_keys = keys(&["a"]);
     let attempt = |read_revision, writes| {
         let read_keys = read_keys.clone();
         let transaction = Transaction { read_revision, read_keys, writes, id, ..<_>::default() };

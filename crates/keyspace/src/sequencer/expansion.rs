@@ -24,7 +24,8 @@ pub(super) struct Expansion<'a> {
 
 impl<'a> Expansion<'a> {
     pub(super) fn new(revision: u64, time: Wall, latest: &'a dyn Latest) -> Self {
-        let (clears, overlay) = (Clears::default(), BTreeMap::new());
+        let clears = Clears::default();
+        let overlay = BTreeMap::new();
         Self { revision, time, stamped: 0, latest, clears, overlay }
     }
 

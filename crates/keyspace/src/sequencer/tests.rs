@@ -156,7 +156,8 @@ fn time_never_goes_back_and_many_due_keys_are_taken_in_steps() {
     for i in 0..10_000_u64 {
         bench.stored(format!("{i:05}"), Wall(1 + i / 2));
     }
-    let (mut taken, mut times) = (0, Vec::new());
+    let mut taken = 0;
+    let mut times = Vec::new();
     while let Some(plan) = bench.advance(Wall(100_000)) {
         taken += plan.changes.len();
         bench.apply(&plan);
@@ -313,7 +314,8 @@ fn a_step_may_end_inside_one_instant() {
     for i in 0..10_000_u32 {
         bench.stored(format!("{i:05}"), Wall(50));
     }
-    let (mut sizes, mut times) = (Vec::new(), Vec::new());
+    let mut sizes = Vec::new();
+    let mut times = Vec::new();
     while let Some(plan) = bench.advance(Wall(60)) {
         sizes.push(plan.changes.len());
         bench.apply(&plan);
@@ -375,7 +377,8 @@ fn a_step_stays_within_its_predicted_bytes() {
         bench.stored(format!("{i:0bytes$}"), Wall(10 + i));
     }
     assert_eq!(bench.sequencer.step_bytes(Wall(9)), None);
-    let (mut taken, mut steps) = (0, 0);
+    let mut taken = 0;
+    let mut steps = 0;
     while let Some(asked) = bench.sequencer.step_bytes(Wall(200)) {
         let plan = bench.advance(Wall(200)).unwrap();
         let bytes: usize =

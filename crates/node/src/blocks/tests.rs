@@ -165,7 +165,8 @@ fn locks() {
 fn check(table: &str) {
     for line in table.lines() {
         let mut words = line.split_whitespace();
-        let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let method = words.next().unwrap();
+        let path = words.next().unwrap();
         let found = BLOCKS.routes().find(&Method::from_bytes(method.as_bytes()).unwrap(), path);
         let (name, names) = found.map_or(("Unmatched", [""; 2]), |m| (m.route.name, m.values()));
         let [first, second] = names.map(|part| if part.is_empty() { "-" } else { part });

@@ -156,8 +156,8 @@ impl ClusterPort {
         }
         let (store, revocations) = self.store.get().cloned().ok_or(io::ErrorKind::NotConnected)?;
         if let Err(refused) = revocations.check(chain) {
-            let (until, why) =
-                (Deadline::after(&*self.world, REFUSAL_CONNECTION_MAX), refused.clone());
+            let until = Deadline::after(&*self.world, REFUSAL_CONNECTION_MAX);
+            let why = refused.clone();
             let told = serve_runtime(stream, move |_| ready(refuse_host(&why)));
             drop(within(&*self.world, until, told).await);
             return Err(io::Error::other(refused));
@@ -228,7 +228,8 @@ mod tests {
 
     #[tokio::test]
     async fn raft_is_spoken_with_the_secret_and_not_with_the_token_of_a_host() {
-        let (secret, world) = ("s".repeat(32), TokioWorld::new());
+        let secret = "s".repeat(32);
+        let world = TokioWorld::new();
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
         let file = ClusterFile {
             address: address.clone(),

@@ -120,7 +120,9 @@ pub(super) fn decide(
         && mode != ComponentsMode::Embedded
         && !asks_for_embedded(component)
     {
-        let (name, kind, socket) = (&component.head.name, &component.type_name, &offer.socket);
+        let name = &component.head.name;
+        let kind = &component.type_name;
+        let socket = &offer.socket;
         let socket = socket.display();
         let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
         return Ok((Backend::External, Some(message)));

@@ -24,7 +24,8 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
     let mut lines = Vec::new();
     for body in bodies {
         let Body::Resiliency(resource) = body else { continue };
-        let (policies, targets) = (&resource.policies, &resource.targets);
+        let policies = &resource.policies;
+        let targets = &resource.targets;
         let resource = &resource.head.name;
         for name in targets.components.keys() {
             let component = components().find(|one| one.head.name == *name);
@@ -66,7 +67,8 @@ fn configurations(all: &[Resource], used: &[PathBuf]) -> Vec<String> {
     });
     stray
         .map(|resource| {
-            let (name, file) = (&resource.head().name, resource.origin.file.display());
+            let name = &resource.head().name;
+            let file = resource.origin.file.display();
             format!(
                 "the configuration {name} in {file} is not in force: start with --config {file}"
             )

@@ -229,7 +229,8 @@ impl Builder<'_> {
     }
 
     async fn add_or_skip(&mut self, component: &Component) -> Result<(), Failure> {
-        let (name, kind) = (&component.head.name, &component.type_name);
+        let name = &component.head.name;
+        let kind = &component.type_name;
         // Middleware is built with the pipelines.
         if middleware::TYPES.contains(&kind.as_str()) {
             return Ok(());
@@ -379,8 +380,9 @@ impl Builder<'_> {
         capabilities: Vec<String>,
         addresses: Option<Vec<HostPort>>,
     ) {
-        let (name, kind, version) =
-            (&component.head.name, &component.type_name, &component.version);
+        let name = &component.head.name;
+        let kind = &component.type_name;
+        let version = &component.version;
         if let Some(link) = &self.plugged {
             self.connector_context(component).offer_ping(link, Link::ping);
         }

@@ -67,7 +67,8 @@ impl Builder<'_> {
         self.assembly.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
         let served = components.iter().filter(|one| TYPES.contains(&one.type_name.as_str()));
         for component in served {
-            let (name, kind) = (&component.head.name, &component.type_name);
+            let name = &component.head.name;
+            let kind = &component.type_name;
             if before_api.iter().chain(before_app).any(|handler| handler.name == *name) {
                 self.register(component, Vec::new(), None);
             } else if self.app.gateway.is_none() {

@@ -46,14 +46,18 @@ impl Engines {
         let world = Arc::clone(&self.host);
         let has_started = Arc::new(AtomicBool::new(false));
         let started = Arc::clone(&has_started);
-        let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
+        let needs_seal = self.needs_seal;
+        let own = folder.to_owned();
+        let wrong_seal = Mutex::new(None);
         let open = move || {
-            let (server, world) = (server.clone(), Arc::clone(&world));
+            let server = server.clone();
+            let world = Arc::clone(&world);
             let has_started = has_started.load(Ordering::Relaxed);
             let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
             let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
             if seal.is_none() || *wrong_seal != seal {
-                let (folder, checks_seal) = (own.clone(), seal.is_some());
+                let folder = own.clone();
+                let checks_seal = seal.is_some();
                 let opened = block_on(async move {
                     let engine = open_postgres(&server, has_started, &world).await?;
                     Ok(unless_sealed(engine, &folder, checks_seal, world).await)
@@ -147,7 +151,8 @@ async fn open_postgres(
             return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }
     };
-    let (failing, closed) = (Arc::clone(&engine), Arc::clone(&engine));
+    let failing = Arc::clone(&engine);
+    let closed = Arc::clone(&engine);
     let engine = Engine {
         engine,
         failure: Box::pin(async move { failing.failure().await }),

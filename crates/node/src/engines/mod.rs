@@ -135,7 +135,8 @@ impl Engines {
         if settings.backups.is_some() {
             options.log_bytes_kept = LOG_BYTES_FOR_BACKUPS;
         }
-        let (location, cluster) = (settings.data.clone(), settings.cluster.clone());
+        let location = settings.data.clone();
+        let cluster = settings.cluster.clone();
         let served_externally = ServedExternally::of(&location);
         let folder = match &location {
             DataLocation::Folder(folder) => Some(folder.clone()),
@@ -153,7 +154,8 @@ impl Engines {
         {
             peers.hold_direct_port(settings.direct_port);
         }
-        let (durable, limits) = (OnceLock::new(), OnceLock::new());
+        let durable = OnceLock::new();
+        let limits = OnceLock::new();
         Self {
             home,
             location,
@@ -384,7 +386,8 @@ impl Engines {
             Some(others) => Broker::open_among(space, name, settings, others),
         };
         broker.set_grants(Arc::new(grants));
-        let (swept, peers) = (Arc::clone(&broker), peers.cloned());
+        let swept = Arc::clone(&broker);
+        let peers = peers.cloned();
         let sweep = async move { topic_tail::forget_tails(&swept, peers.as_deref()).await };
         drop(self.world.spawn("forgotten tails", Box::pin(sweep)));
         opened.brokers.insert(key, Arc::clone(&broker));
@@ -493,7 +496,9 @@ fn open_folder(
     if settings.asks_for_node() || ClusterFile::exists(folder) {
         let opened = loop {
             let replica = replica::open(folder, &**world, options).map_err(refused)?;
-            let (folder, settings, own) = (folder.to_owned(), settings.clone(), Arc::clone(world));
+            let folder = folder.to_owned();
+            let settings = settings.clone();
+            let own = Arc::clone(world);
             match block_on(async move { cluster::open(&folder, replica, &settings, &own).await })? {
                 Err(error) if error.is_replaced() => tracing::warn!("{error}; joining that one"),
                 opened => break opened,
@@ -511,7 +516,8 @@ fn open_folder(
     let filtered = Retimed::new(Arc::clone(world), filter);
     let local = Local::open(folder, filtered, options.clone()).map_err(refused)?;
     slot().local = Arc::downgrade(&local);
-    let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
+    let failing = Arc::clone(&local);
+    let closed = Arc::clone(&local);
     let files =
         Box::new(governed::LocalFiles { engine: Arc::clone(&local), folder: folder.to_owned() });
     let engine = Engine {
@@ -525,7 +531,8 @@ fn open_folder(
 /// Opens the data folder, or joins the process that holds it, for commands that need no full node.
 pub async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     crate::backups::refuse_unfinished_restore(folder)?;
-    let (path, given) = (folder.to_owned(), Arc::clone(&world));
+    let path = folder.to_owned();
+    let given = Arc::clone(&world);
     let open = move || {
         open_folder(
             &path,

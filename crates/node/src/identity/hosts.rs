@@ -195,7 +195,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_host_is_tracked_while_a_channel_to_it_exists() {
-        let (hosts, one, other) = (Hosts::default(), channel(), channel());
+        let hosts = Hosts::default();
+        let one = channel();
+        let other = channel();
         assert!(hosts.add("far:1".to_owned(), &one, caller(), Mono(0)), "the first one");
         assert!(!hosts.add("far:1".to_owned(), &other, caller(), Mono(0)));
         drop(one);
@@ -211,11 +213,13 @@ mod tests {
 
     #[tokio::test]
     async fn excessive_clock_skew_is_reported_once() {
-        let (hosts, channel) = (Hosts::default(), channel());
+        let hosts = Hosts::default();
+        let channel = channel();
         hosts.add("far:1".to_owned(), &channel, caller(), Mono(0));
         let response = |ahead: u64| {
             let there = Wall(10_000 + ahead);
-            let (sent, back) = (Wall(9_990), Wall(10_010));
+            let sent = Wall(9_990);
+            let back = Wall(10_010);
             let exchange = Exchange { sent, came: there, left: there, back };
             hosts.record_response("far:1", Some(exchange), Mono(1)).map(|(is_skewed, _)| is_skewed)
         };

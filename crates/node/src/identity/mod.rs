@@ -129,7 +129,8 @@ impl Node {
         let sidecars = self.sidecars().clone();
         let mut hosted = Vec::new();
         for sidecar in sidecars {
-            let (id, namespace) = (&sidecar.settings().id, &sidecar.settings().namespace);
+            let id = &sidecar.settings().id;
+            let namespace = &sidecar.settings().namespace;
             let workload = identities.first_certificate(namespace, id).await.map_err(|reason| {
                 let what = format!("the app {id} has no identity");
                 Failure::new("OUTR-0033", Exit::Failed, what).why(reason).help(

@@ -24,12 +24,14 @@ impl Identities {
     /// Renews every certificate until shutdown.
     pub(super) fn keep_renewed(self: &Arc<Self>) {
         if let Source::Local(authority) = &self.source {
-            let (identities, authority) = (Arc::clone(self), authority.clone());
+            let identities = Arc::clone(self);
+            let authority = authority.clone();
             self.spawn("authority", async move { identities.maintain(&authority).await });
         }
         let store = self.store.get().map(|(hosted, ..)| hosted);
         for hosted in self.hosted.load().iter().chain(store) {
-            let (identities, workload) = (Arc::clone(self), Arc::clone(&hosted.workload));
+            let identities = Arc::clone(self);
+            let workload = Arc::clone(&hosted.workload);
             self.spawn("identity", async move {
                 match &identities.source {
                     Source::Local(authority) => {
@@ -165,7 +167,8 @@ impl Identities {
     async fn reread(&self, folder: &Path, skew: Duration, workload: &Workload) {
         let identity = workload.identity();
         let place = files::folder_of_app(folder, identity.app_id());
-        let (mut used, mut reported) = (files::read(&place).ok(), None);
+        let mut used = files::read(&place).ok();
+        let mut reported = None;
         loop {
             self.world.sleep(FILES_EVERY).await;
             let Ok(read) = files::read(&place) else { continue };

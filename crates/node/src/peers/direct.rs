@@ -87,8 +87,10 @@ impl DirectCalls {
             let serve = |listener: TcpListener| {
                 let port = listener.local_addr()?.port();
                 let relay = Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker));
-                let (callers, listener) = (store.direct.callers.clone(), Listener::Tcp(listener));
-                let (world, stop) = (Arc::clone(&self.world), self.stop.clone());
+                let callers = store.direct.callers.clone();
+                let listener = Listener::Tcp(listener);
+                let world = Arc::clone(&self.world);
+                let stop = self.stop.clone();
                 let serving = serve_direct(
                     relay.into(),
                     (callers, Arc::clone(&self.revocations), &own.id),
@@ -153,8 +155,8 @@ impl DirectCalls {
         address: &str,
         store: &RemoteStore,
     ) -> (String, Arc<DirectRoute>, DropGuard) {
-        let (revocations, own) =
-            (Arc::clone(&self.revocations), store.direct.callers.workload.clone());
+        let revocations = Arc::clone(&self.revocations);
+        let own = store.direct.callers.workload.clone();
         let callee = process.to_owned();
         let tls = store.direct.client.until(move |chain| {
             // On Kubernetes, the address of a pod that is gone passes to a pod of any namespace.
@@ -168,7 +170,8 @@ impl DirectCalls {
         });
         let (host, port) = host_and_port(address);
         let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));
-        let (refused_sockets, world) = (Arc::clone(&self.refused_sockets), Arc::clone(&self.world));
+        let refused_sockets = Arc::clone(&self.refused_sockets);
+        let world = Arc::clone(&self.world);
         let probing = keep_probing(Arc::clone(&route), process.to_owned(), refused_sockets, world);
         let removed = self.stop.child_token();
         let until_removed = removed.clone().run_until_cancelled_owned(Box::pin(probing));

@@ -120,8 +120,8 @@ impl Members {
     /// Reconciles after every change, until `stop`.
     pub(super) async fn follow(mut self, stop: CancellationToken) {
         let mut watch = self.registry.watch();
-        let (changed, refused_sockets) =
-            (Arc::clone(&self.changed), Arc::clone(&self.refused_sockets));
+        let changed = Arc::clone(&self.changed);
+        let refused_sockets = Arc::clone(&self.refused_sockets);
         let mut pauses = BACKOFF;
         let mut changes = self.node.upgrade().and_then(|node| node.engines.changes());
         let mut once_more: Option<BoxFuture<'static, ()>> = None;
@@ -311,7 +311,8 @@ impl Members {
             self.direct.follow(&processes, store);
         }
         let mut channels = HashMap::new();
-        let (mut apps, mut runtimes) = (Vec::new(), HashMap::new());
+        let mut apps = Vec::new();
+        let mut runtimes = HashMap::new();
         for RegisteredProcess { instance, apps: hosted, .. } in &processes {
             let mut channel_to = |namespace: &str, app: &str, protocol: &str| {
                 let known = ChannelKey {
@@ -359,7 +360,8 @@ impl Members {
     ) -> Option<Arc<AppChannel>> {
         let protocol = protocol.parse().ok()?;
         let socket = self.sockets.http_of(process).ok()?;
-        let (refused_sockets, name) = (Arc::clone(&self.refused_sockets), process.clone());
+        let refused_sockets = Arc::clone(&self.refused_sockets);
+        let name = process.clone();
         let suspicion = match is_registered {
             true => self.heartbeats.suspicion_of(process),
             false => Arc::new(AtomicBool::new(true)),

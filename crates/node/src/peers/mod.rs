@@ -154,8 +154,8 @@ impl PeerProcesses {
         host: &StoreHost,
         engine_world: &Arc<dyn World>,
     ) -> Result<Arc<Shared>, ShareError> {
-        let (refused_sockets, world) =
-            (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
+        let refused_sockets = Arc::clone(self.heartbeats.refused_sockets());
+        let world = Arc::clone(&self.world);
         let store = Box::pin(RemoteStore::open(
             host,
             self.home.pod.as_ref(),
@@ -175,8 +175,8 @@ impl PeerProcesses {
         if self.sockets.remote().is_none()
             && let Ok(Some(file)) = ClusterFile::read(&self.data)
         {
-            let (refused_sockets, world) =
-                (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
+            let refused_sockets = Arc::clone(self.heartbeats.refused_sockets());
+            let world = Arc::clone(&self.world);
             // While the secret changes, the process that holds the folder may not have been restarted yet.
             let credentials = settings.credentials().unwrap_or_else(|| file.credentials());
             match RemoteStore::of_node(
@@ -280,7 +280,8 @@ impl PeerProcesses {
         self.subscriptions.set_store(space.clone());
         node.directory.expect_peer_instances();
         if let Some(store) = self.sockets.remote().cloned() {
-            let (directory, stop) = (Arc::clone(&node.directory), self.stop.clone());
+            let directory = Arc::clone(&node.directory);
+            let stop = self.stop.clone();
             self.spawn("refusals of the store", async move {
                 stop.run_until_cancelled(store.report_refusals(&directory)).await;
             });
@@ -420,8 +421,10 @@ pub(crate) fn serve_http(
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send + 'static + use<> {
     let relay = Arc::new(Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker)));
-    let (world, drain) = (Arc::clone(&node.world), node.settings.grace);
-    let (node, permits) = (Arc::downgrade(node), Arc::new(Semaphore::new(UPGRADED_MAX)));
+    let world = Arc::clone(&node.world);
+    let drain = node.settings.grace;
+    let node = Arc::downgrade(node);
+    let permits = Arc::new(Semaphore::new(UPGRADED_MAX));
     let own = nix::unistd::geteuid().as_raw();
     let upgrades: Upgrades = Arc::new(move |protocol| {
         let serve = match protocol {
@@ -437,7 +440,8 @@ pub(crate) fn serve_http(
         };
         let permit = Arc::clone(&permits).try_acquire_owned();
         let permit = permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
-        let (node, stop) = (node.clone(), stop.clone());
+        let node = node.clone();
+        let stop = stop.clone();
         Ok(Box::new(move |stream: UnixStream| {
             Box::pin(async move {
                 let _permit = permit;

@@ -117,7 +117,8 @@ impl Incoming {
                 return std::future::pending().await;
             }
             let record = async {
-                let (confirmed, length) = (from.read_u64().await?, from.read_u32().await?);
+                let confirmed = from.read_u64().await?;
+                let length = from.read_u32().await?;
                 let mut data = match length as usize {
                     _ if length == END => return Ok(None),
                     length @ ..=RECORD_BYTES_MAX => vec![0; length],
@@ -143,7 +144,8 @@ impl Outgoing {
         world: &dyn World,
     ) -> io::Result<()> {
         // How many of the unconfirmed bytes this connection has carried.
-        let (mut sent, mut has_ended) = (0_usize, false);
+        let mut sent = 0_usize;
+        let mut has_ended = false;
         loop {
             let Progress { received, confirmed } = *progress.borrow();
             sent = sent.saturating_sub(self.confirm(confirmed)?);
@@ -201,7 +203,8 @@ mod tests {
 
     /// Sends `bytes`, and expects the same.
     async fn exchange(stream: &mut DuplexStream, bytes: &[u8]) {
-        let ((mut from, mut to), mut received) = (split(stream), vec![0; bytes.len()]);
+        let (mut from, mut to) = split(stream);
+        let mut received = vec![0; bytes.len()];
         tokio::try_join!(to.write_all(bytes), from.read_exact(&mut received)).unwrap();
         assert!(received == bytes);
     }
@@ -209,7 +212,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_was_given_up_while_it_was_broken_delivers_no_more() {
         let world = SimWorld::new(7);
-        let ((mut north, mut one), (mut south, mut other)) = (Resumable::new(), Resumable::new());
+        let (mut north, mut one) = Resumable::new();
+        let (mut south, mut other) = Resumable::new();
         let mut connect = async || {
             let (near, far) = duplex(5_000);
             tokio::join!(north.carry(near, &*world), south.carry(far, &*world))
@@ -230,7 +234,8 @@ mod tests {
     async fn every_byte_arrives_once_over_connections_that_break_or_fall_silent() {
         let world = SimWorld::new(7);
         let bytes: Vec<u8> = (0..=250).cycle().take(UNCONFIRMED_BYTES_MAX * 3 / 2).collect();
-        let ((mut north, mut one), (mut south, mut other)) = (Resumable::new(), Resumable::new());
+        let (mut north, mut one) = Resumable::new();
+        let (mut south, mut other) = Resumable::new();
         let users = async {
             tokio::join!(exchange(&mut one, &bytes), exchange(&mut other, &bytes));
             world.sleep(Duration::from_secs(60)).await;
@@ -242,10 +247,11 @@ mod tests {
         };
         let network = async {
             for connection in 0.. {
-                let ((near, left), (far, right)) = (duplex(5_000), duplex(5_000));
+                let (near, left) = duplex(5_000);
+                let (far, right) = duplex(5_000);
                 let relay = async {
-                    let ((left_in, mut left_out), (mut right_in, mut right_out)) =
-                        (split(left), split(right));
+                    let (left_in, mut left_out) = split(left);
+                    let (mut right_in, mut right_out) = split(right);
                     let limit = if connection < 40 { world.random() % 200_000 } else { u64::MAX };
                     let mut left_in = left_in.take(limit);
                     tokio::select! {

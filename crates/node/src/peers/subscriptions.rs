@@ -108,8 +108,9 @@ impl Subscriptions {
         number: u64,
         first: Box<dyn Connection>,
     ) -> DuplexStream {
-        let ((mut end, stream), this, process) =
-            (Resumable::new(), self.clone(), process.to_owned());
+        let (mut end, stream) = Resumable::new();
+        let this = self.clone();
+        let process = process.to_owned();
         let carrying = async move {
             let mut next = Some(first);
             while let Some(connection) = next
@@ -151,7 +152,8 @@ impl Subscriptions {
             return known.send(connection).await.map_err(io::Error::other);
         }
         if is_new {
-            let ((end, stream), (give, take)) = (Resumable::new(), mpsc::channel(1));
+            let (end, stream) = Resumable::new();
+            let (give, take) = mpsc::channel(1);
             self.served().insert(number, give);
             tokio::join!(serve(stream), self.keep_serving(process, end, connection, take));
             self.served().remove(&number);

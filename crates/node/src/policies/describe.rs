@@ -77,14 +77,16 @@ pub(super) fn fallback(settings: &FallbackSettings) -> String {
     }
     let methods = if settings.all_methods { "all methods" } else { "safe methods" };
     if !settings.steps.is_empty() {
-        let (codes, steps) = (ranges(&settings.statuses), steps(&settings.steps));
+        let codes = ranges(&settings.statuses);
+        let steps = steps(&settings.steps);
         description.push(format!("after no answer or HTTP {codes}, of {methods}: {steps}"));
     }
     let GrpcFallback { steps: grpc_steps, statuses, safe } = &settings.grpc;
     let methods = if settings.all_methods { "all methods".to_owned() } else { safe.join(", ") };
     if !grpc_steps.is_empty() && !methods.is_empty() {
         let and = if settings.steps.is_empty() { "" } else { "and " };
-        let (codes, steps) = (ranges(statuses), steps(grpc_steps));
+        let codes = ranges(statuses);
+        let steps = steps(grpc_steps);
         description.push(format!("{and}after no answer or gRPC {codes}, of {methods}: {steps}"));
     }
     description.join(" ")

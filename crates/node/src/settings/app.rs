@@ -106,7 +106,8 @@ impl AppSettings {
         let wrong = |key: &str, why: String| {
             Failure::new("OUTR-0001", Exit::Usage, why).at(layers.origin(key))
         };
-        let (key, given) = ("gateway.listen", layers.text("gateway.listen").unwrap_or_default());
+        let key = "gateway.listen";
+        let given = layers.text("gateway.listen").unwrap_or_default();
         let listen = given
             .parse()
             .ok()

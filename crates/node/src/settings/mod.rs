@@ -199,7 +199,8 @@ impl Layers {
 
     /// The port `key` as a port to listen on.
     pub(crate) fn served_port(&self, key: &str) -> Port {
-        let (number, explicit) = (self.port(key).unwrap_or_default(), self.is_set(key));
+        let number = self.port(key).unwrap_or_default();
+        let explicit = self.is_set(key);
         Port { number, explicit, flag: row(key).flag }
     }
 

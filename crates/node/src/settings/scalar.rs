@@ -65,7 +65,8 @@ impl Setting {
                 _ => Err("a port is at most 65535".to_owned()),
             },
             ValueType::Seconds | ValueType::Millis => {
-                let (time, bounds) = (self.duration(text)?, self.bounds);
+                let time = self.duration(text)?;
+                let bounds = self.bounds;
                 let Some((least, most)) = bounds else { return Ok(()) };
                 let within = self.duration(least)? <= time && time <= self.duration(most)?;
                 within.then_some(()).ok_or_else(|| format!("it must be between {least} and {most}"))
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn durations() {
-        let (seconds, millis) = (row("shutdown.grace"), row("app.health.timeout"));
+        let seconds = row("shutdown.grace");
+        let millis = row("app.health.timeout");
         assert_eq!(seconds.duration("5"), Ok(Duration::from_secs(5)));
         assert_eq!(millis.duration("5"), Ok(Duration::from_millis(5)));
         assert_eq!(millis.duration("1m30s"), Ok(Duration::from_secs(90)));

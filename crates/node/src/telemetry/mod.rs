@@ -94,7 +94,8 @@ impl Exporter {
         let senders = targets.iter().cloned().map(|target| Sender::new(target, world, outbound));
         let senders = senders.map(|sender| Ok((sender?, false))).collect::<Result<_, Failure>>()?;
         let (queue, spans) = mpsc::channel(QUEUE_SPANS_MAX);
-        let (dropped, done) = (Arc::new(AtomicU64::new(0)), CancellationToken::new());
+        let dropped = Arc::new(AtomicU64::new(0));
+        let done = CancellationToken::new();
         let task = Task { senders, world: Arc::clone(world), dropped: Arc::clone(&dropped) };
         let ended = done.clone().drop_guard();
         let run = async move {

@@ -192,7 +192,8 @@ fn converted(span: FinishedSpan) -> SpanData {
 
 fn context(context: &TraceContext, remote: bool) -> SpanContext {
     let flags = if context.sampled { TraceFlags::SAMPLED } else { TraceFlags::NOT_SAMPLED };
-    let (trace, span) = (TraceId::from(context.trace_id), SpanId::from(context.span_id));
+    let trace = TraceId::from(context.trace_id);
+    let span = SpanId::from(context.span_id);
     SpanContext::new(trace, span, flags, remote, TraceState::NONE)
 }
 

@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn by_variables() {
         const AT: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://x:4318/");
-        let (nothing, configured) = (Tracing::default(), otel("h:4317", None));
+        let nothing = Tracing::default();
+        let configured = otel("h:4317", None);
         let cases: [(Variables, &[&str]); 10] = [
             (&[], &[]),
             (&[AT], &["grpc http://x:4318/"]),

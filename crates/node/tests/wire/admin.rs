@@ -60,7 +60,8 @@ async fn node(token: &str, options: NodeOptions) -> Node {
 
 /// Sends a request, given as method and path.
 async fn call(node: &Node, request: &'static str, token: Option<&'static str>) -> Response {
-    let (port, (method, path)) = (node.http, request.trim().split_once(' ').unwrap());
+    let port = node.http;
+    let (method, path) = request.trim().split_once(' ').unwrap();
     let headers = Vec::from_iter(token.map(|token| (names::ADMIN_TOKEN, token)));
     let sending = move || send(port, method, path, &headers, b"").unwrap();
     tokio::task::spawn_blocking(sending).await.unwrap()
@@ -119,7 +120,8 @@ async fn over_grpc_another_apps_instance_is_changed_only_with_the_token_or_by_it
     };
     assert_eq!(pause("other", "wrong").await, Some(Code::PermissionDenied));
     assert_eq!((pause("compat", "").await, pause("other", "right").await), (None, None));
-    let (instance_id, name) = ("a".to_owned(), "go".to_owned());
+    let instance_id = "a".to_owned();
+    let name = "go".to_owned();
     let event = pb::RaiseEventRequest { instance_id, name, input: None, router: router("other") };
     client.clone().raise_event(event).await.unwrap();
 

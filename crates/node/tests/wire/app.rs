@@ -68,7 +68,8 @@ impl App {
         let (seen, requests) = mpsc::channel(1024);
         let (release, open) = watch::channel(false);
         let handler = move |request: Request<Incoming>| {
-            let (seen, open) = (seen.clone(), open.clone());
+            let seen = seen.clone();
+            let open = open.clone();
             async move { echo(request, subscriptions, &seen, open).await }
         };
         let (port, task) = serve(world, handler).await;
@@ -81,7 +82,8 @@ impl App {
         let callback = AppCallbackServer::new(Callback { seen: seen.clone() });
         let health = AppCallbackHealthCheckServer::new(Healthy);
         let handler = move |request: Request<Incoming>| {
-            let (mut callback, mut health) = (callback.clone(), health.clone());
+            let mut callback = callback.clone();
+            let mut health = health.clone();
             let seen = seen.clone();
             async move {
                 let path = request.uri().path().to_owned();

@@ -22,7 +22,8 @@ use std::{
 #[expect(clippy::disallowed_methods, reason = "apps are processes of their own")]
 fn app(status_for: impl Fn(&str) -> u16 + Send + Sync + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, status_for) = (listener.local_addr().unwrap().port(), Arc::new(status_for));
+    let port = listener.local_addr().unwrap().port();
+    let status_for = Arc::new(status_for);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let status_for = Arc::clone(&status_for);
@@ -87,7 +88,8 @@ async fn attempts_do_not_multiply_where_apps_pass_on_the_trace_and_nothing_else(
         let path = "/v1.0/invoke/stock/method/count";
         send(*port.get().unwrap(), "GET", path, &headers, b"").unwrap().status
     });
-    let (stock, shop) = (runtime("stock", Some(stock)).await, runtime("shop", Some(shop)).await);
+    let stock = runtime("stock", Some(stock)).await;
+    let shop = runtime("shop", Some(shop)).await;
     let web = runtime("web", None).await;
     sidecar_port.set(shop.http).unwrap();
     let found = |at: &Node, app: &Node, id| {

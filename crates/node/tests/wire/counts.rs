@@ -44,7 +44,8 @@ async fn a_broken_body_and_a_failure_in_trailers_count_as_failed() {
     };
     let (port, _task) = serve(&world(), app).await;
     let options = NodeOptions { app: Some((port, AppProtocol::H2c)), ..NodeOptions::default() };
-    let (node, failures) = (Node::start(options).await, Arc::<Failures>::default());
+    let node = Node::start(options).await;
+    let failures = Arc::<Failures>::default();
     node.host.metrics.observe_with(Arc::clone(&failures) as _);
     for end in ["0", "5", "13", "break"] {
         let request = Request::get(format!("/v1.0/invoke/compat/method/{end}")).header("host", "h");
@@ -70,7 +71,8 @@ async fn a_caller_that_wants_only_the_status_causes_no_failure() {
     };
     let (port, _task) = serve(&world(), app).await;
     let options = NodeOptions { app: Some((port, AppProtocol::H2c)), ..NodeOptions::default() };
-    let (node, failures) = (Node::start(options).await, Arc::<Failures>::default());
+    let node = Node::start(options).await;
+    let failures = Arc::<Failures>::default();
     node.host.metrics.observe_with(Arc::clone(&failures) as _);
     for waits in [false, true] {
         let request = Request::get("/v1.0/invoke/compat/method/m").header("host", "h");
@@ -86,7 +88,8 @@ async fn a_caller_that_wants_only_the_status_causes_no_failure() {
 
 #[tokio::test]
 async fn a_request_for_an_unknown_component_counts_as_failed() {
-    let (node, failures) = (Node::start(NodeOptions::default()).await, Arc::<Failures>::default());
+    let node = Node::start(NodeOptions::default()).await;
+    let failures = Arc::<Failures>::default();
     node.host.metrics.observe_with(Arc::clone(&failures) as _);
     for (path, json) in
         [("state/x", "[]"), ("publish/x/t", "1"), ("bindings/x", r#"{"operation": "get"}"#)]

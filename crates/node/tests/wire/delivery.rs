@@ -195,7 +195,8 @@ async fn a_stream_gets_its_events_in_publish_order() {
         content_type: "text/plain".to_owned(),
         ..Default::default()
     });
-    let (pubsub_name, topic) = ("pubsub".to_owned(), "orders".to_owned());
+    let pubsub_name = "pubsub".to_owned();
+    let topic = "orders".to_owned();
     let bulk = pb::BulkPublishRequest {
         pubsub_name,
         topic,

@@ -34,7 +34,8 @@ fn use_key(node: &Node, name: &str) -> AnyStore {
 }
 
 async fn call(node: &Node, method: &'static str, path: &str, body: Value) -> Response {
-    let (port, path) = (node.http, format!("/v1.0/state/statestore{path}"));
+    let port = node.http;
+    let path = format!("/v1.0/state/statestore{path}");
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let sending = move || send(port, method, &path, &[], body.as_bytes()).unwrap();
     tokio::task::spawn_blocking(sending).await.unwrap()
@@ -81,7 +82,8 @@ async fn every_write_encrypts_and_every_read_decrypts_or_fails() {
         let bulk = call(&node, "POST", "/bulk", json!({ "keys": keys })).await.json();
         assert_eq!((&bulk[0]["data"], bulk[1].get("data")), (&json!(0), None));
         assert!(bulk[1]["error"].as_str().unwrap().starts_with("ERR_STATE_DECRYPT"), "{bulk}");
-        let (store_name, keys) = (store_name(), keys.to_vec());
+        let store_name = store_name();
+        let keys = keys.to_vec();
         let bulk = pb::GetBulkStateRequest { store_name, keys, ..Default::default() };
         let item = &grpc.get_bulk_state(bulk).await.unwrap().into_inner().items[1];
         assert!(item.data.is_empty() && item.error.starts_with("ERR_STATE_DECRYPT"), "{item:?}");

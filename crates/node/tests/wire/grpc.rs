@@ -46,7 +46,8 @@ async fn save(
 }
 
 async fn get(client: &mut DaprClient<Channel>, key: &str) -> pb::GetStateResponse {
-    let (store_name, key) = ("statestore".to_owned(), key.to_owned());
+    let store_name = "statestore".to_owned();
+    let key = key.to_owned();
     let request = pb::GetStateRequest { store_name, key, ..pb::GetStateRequest::default() };
     client.get_state(request).await.unwrap().into_inner()
 }
@@ -311,7 +312,8 @@ async fn every_call_ends_without_a_client_deadline() {
         NodeOptions { settings, app: Some((app.port, app.protocol)), ..NodeOptions::default() }
     };
     let over_http = |node: &Node, method: &str| {
-        let (port, path) = (node.http, format!("/v1.0/invoke/compat/method/{method}"));
+        let port = node.http;
+        let path = format!("/v1.0/invoke/compat/method/{method}");
         async move {
             let sending = tokio::task::spawn_blocking(move || send(port, "GET", &path, &[], b""));
             sending.await.unwrap().unwrap().status

@@ -85,13 +85,15 @@ impl PeerCredentials for TestCredentials {
 
 impl Hosts {
     async fn new(world: &Arc<SimWorld>, app: &App) -> Self {
-        let (world, protocol) = (world.clone(), app.protocol);
+        let world = world.clone();
+        let protocol = app.protocol;
         let space = Space::new(Memory::new(world.clone()), world.clone());
         let seal = SealKey::new().unwrap();
         let authority = Authority::new(space, seal, AuthoritySettings::default());
         authority.init("public").await.unwrap();
         let directory = Directory::new();
-        let (mut apps, mut registrations) = (Vec::new(), Vec::new());
+        let mut apps = Vec::new();
+        let mut registrations = Vec::new();
         for name in ["b", "other"] {
             let own = authority.issue("", name).await.unwrap();
             apps.push(Workload::new(own, world.clone()).unwrap());
@@ -252,7 +254,8 @@ async fn the_access_list_checks_the_authenticated_caller() {
 /// The runtime itself responds, regardless of the app's access list, and reports its own time.
 #[tokio::test]
 async fn a_host_reports_its_apps_protocol_and_its_clock() {
-    let (here, there) = (SimWorld::new(7), SimWorld::new(8));
+    let here = SimWorld::new(7);
+    let there = SimWorld::new(8);
     there.jump_wall(-90_000);
     let app = App::http(&(there.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&there, &app).await;
@@ -339,8 +342,8 @@ async fn a_grpc_invocation_is_checked_by_the_method_in_its_message() {
     assert_eq!(send(message("open/../closed")).await, "invalid");
     let mut compressed = message("open");
     compressed[0] = 1;
-    let (short, two) =
-        (message("open")[..4].to_vec(), [message("open"), message("closed")].concat());
+    let short = message("open")[..4].to_vec();
+    let two = [message("open"), message("closed")].concat();
     for bad in [compressed, short, two, Vec::new(), b"\0\0\0\0\x02\xff\xff".to_vec()] {
         assert_eq!(send(bad).await, "invalid");
     }
@@ -391,7 +394,8 @@ async fn the_certificate_of_a_named_host_is_not_for_calls() {
     let app = App::http(&(world.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&world, &app).await;
     let (token, _) = hosts.authority.host_token("south", Duration::from_secs(600)).await.unwrap();
-    let (key, (namespace, app_id)) = (KeyRequest::new().unwrap(), STORE);
+    let key = KeyRequest::new().unwrap();
+    let (namespace, app_id) = STORE;
     let request = EnrolRequest {
         secret: token.secret().to_vec(),
         key_request: key.request().to_vec(),

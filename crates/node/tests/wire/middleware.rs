@@ -35,7 +35,8 @@ struct Signer(EncodingKey, &'static str);
 
 impl Signer {
     fn new(id: &'static str) -> Self {
-        let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let key = EcdsaKeyPair::generate_pkcs8(kind, &random).unwrap();
         Self(EncodingKey::from_ec_der(key.as_ref()), id)
     }
@@ -56,9 +57,11 @@ impl Provider {
     async fn start() -> Self {
         let keys = Arc::<Mutex<Value>>::default();
         let requests = Arc::<Mutex<Vec<String>>>::default();
-        let (key_set, seen) = (Arc::clone(&keys), Arc::clone(&requests));
+        let key_set = Arc::clone(&keys);
+        let seen = Arc::clone(&requests);
         let handler = move |request: Request<Incoming>| {
-            let (key_set, seen) = (Arc::clone(&key_set), Arc::clone(&seen));
+            let key_set = Arc::clone(&key_set);
+            let seen = Arc::clone(&seen);
             async move {
                 let host = request.headers()["host"].to_str().unwrap().to_owned();
                 let path = request.uri().path().to_owned();
@@ -67,8 +70,8 @@ impl Provider {
                 seen.lock().unwrap().push(format!("{path} {}", String::from_utf8_lossy(&body)));
                 let (status, response) = match &*path {
                     "/.well-known/openid-configuration" => {
-                        let (issuer, keys) =
-                            (format!("http://{host}"), format!("http://{host}/keys"));
+                        let issuer = format!("http://{host}");
+                        let keys = format!("http://{host}/keys");
                         (200, json!({ "issuer": issuer, "jwks_uri": keys }))
                     }
                     "/keys" => (200, key_set.lock().unwrap().clone()),
@@ -113,7 +116,8 @@ async fn call_api(port: u16, path: &'static str, token: &str) -> Response {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bearer_admits_only_tokens_of_the_issuer() {
     const STATE: &str = "/v1.0/state/statestore/a";
-    let (provider, node) = (Provider::start().await, Node::start(NodeOptions::default()).await);
+    let provider = Provider::start().await;
+    let node = Node::start(NodeOptions::default()).await;
     let issuer = provider.url("");
     let settings = [("issuerURL", &*issuer), ("clientID", "shop")];
     set_pipelines(&node, build_pipeline(&node, "bearer", &settings), None);
@@ -152,7 +156,8 @@ async fn bearer_admits_only_tokens_of_the_issuer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_app_pipeline_adds_tokens_and_filters_calls() {
-    let (provider, mut app) = (Provider::start().await, App::http(&world(), "").await);
+    let provider = Provider::start().await;
+    let mut app = App::http(&world(), "").await;
     let node =
         Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
             .await;

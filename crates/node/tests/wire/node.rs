@@ -84,7 +84,8 @@ impl Node {
         let registration =
             app.as_ref().map(|channel| directory.register(app_id, "", Arc::clone(channel)));
         let metrics = Metrics::new(None, "0.0.0-test");
-        let (spans, shutdowns) = (Arc::<Spans>::default(), Arc::<Mutex<Vec<_>>>::default());
+        let spans = Arc::<Spans>::default();
+        let shutdowns = Arc::<Mutex<Vec<_>>>::default();
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
         let seen = Arc::clone(&shutdowns);
         let host = Host::new(HostParts {

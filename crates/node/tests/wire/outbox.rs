@@ -102,7 +102,8 @@ async fn node(
         streams: Default::default(),
         deduplication_window: Duration::from_secs(60),
     };
-    let (mut store, mut publisher) = (AnyStore::Embedded(embedded.clone()), None);
+    let mut store = AnyStore::Embedded(embedded.clone());
+    let mut publisher = None;
     let encryption = Encryption {
         primary: EncryptionKey::from_hex("key", &"a".repeat(32)).filter(|_| is_encrypted),
         is_external: external == External::State,
@@ -141,7 +142,8 @@ async fn node(
 }
 
 async fn transact(node: &Node, operations: Value) -> Response {
-    let (port, body) = (node.http, json!({ "operations": operations }).to_string());
+    let port = node.http;
+    let body = json!({ "operations": operations }).to_string();
     let path = "/v1.0/state/statestore/transaction";
     let sent = move || send(port, "POST", path, &[], body.as_bytes()).unwrap();
     tokio::task::spawn_blocking(sent).await.unwrap()

@@ -15,7 +15,8 @@ async fn call_api(
     headers: &'static [(&'static str, &'static str)],
     body: impl Into<Vec<u8>>,
 ) -> Response {
-    let (port, body) = (node.http, body.into());
+    let port = node.http;
+    let body = body.into();
     let sent = move || send(port, method, path, headers, &body).unwrap();
     tokio::task::spawn_blocking(sent).await.unwrap()
 }

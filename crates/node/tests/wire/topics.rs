@@ -28,7 +28,8 @@ impl Consumer for Picky {
 }
 
 async fn call_api(node: &Node, method: &'static str, path: &str, body: Value) -> Response {
-    let (port, path) = (node.http, format!("/v1.0-alpha1/{path}"));
+    let port = node.http;
+    let path = format!("/v1.0-alpha1/{path}");
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let sent = move || send(port, method, &path, &[], body.as_bytes()).unwrap();
     tokio::task::spawn_blocking(sent).await.unwrap()
@@ -200,7 +201,8 @@ async fn a_transaction_with_a_known_inbox_id_is_not_repeated() {
         (response.status, response.header("outrigger-already-done").map(str::to_owned))
     };
     let read = async |key: &'static str| {
-        let (port, path) = (node.http, format!("/v1.0/state/statestore/{key}"));
+        let port = node.http;
+        let path = format!("/v1.0/state/statestore/{key}");
         let sent = move || send(port, "GET", &path, &[], b"").unwrap();
         tokio::task::spawn_blocking(sent).await.unwrap().text()
     };

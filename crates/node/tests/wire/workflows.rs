@@ -110,7 +110,8 @@ impl Worker {
         &mut self,
         parent_trace_context: Option<pb::TraceContext>,
     ) -> (pb::ActivityRequest, pb::WorkflowState) {
-        let (mut client, instance_id) = (self.client.clone(), "a".to_owned());
+        let mut client = self.client.clone();
+        let instance_id = "a".to_owned();
         let start = pb::CreateInstanceRequest {
             instance_id: instance_id.clone(),
             name: "order".to_owned(),
@@ -132,11 +133,13 @@ impl Worker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workflow_continues_the_trace_in_its_start_request_and_is_counted() {
-    let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+    let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let span = "00f067aa0ba902b7";
     let whole = format!("00-{trace}-{span}-01");
     for (trace_parent, span_id) in [(trace, span), (&whole, "")] {
         let node = Node::start(NodeOptions::default()).await;
-        let (trace_parent, span_id) = (trace_parent.to_owned(), span_id.to_owned());
+        let trace_parent = trace_parent.to_owned();
+        let span_id = span_id.to_owned();
         let given = pb::TraceContext { trace_parent, span_id, trace_state: Some("a=b".to_owned()) };
         let (request, state) = Worker::connect(&node).await.order(Some(given)).await;
         assert_eq!(state.version.as_deref(), Some("v2"));
@@ -167,8 +170,8 @@ async fn a_workflow_continues_the_trace_in_its_start_request_and_is_counted() {
             ("activity_execution_count", r#"activity_name="charge",status="success""#, 1),
             ("activity_payload_size_ratio_count", r#"activity_name="charge""#, 1),
         ] {
-            let (head, tail) =
-                (format!("dapr_runtime_workflow_{family}{{"), format!("{labels}}} {count}"));
+            let head = format!("dapr_runtime_workflow_{family}{{");
+            let tail = format!("{labels}}} {count}");
             assert!(
                 text.lines().any(|line| line.starts_with(&head) && line.ends_with(&tail)),
                 "{family}: {text}"
@@ -182,7 +185,8 @@ async fn the_input_of_a_rerun_keeps_every_digit() {
     let node = Node::start(NodeOptions::default()).await;
     let mut worker = Worker::connect(&node).await;
     worker.order(None).await;
-    let (port, input) = (node.http, "[1234567890123456789,1234567890123456789012345,0.10]");
+    let port = node.http;
+    let input = "[1234567890123456789,1234567890123456789012345,0.10]";
     let body = format!(r#"{{"event":0,"input":{input}}}"#);
     let path = "/v1.0-alpha1/workflows/dapr/a/rerun";
     let rerun = move || send(port, "POST", path, &[], body.as_bytes()).unwrap();

@@ -40,7 +40,8 @@ pub(super) fn normalise(name: ProgramName, arguments: Vec<OsString>) -> Vec<OsSt
 
 /// Splits the words of `dapr run` into its flags, in any position, and the rest, which is the app's command.
 fn split_flags(words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
-    let (mut flags, mut command) = (Vec::new(), Vec::new());
+    let mut flags = Vec::new();
+    let mut command = Vec::new();
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
         match word.to_str().and_then(takes_value) {

@@ -88,7 +88,8 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
     | ClusterCommand::Rejoin(common)
     | ClusterCommand::Remove { common, .. }
     | ClusterCommand::Recover { common, .. }) = &subcommand;
-    let (folder, format) = (common.data.folder(&context)?, common.output.format());
+    let folder = common.data.folder(&context)?;
+    let format = common.output.format();
     let file = ClusterFile::read(&folder).map_err(failed)?.ok_or_else(|| {
         Failure::new("OUTR-0022", Exit::NotFound, format!("{} is not a node of a cluster", folder.display()))
             .help("a new node counts only once it has reached the others; until then its log says `waiting for the cluster`")
@@ -120,7 +121,8 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         },
         _ => return show(&survey, &file, format),
     };
-    let (client, world) = (file.client(context.world.clone()).map_err(failed)?, &*context.world);
+    let client = file.client(context.world.clone()).map_err(failed)?;
+    let world = &*context.world;
     let done = raft::command(&client, survey.leader().ok_or_else(no_leader)?, command);
     within(world, Deadline::after(world, COMMAND_TIMEOUT), done)
         .await
@@ -167,7 +169,8 @@ async fn token(
     let key = HostKey::issue(&file.secret.0, &host.subject(), host.expires).map_err(failed)?;
     let token = cluster::host_token(&key);
     if format == OutputFormat::Table {
-        let (until, nodes) = (output::time(host.expires.0), file.addresses().join(","));
+        let until = output::time(host.expires.0);
+        let nodes = file.addresses().join(",");
         output::note(&format!(
             "for {name}, until {until}: OUTRIGGER_CLUSTER_SECRET=TOKEN outrigger run --store outrigger://{nodes} -- COMMAND"
         ));
@@ -246,7 +249,8 @@ fn recover(
     ClusterFile { cluster: None, nodes: vec![file.address.clone()], ..file }
         .write(folder)
         .map_err(failed)?;
-    let (revision, time) = (last.revision, output::time(last.time.0));
+    let revision = last.revision;
+    let time = output::time(last.time.0);
     let message = format!(
         "this node is a cluster of its own, with all commits up to revision {revision}, {time}; start it, and let new nodes join"
     );

@@ -250,8 +250,8 @@ async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding
         Ok(replication) => replication,
         Err(failure) => return findings.push(failed(group, "the database answers", failure)),
     };
-    let (check, hint) =
-        ("a synchronous standby is connected", standby.warning().unwrap_or_default());
+    let check = "a synchronous standby is connected";
+    let hint = standby.warning().unwrap_or_default();
     findings.push(match standby {
         Standby::Disconnected => failed(group, check, hint),
         Standby::Synchronous | Standby::NotRequired => warn_if_hint(group, check, hint),
@@ -287,10 +287,8 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
         ("metrics", app.ports.metrics.as_ref()),
     ];
     for (what, port) in wanted.into_iter().filter_map(|(what, port)| Some((what, port?))) {
-        let (check, taken) = (
-            format!("port {} is free ({what})", port.number),
-            format!("port {} is taken ({what})", port.number),
-        );
+        let check = format!("port {} is free ({what})", port.number);
+        let taken = format!("port {} is taken ({what})", port.number);
         match bind(&app.ports.addresses, port, WhenTaken::Fail, &ReservedPorts::default()) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {

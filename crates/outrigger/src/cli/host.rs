@@ -122,7 +122,8 @@ pub(super) async fn with_list<T>(
 
 /// The JSON output of a command that has made `token` for `host`.
 pub(super) fn issued(token: &str, host: &HostCredential) -> Value {
-    let (id, expires) = (format!("{:016x}", host.id), output::time(host.expires.0));
+    let id = format!("{:016x}", host.id);
+    let expires = output::time(host.expires.0);
     json!({ "token": token, "host": host.name, "id": id, "expires": expires })
 }
 

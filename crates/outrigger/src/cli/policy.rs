@@ -105,9 +105,10 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         PolicyCommand::StopFaults(live) => (Some("stop-faults"), live),
         PolicyCommand::ClearCache(live) => (Some("clear-cache"), live),
     };
-    let (clients, what) =
-        (live.runtime.clients(&context)?, format!("the policy of {}", live.target));
-    let (mut rows, mut failure) = (Vec::new(), None);
+    let clients = live.runtime.clients(&context)?;
+    let what = format!("the policy of {}", live.target);
+    let mut rows = Vec::new();
+    let mut failure = None;
     for (client, number) in clients.iter().zip(1..) {
         let reply = match action {
             None => GetPolicy::call(client, [&live.target]).send(&what).await,

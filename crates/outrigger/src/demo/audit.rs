@@ -68,7 +68,8 @@ impl AuditReport {
         line(self.lost.is_empty(), format!("orders lost: {}", self.lost.len()));
         let unfinished = self.unfinished.len();
         line(unfinished == 0, format!("accepted but neither shipped nor cancelled: {unfinished}"));
-        let (cancelled, not_undone) = (self.cancelled, self.not_undone);
+        let cancelled = self.cancelled;
+        let not_undone = self.not_undone;
         let message =
             format!("cancelled, the card had expired: {cancelled}, not undone: {not_undone}");
         line(not_undone == 0, message);
@@ -176,8 +177,8 @@ mod tests {
 
     #[test]
     fn an_accepted_order_must_be_stored_with_its_expected_status() {
-        let (shipped, cancelled) =
-            (json!({ "status": "shipped" }), json!({ "status": "cancelled" }));
+        let shipped = json!({ "status": "shipped" });
+        let cancelled = json!({ "status": "cancelled" });
         let mut report = AuditReport::default();
         check_order(&mut report, "1", &order(true, true), Some(&shipped));
         check_order(&mut report, "2", &order(false, true), None);

@@ -181,7 +181,8 @@ async fn plant_trouble(dapr: &web::Dapr) -> Result<()> {
 
 /// Waits until every accepted order has reached its final status, or none has for [`SETTLE_MAX`].
 async fn settle(load: &Load, screen: &mut Screen, world: &dyn World) {
-    let (mut ended, mut limit) = (0, world.mono().plus(SETTLE_MAX));
+    let mut ended = 0;
+    let mut limit = world.mono().plus(SETTLE_MAX);
     while world.mono() < limit && !load.settled() {
         let stats = load.stats();
         if stats.shipped + stats.cancelled > ended {

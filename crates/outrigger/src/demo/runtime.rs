@@ -46,8 +46,8 @@ impl ChildRuntime {
         let folder = std::env::temp_dir().join(format!("outrigger-demo-{:016x}", world.random()));
         fs::create_dir_all(folder.join("resources"))?;
         let held = bind_any()?;
-        let (gateway_port, ports) =
-            (held.local_addr()?.port(), AppPorts::free(services::NAMES.len())?);
+        let gateway_port = held.local_addr()?.port();
+        let ports = AppPorts::free(services::NAMES.len())?;
         drop(held);
         fs::write(folder.join("resources/routes.yaml"), ROUTES)?;
         fs::write(folder.join("demo.yaml"), run_file(&folder, &ports)?)?;

@@ -177,7 +177,8 @@ fn plain_line(stats: &Stats) -> String {
     let (accept_50, accept_99) = percentiles(&stats.accept_ms);
     let (ship_50, ship_99) = percentiles(&stats.ship_ms);
     let Stats { sent, accepted, shipped, cancelled, repeated, .. } = stats;
-    let (accept, ship) = (format!("{accept_50}/{accept_99} ms"), format!("{ship_50}/{ship_99} ms"));
+    let accept = format!("{accept_50}/{accept_99} ms");
+    let ship = format!("{ship_50}/{ship_99} ms");
     format!("{sent:>7}{accepted:>10}{shipped:>9}{cancelled:>11}{repeated:>8}{accept:>17}{ship:>15}")
 }
 

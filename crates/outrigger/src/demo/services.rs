@@ -176,7 +176,8 @@ impl Service {
 
     /// The charge and the ledger line are one transaction, so no customer is charged twice.
     async fn charge(&self, order: &Value) -> Result<Reply> {
-        let (id, amount) = (id(order)?, order["amount_cents"].as_i64().unwrap_or(0));
+        let id = id(order)?;
+        let amount = order["amount_cents"].as_i64().unwrap_or(0);
         let done = format!("charge-{id}");
         if order["card"] == "expired" {
             return Ok((StatusCode::OK, json!({ "refused": "the card has expired" })));

@@ -110,7 +110,8 @@ impl Executions {
             let sent = outcomes.get(order).map_or(0, |(_, sent)| sent.0);
             let under_way = sent.saturating_sub(DYING_MS)..=times[times.len() - 1];
             if times.len() > 1 + kills.iter().filter(|kill| under_way.contains(&kill.0)).count() {
-                let (name, times) = (STEPS[step].name, times.len());
+                let name = STEPS[step].name;
+                let times = times.len();
                 found.too_often.push(format!("{order}: '{name}' started {times} times"));
             }
         }

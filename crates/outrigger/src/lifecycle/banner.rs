@@ -101,7 +101,8 @@ fn one(out: &mut String, sidecar: &Sidecar) {
 fn many(out: &mut String, sidecars: &[Arc<Sidecar>]) {
     let width = sidecars.iter().map(|one| one.app_id().len()).max().unwrap_or_default();
     for (index, sidecar) in sidecars.iter().enumerate() {
-        let (id, ports) = (sidecar.app_id(), sidecar.ports());
+        let id = sidecar.app_id();
+        let ports = sidecar.ports();
         let title = if index == 0 { "Apps" } else { "" };
         line(out, title, &format!("{id:<width$}  HTTP {}  gRPC {}", ports.http, ports.grpc));
     }
@@ -130,7 +131,8 @@ pub(super) fn ready(took: Duration) -> String {
 /// Prints the startup lines of Dapr's CLI.
 pub(super) fn as_dapr(launch: &Launch, sidecars: &[Arc<Sidecar>]) {
     for (app, sidecar) in launch.apps.iter().zip(sidecars) {
-        let (id, Ports { http, grpc, .. }) = (sidecar.app_id(), sidecar.ports());
+        let id = sidecar.app_id();
+        let Ports { http, grpc, .. } = sidecar.ports();
         let ports = format!("HTTP Port: {http}. gRPC Port: {grpc}");
         if launch.run_file.is_none() {
             print(Mark::Info, &format!("Starting Dapr with id {id}. {ports}"));

@@ -191,7 +191,9 @@ impl Processes {
             return false;
         }
         let Some(slot) = self.slots.get(index).cloned() else { return true };
-        let (node, sender, as_dapr) = (Arc::clone(node), self.sender.clone(), self.as_dapr);
+        let node = Arc::clone(node);
+        let sender = self.sender.clone();
+        let as_dapr = self.as_dapr;
         let end = async move {
             node.end_app(&slot.sidecar, |grace| slot.stop(grace)).await;
             slot.gone.store(true, Ordering::Release);
@@ -300,7 +302,8 @@ impl Supervisor {
                 () = self.world.sleep(pause) => {}
                 _ = stop_requested(&mut self.stop) => return None,
             }
-            let (log, world) = (Arc::clone(&self.log), Arc::clone(&self.world) as _);
+            let log = Arc::clone(&self.log);
+            let world = Arc::clone(&self.world) as _;
             match Process::start(&self.command, &withheld_variables(), log, world) {
                 Ok(process) => return Some(process),
                 Err(failure) => tracing::error!(target: NOTICE, "{failure}"),

@@ -10,7 +10,8 @@ const TOKEN: &str = "only-for-operators";
 #[test]
 fn an_operator_changes_flags_and_an_app_does_not() {
     for variable in ["OUTRIGGER_ADMIN_TOKEN", "OUTRIGGER__API__ADMIN_TOKEN"] {
-        let (sandbox, port) = (Sandbox::new(), free_port());
+        let sandbox = Sandbox::new();
+        let port = free_port();
         let port_text = port.to_string();
         let app = "env; echo that is all; exec sleep 60";
         let flags = ["--ephemeral", "--log-level=debug", "--", "sh", "-c", app];

@@ -29,7 +29,8 @@ fn browse(port: u16, request: (&str, &str), token: &str) -> HttpResponse {
 
 #[test]
 fn every_route_is_tried_with_every_role_and_from_other_sites() {
-    let (sandbox, console) = (Sandbox::new(), free_port());
+    let sandbox = Sandbox::new();
+    let console = free_port();
     let (_running, api) = sandbox.sidecar(&[
         "--ephemeral",
         "--admin-token",
@@ -101,8 +102,8 @@ fn every_route_is_tried_with_every_role_and_from_other_sites() {
 
 #[test]
 fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
-    let (sandbox, taken) =
-        (Sandbox::new(), std::net::TcpListener::bind(("127.0.0.1", free_port())).unwrap());
+    let sandbox = Sandbox::new();
+    let taken = std::net::TcpListener::bind(("127.0.0.1", free_port())).unwrap();
     let wanted = taken.local_addr().unwrap().port().to_string();
     let (_watcher, _) = sandbox.sidecar(&["--app-port", &plain_app(), "--console-port", &wanted]);
     let (_shop, shop) = sandbox.sidecar(&["--app-id", "my-shop"]);
@@ -168,7 +169,8 @@ fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
 
 #[test]
 fn the_backlog_of_a_stopped_app_is_found_under_its_consumer_id() {
-    let (sandbox, metrics) = (Sandbox::new(), free_port());
+    let sandbox = Sandbox::new();
+    let metrics = free_port();
     let bus = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: bus}, spec: {type: pubsub.outrigger, version: v1, metadata: [{name: consumerID, value: '{appID}-readers'}]}}";
     let resources = sandbox.file("resources/bus.yaml", bus);
     let resources = ["--resources-path", resources.parent().unwrap().to_str().unwrap()];

@@ -76,7 +76,8 @@ fn one_app_of_a_run_file_can_be_stopped() {
             "- {{appID: {id}, appDirPath: ., daprHTTPPort: {port}, command: [sleep, \"600\"]}}\n"
         )
     };
-    let (one, other) = (free_port(), free_port());
+    let one = free_port();
+    let other = free_port();
     let file = format!("version: 1\napps:\n{}{}", app("one", one), app("other", other));
     let mut run = command(&sandbox, &["run", "-f", "-", "--ephemeral", "--app-id", "ignored"]);
     // The user who started the runtime can stop it without the API token.

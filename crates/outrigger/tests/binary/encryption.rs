@@ -33,7 +33,8 @@ fn holds(path: &Path, text: &str) -> bool {
 #[test]
 fn keys_rotate_while_the_runtime_runs_and_a_copy_is_encrypted_anew() {
     let sandbox = Sandbox::new();
-    let (old, new) = ("a1".repeat(16), "b2".repeat(32));
+    let old = "a1".repeat(16);
+    let new = "b2".repeat(32);
     sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}\n", "bad": "hush"}}"#));
     sandbox.file("resources/keys.yaml", SECRETS);
     declare(&sandbox, "statestore", &["old"]);
@@ -89,7 +90,8 @@ fn keys_rotate_while_the_runtime_runs_and_a_copy_is_encrypted_anew() {
 fn many_values_are_encrypted_anew_while_the_app_changes_them() {
     const KEYS: usize = 500;
     let sandbox = Sandbox::new();
-    let (old, new) = ("a1".repeat(16), "b2".repeat(32));
+    let old = "a1".repeat(16);
+    let new = "b2".repeat(32);
     sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}"}}"#));
     sandbox.file("resources/keys.yaml", SECRETS);
     declare(&sandbox, "statestore", &["old"]);
@@ -193,7 +195,8 @@ fn a_pending_write_with_the_old_key_or_none_stops_the_rotation() {
 
 fn rotate_with_a_pending_write(keys: &[&str]) {
     let sandbox = Sandbox::new();
-    let (old, new) = ("a1".repeat(16), "b2".repeat(32));
+    let old = "a1".repeat(16);
+    let new = "b2".repeat(32);
     sandbox.file("keys.json", &format!(r#"{{"old": "{old}", "new": "{new}"}}"#));
     sandbox.file("resources/keys.yaml", SECRETS);
     let cache = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: statestore}\nspec: {type: state.cached, version: v1, \

@@ -3,7 +3,6 @@
 //! Every test starts the binary that cargo built, on free ports and in its own folders, and stops what it has started.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should say where and end")]
-#![expect(clippy::too_many_lines, reason = "a list of flags is as long as there are flags")]
 
 mod admin;
 mod check;

@@ -97,8 +97,10 @@ fn an_app_is_detected_and_receives_calls_and_events() {
 fn many_apps_share_one_process_and_end_in_order() {
     let sandbox = Sandbox::new();
     let server = sandbox.file("server.py", SERVER);
-    let (a, b) = (free_port(), free_port());
-    let (app_a, app_b) = (free_port(), free_port());
+    let a = free_port();
+    let b = free_port();
+    let app_a = free_port();
+    let app_b = free_port();
     let app = |id: &str, http: u16, port: u16| {
         format!(
             "- appID: {id}\n  appDirPath: .\n  appPort: {port}\n  daprHTTPPort: {http}\n  daprGRPCPort: {}\n  metricsPort: {}\n  \

@@ -114,8 +114,10 @@ fn all_daprd_flags_are_accepted_with_one_dash_or_two() {
 fn only_daprd_listens_on_all_interfaces() {
     let sandbox = Sandbox::new();
     for (name, everywhere) in [("outrigger", false), ("daprd", true)] {
-        let (http, metrics) = (free_port(), free_port());
-        let (http_flag, metrics_flag) = (http.to_string(), metrics.to_string());
+        let http = free_port();
+        let metrics = free_port();
+        let http_flag = http.to_string();
+        let metrics_flag = metrics.to_string();
         let mut arguments = vec!["--app-id", "a", "--dapr-grpc-port", "0", "--ephemeral"];
         arguments.extend(["--dapr-http-port", &http_flag, "--metrics-port", &metrics_flag]);
         if !everywhere {

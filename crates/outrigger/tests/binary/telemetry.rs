@@ -89,7 +89,8 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
     spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let mut stream = BufReader::new(stream.unwrap());
-            let (mut line, mut length) = (String::new(), 0);
+            let mut line = String::new();
+            let mut length = 0;
             stream.read_line(&mut line).unwrap();
             let path = line.split(' ').nth(1).unwrap_or_default().to_owned();
             while line != "\r\n" {
@@ -191,7 +192,9 @@ fn metrics_are_served_and_can_be_switched_off() {
 fn daprd_labels_requests_with_their_paths_and_a_callee_counts_calls_of_other_processes() {
     use std::os::unix::process::CommandExt;
     let sandbox = Sandbox::new();
-    let (metrics, api, app) = (free_port(), free_port(), crate::harness::plain_app());
+    let metrics = free_port();
+    let api = free_port();
+    let app = crate::harness::plain_app();
     let line = format!(
         "--app-id pay --data-dir data --app-port {app} --metrics-port {metrics} --dapr-http-port {api} \
          --dapr-grpc-port 0"

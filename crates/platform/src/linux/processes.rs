@@ -46,7 +46,8 @@ pub fn ports_are_visible() -> bool {
 /// that a change is unlikely; only children of each process's main thread are seen. `None` if the kernel does not count
 /// open files (before Linux 6.2) or there is no such process.
 pub fn summary(root: i32) -> Option<ProcessSummary> {
-    let (mut seen, mut open) = (Vec::new(), vec![root]);
+    let mut seen = Vec::new();
+    let mut open = vec![root];
     while let Some(pid) = open.pop() {
         if seen.iter().any(|(known, _)| *known == pid) {
             continue;

@@ -28,7 +28,8 @@ impl Bench {
         if !name.contains(&self.filter) {
             return;
         }
-        let (mut counter, mut per_batch) = (0_u64, 16_u64);
+        let mut counter = 0_u64;
+        let mut per_batch = 16_u64;
         let mut batch = |per_batch: u64| {
             let begun = instant();
             for _ in 0..per_batch {
@@ -40,7 +41,8 @@ impl Bench {
         while batch(per_batch) < BATCH && per_batch < 1 << 20 {
             per_batch *= 2;
         }
-        let (begun, mut batches) = (instant(), Vec::with_capacity(40_000));
+        let begun = instant();
+        let mut batches = Vec::with_capacity(40_000);
         while begun.elapsed() < CASE && batches.len() < 40_000 {
             batches.push(batch(per_batch).as_nanos() as f64 / per_batch as f64);
         }

@@ -22,7 +22,8 @@ fn within(ms: u32) -> CallContext {
 
 /// The decision after a first attempt that ended with `report`.
 fn after(context: &CallContext, report: Report) -> After {
-    let (retry, restraint) = (retry(2), Restraint::default());
+    let retry = retry(2);
+    let restraint = Restraint::default();
     let rules = Rules { retry: Some(&retry), restraint: Some(&restraint), usual: None };
     let mut attempts = Attempts::default();
     attempts.begin();
@@ -33,7 +34,8 @@ fn after(context: &CallContext, report: Report) -> After {
 fn pushback_is_obeyed() {
     let with_pushback = |pushback| Report { pushback, ..Report::from(Class::Http(503)) };
     let far = within(60_000);
-    let (refused, none) = (After::HandBack(Some(reason::RETRY_REFUSED)), reason::RETRY_TOO_LATE);
+    let refused = After::HandBack(Some(reason::RETRY_REFUSED));
+    let none = reason::RETRY_TOO_LATE;
     assert_eq!(after(&far, with_pushback(Pushback::No)), refused);
     assert_eq!(after(&far, with_pushback(Pushback::After(21_000 * MS))), refused);
     let decision = after(&far, with_pushback(Pushback::After(3_000 * MS)));
@@ -61,7 +63,8 @@ fn a_non_idempotent_call_is_retried_only_if_not_sent() {
 #[test]
 fn overload_gets_a_longer_backoff() {
     let context = within(60_000);
-    let (retry, restraint) = (retry(2), Restraint::default());
+    let retry = retry(2);
+    let restraint = Restraint::default();
     let rules = Rules { retry: Some(&retry), restraint: Some(&restraint), usual: None };
     let wait = |class, random| {
         let mut attempts = Attempts::default();
@@ -77,7 +80,8 @@ fn overload_gets_a_longer_backoff() {
 
 #[test]
 fn no_retry_with_less_time_left_than_the_median_latency() {
-    let (retry, context) = (retry(2), within(100));
+    let retry = retry(2);
+    let context = within(100);
     for (usual, retried) in [(50 * MS, true), (95 * MS, false)] {
         let rules = Rules { retry: Some(&retry), restraint: None, usual: Some(usual) };
         let mut attempts = Attempts::default();
@@ -128,7 +132,8 @@ proptest! {
         seed: u64,
     ) {
         let turns: Vec<Step> = turns;
-        let (context, retry) = (within(deadline_ms), retry(max_retries));
+        let context = within(deadline_ms);
+        let retry = retry(max_retries);
         let rules = Rules { retry: Some(&retry), restraint: None, usual: None };
         let mut attempts = Attempts::default();
         let mut now = Mono(0);

@@ -98,7 +98,8 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         if self.set.shared.ejected_until.load(Relaxed) == 0 {
             return false;
         }
-        let (mut left, mut whole) = (0, 0);
+        let mut left = 0;
+        let mut whole = 0;
         for member in &self.set.members {
             let weight = u64::from(member.endpoint.weight);
             whole += weight;
@@ -120,7 +121,8 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
 
     /// Whether this call stays in the local zone, drawn by the zone's share of usable weight.
     fn stays_in_zone(&mut self, own: &Pool, tolerance: Tolerance) -> bool {
-        let (mut left, mut whole) = (0, 0);
+        let mut left = 0;
+        let mut whole = 0;
         for index in &own.members {
             let weight = u64::from(self.set.members[*index as usize].endpoint.weight);
             whole += weight;
@@ -217,9 +219,10 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
     /// The costs of two endpoints, in seconds of expected waiting.
     fn costs(&self, one: usize, two: usize) -> (f32, f32) {
         let decay = self.set.settings.decay;
-        let (one, two) = (&self.set.members[one], &self.set.members[two]);
-        let (one_latency, two_latency) =
-            (one.state.latency(self.now, decay), two.state.latency(self.now, decay));
+        let one = &self.set.members[one];
+        let two = &self.set.members[two];
+        let one_latency = one.state.latency(self.now, decay);
+        let two_latency = two.state.latency(self.now, decay);
         // An endpoint without a latency sample counts as equally fast as the other.
         let usual = one_latency.or(two_latency).unwrap_or(1.0);
         let cost = |member: &Member<T>, latency: Option<f32>| {
@@ -280,7 +283,8 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         let candidates =
             draw_eligible.filter(|index| self.is_eligible(*index, tolerance)).map(|index| {
                 let member = &self.set.members[index];
-                let (name_hash, weight) = (member.name_hash, member.endpoint.weight);
+                let name_hash = member.name_hash;
+                let weight = member.endpoint.weight;
                 sticky::Candidate { index, name_hash, weight, state: &member.state }
             });
         sticky::place(key, load_factor, candidates)

@@ -177,7 +177,8 @@ impl IntervalStats {
     }
 
     fn bucket_end(bucket: usize) -> Duration {
-        let (power, upper_half) = (bucket / 2 + 1, bucket % 2);
+        let power = bucket / 2 + 1;
+        let upper_half = bucket % 2;
         let units = (1_u64 << power) + ((1 + upper_half as u64) << (power - 1));
         Duration::from_nanos(units << 11)
     }
@@ -224,7 +225,8 @@ mod tests {
 
     #[test]
     fn latency_jumps_up_and_sinks_slowly() {
-        let (state, start) = (EndpointState::new(1, None), Mono(1 << 40));
+        let state = EndpointState::new(1, None);
+        let start = Mono(1 << 40);
         state.record_latency(0.005, start, DECAY);
         state.record_latency(0.5, start, DECAY);
         assert_eq!(state.latency(start, DECAY), Some(0.5));

@@ -113,7 +113,8 @@ impl IntervalReport {
     /// The Wilson lower bound of the true share of failures (three sigma: wrong once in seven hundred).
     fn failure_share_lower_bound(&self) -> f64 {
         const SIGMAS: f64 = 3.0;
-        let (calls, share) = (f64::from(self.calls().max(1)), self.failure_share());
+        let calls = f64::from(self.calls().max(1));
+        let share = self.failure_share();
         let z2 = SIGMAS * SIGMAS / calls;
         let middle = share + z2 / 2.0;
         let spread = SIGMAS * (share * (1.0 - share) / calls + z2 / calls / 4.0).sqrt();
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_day_of_base_errors_ejects_no_endpoint() {
-        let (settings, mut random) = (OutlierSettings::default(), 0_u64);
+        let settings = OutlierSettings::default();
+        let mut random = 0_u64;
         let mut failure = || {
             random = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
             // One in two hundred.

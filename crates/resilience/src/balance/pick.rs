@@ -65,7 +65,8 @@ impl<T> Pick<T> {
 
     /// Ends the call with `verdict`. Returns the cause if this ejects the endpoint.
     pub fn record(self, verdict: Verdict, now: Mono) -> Option<Cause> {
-        let (settings, state) = (&self.set.settings, &self.member().state);
+        let settings = &self.set.settings;
+        let state = &self.member().state;
         let took = now.since(self.started);
         let sample = match verdict {
             Verdict::Success => took,
@@ -89,7 +90,8 @@ impl<T> Pick<T> {
 
     /// Ends a call that its caller cancelled. Its latency is recorded only if it already exceeded the estimate.
     pub fn cancelled(self, now: Mono) {
-        let (settings, state) = (&self.set.settings, &self.member().state);
+        let settings = &self.set.settings;
+        let state = &self.member().state;
         let took = now.since(self.started).as_secs_f32();
         if state.latency(now, settings.decay).is_some_and(|usual| took > usual) {
             state.record_latency(took, now, settings.decay);
@@ -100,7 +102,8 @@ impl<T> Pick<T> {
     /// eight times the elapsed time: otherwise hedges would hide a slow endpoint, and the balancer would keep choosing
     /// it.
     pub fn overtaken(self, now: Mono) {
-        let (settings, state) = (&self.set.settings, &self.member().state);
+        let settings = &self.set.settings;
+        let state = &self.member().state;
         let took = now.since(self.started).as_secs_f32();
         let estimate = state.latency(now, settings.decay).unwrap_or_default().max(took);
         state.record_latency((2.0 * estimate).min(8.0 * took).max(took), now, settings.decay);

@@ -235,7 +235,8 @@ impl<T> EndpointSet<T> {
         };
         let zones = settings.locality.as_ref().and_then(|locality| {
             let is_own = |member: &Member<T>| member.endpoint.zone.as_ref() == Some(&locality.zone);
-            let (own, others) = (pool(&is_own), pool(&|member| !is_own(member)));
+            let own = pool(&is_own);
+            let others = pool(&|member| !is_own(member));
             (!own.is_empty() && !others.is_empty()).then_some((own, others))
         });
         let all = pool(&|_| true);
@@ -355,12 +356,14 @@ impl<T> EndpointSet<T> {
 
 impl<T> Member<T> {
     fn duplicate(&self) -> Self {
-        let (endpoint, state) = (Arc::clone(&self.endpoint), Arc::clone(&self.state));
+        let endpoint = Arc::clone(&self.endpoint);
+        let state = Arc::clone(&self.state);
         Self { endpoint, name_hash: self.name_hash, state }
     }
 
     fn status(&self, settings: &BalanceSettings, now: Mono) -> EndpointStatus {
-        let (endpoint, state) = (&self.endpoint, &self.state);
+        let endpoint = &self.endpoint;
+        let state = &self.state;
         let latency = state.latency(now, settings.decay);
         let until = Mono(state.ejected_until.load(Relaxed));
         EndpointStatus {

@@ -125,7 +125,8 @@ fn tried_endpoints_are_skipped_while_there_is_another() {
 fn endpoints_keep_their_statistics_across_updates() {
     let three = balancer(BalanceSettings::default(), &[("a", 1), ("b", 1), ("c", 1)]);
     let pick = three.pick(PickConstraints::default(), START, 1).unwrap();
-    let (stays, id) = (pick.endpoint().name.clone(), pick.id());
+    let stays = pick.endpoint().name.clone();
+    let id = pick.id();
     pick.record(Verdict::Success, START.plus(Duration::from_millis(40)));
     let now = START.plus(Duration::from_millis(40));
     three.update(set(&[(&stays, 3), ("new", 1), ("new", 9)]), now);
@@ -168,7 +169,8 @@ fn failing_fast_does_not_draw_traffic() {
     // Without ejection, so that only the cost keeps traffic away.
     let settings = BalanceSettings { outliers: None, ..BalanceSettings::default() };
     let five = balancer(settings, &[("hole", 1), ("b", 1), ("c", 1), ("d", 1), ("e", 1)]);
-    let (mut now, mut to_hole) = (START, [0_u32; 2]);
+    let mut now = START;
+    let mut to_hole = [0_u32; 2];
     for n in 0..2_000 {
         let pick = five.pick(PickConstraints::default(), now, mixed(n)).unwrap();
         let is_hole = &*pick.endpoint().name == "hole";
@@ -389,7 +391,8 @@ proptest! {
         let key = |n: u64| sticky_key(&(seed ^ n).to_le_bytes());
         let place = |n| name(&fleet, PickConstraints { tried: &[], key: Some(key(n)) }, START, n);
         let before: Vec<String> = (0..100).map(place).collect();
-        let (left, gone) = (&mut all.clone(), gone % count);
+        let left = &mut all.clone();
+        let gone = gone % count;
         let gone = left.remove(gone).0;
         fleet.update(set(left), START);
         for (n, before) in (0..).zip(before) {
@@ -400,7 +403,8 @@ proptest! {
     #[test]
     fn calls_in_flight_add_up_in_any_history(steps in proptest::collection::vec((0_u8..6, any::<u64>()), 1..200)) {
         let fleet = balancer(BalanceSettings::default(), &[("a", 1), ("b", 2), ("c", 0), ("d", 7)]);
-        let (mut held, mut now) = (Vec::new(), START);
+        let mut held = Vec::new();
+        let mut now = START;
         for (operation, random) in steps {
             now = now.plus(Duration::from_millis(random % 3_000));
             match (operation, held.pop()) {

@@ -72,7 +72,9 @@ impl Core {
         if settings.timeout.is_zero() {
             settings.timeout = TIMEOUT_DEFAULT;
         }
-        let (mut window, mut last, mut slow_after) = (None, None, Duration::ZERO);
+        let mut window = None;
+        let mut last = None;
+        let mut slow_after = Duration::ZERO;
         if let Trip::Rates(rates) = settings.trip {
             slow_after = rates.slow_after;
             match rates.window {
@@ -415,10 +417,9 @@ impl Rates {
 }
 
 /// Whether `part` is at least `share` of `all`. Compares without dividing, so that exactly a half is not rounded.
+#[expect(clippy::cast_precision_loss, reason = "sums of a window are small")]
 fn reaches(part: u64, all: u64, share: f64) -> bool {
-    #[expect(clippy::cast_precision_loss, reason = "sums of a window are small")]
-    let (part, all) = (part as f64, all as f64);
-    part > 0.0 && part >= all * share
+    part > 0 && part as f64 >= all as f64 * share
 }
 
 fn slow_ns(slow_after: Duration) -> u64 {

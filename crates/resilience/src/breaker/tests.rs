@@ -71,7 +71,8 @@ fn half_open_admits_exactly_its_probes_and_takes_a_cancelled_one_back() {
 fn one_failed_probe_opens_again_for_the_whole_timeout() {
     let breaker = breaker(2, 0, 0);
     fail(&breaker, 1, at(0));
-    let (good, bad) = (breaker.admit(at(60)).unwrap(), breaker.admit(at(60)).unwrap());
+    let good = breaker.admit(at(60)).unwrap();
+    let bad = breaker.admit(at(60)).unwrap();
     good.record(true, at(60));
     bad.record(false, at(70));
     assert_eq!(breaker.admit(at(129)).unwrap_err(), Open::Tripped { wait: SECOND });

@@ -232,8 +232,8 @@ async fn acquire_waits_and_times_out() {
 #[test]
 fn threads_never_exceed_the_permits_and_leak_none() {
     let bulkhead = bulkhead(3, 4);
-    let (inside, most) =
-        (std::sync::atomic::AtomicU32::new(0), std::sync::atomic::AtomicU32::new(0));
+    let inside = std::sync::atomic::AtomicU32::new(0);
+    let most = std::sync::atomic::AtomicU32::new(0);
     use std::sync::atomic::Ordering::SeqCst;
     std::thread::scope(|scope| {
         for _ in 0..4 {

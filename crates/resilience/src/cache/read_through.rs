@@ -242,7 +242,9 @@ where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
     {
-        let (inner, task_world, wanted) = (Arc::clone(&self.0), Arc::clone(world), key.clone());
+        let inner = Arc::clone(&self.0);
+        let task_world = Arc::clone(world);
+        let wanted = key.clone();
         let begin = move || async move { inner.load(&*task_world, wanted, load).await };
         self.0.flights.join(key, world.mono(), begin)
     }

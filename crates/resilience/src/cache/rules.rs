@@ -36,8 +36,8 @@ pub(super) fn validity_of(
     arrived: Wall,
     took: Duration,
 ) -> Result<Validity, Uncacheable> {
-    let (request_directives, directives) =
-        (Directives::of(request.headers), Directives::of(response.headers));
+    let request_directives = Directives::of(request.headers);
+    let directives = Directives::of(response.headers);
     check_storable(settings, request, response, &request_directives, &directives)?;
     let date = time(response.headers, &header::DATE);
     let age = age_on_arrival(response.headers, date, arrived, took);

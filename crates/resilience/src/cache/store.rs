@@ -80,7 +80,8 @@ impl<K: Clone + Eq + Hash, V: Clone> Store<K, V> {
             .weight_capacity(bytes_max as u64)
             .build()
             .expect("a capacity was given");
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
+        let hasher = DefaultHashBuilder::default();
+        let lifecycle = DefaultLifecycle::default();
         let cache = Cache::with_options(options, ByWeight, hasher, lifecycle);
         let weight_min = bytes_max.div_ceil(entries_max).max(1);
         Self { cache, weight_min, changing: Mutex::default() }

@@ -96,7 +96,8 @@ fn calls_of_one_trace_have_one_rank() {
         let header = |name: &str| (name == "traceparent").then_some(trace);
         CallContext::read(&incoming, header, Mono(0)).rank()
     };
-    let (trace, other) = ("0af7651916cd43dd8448eb211c80319c", "4bf92f3577b34da6a3ce929d0e0e4736");
+    let trace = "0af7651916cd43dd8448eb211c80319c";
+    let other = "4bf92f3577b34da6a3ce929d0e0e4736";
     let first = rank(&format!("00-{trace}-b7ad6b7169203331-01"));
     assert_eq!(first, rank(&format!("00-{trace}-00f067aa0ba902b7-00")), "another span of it");
     assert_ne!(first, rank(&format!("00-{other}-b7ad6b7169203331-01")));

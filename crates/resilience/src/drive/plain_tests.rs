@@ -90,7 +90,9 @@ fn observe(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bo
         let world = SimWorld::new(3);
         let recorder = Arc::<RecordingWatch>::default();
         let state = PolicyState::new(policy).watched_by(recorder.clone());
-        let (starts, mut results, mut ends) = (RefCell::new(Vec::new()), Vec::new(), Vec::new());
+        let starts = RefCell::new(Vec::new());
+        let mut results = Vec::new();
+        let mut ends = Vec::new();
         for _ in 0..4 {
             let op = |_: u32| {
                 let made = starts.borrow().len();

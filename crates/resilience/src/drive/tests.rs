@@ -68,7 +68,8 @@ async fn matching_failures_are_retried_and_the_last_response_returned() {
 #[tokio::test(start_paused = true)]
 async fn an_empty_policy_makes_one_attempt() {
     let world = SimWorld::new(1);
-    let (policy, state) = (Policy::default(), PolicyState::default());
+    let policy = Policy::default();
+    let state = PolicyState::default();
     assert_eq!(answers(&*world, &policy, &state, &[503]).await, (Ok(503), 1));
 }
 
@@ -245,7 +246,8 @@ async fn a_run_can_be_spawned_even_if_its_outcome_cannot_be_shared() {
         future
     }
     let world = SimWorld::new(1);
-    let (policy, state) = (Policy::default(), PolicyState::default());
+    let policy = Policy::default();
+    let state = PolicyState::default();
     let deadline = Deadline::after(&*world, SECOND);
     let call = |_| std::future::ready(Cell::new(1));
     let outcome = spawnable(run(&*world, &policy, &state, deadline, |_| Class::Success, call));

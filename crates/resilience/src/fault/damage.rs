@@ -27,7 +27,8 @@ impl Corruption {
 
     /// Corrupts the next bytes of the stream. Returns the number of flipped bits.
     pub fn apply(&mut self, bytes: &mut [u8]) -> usize {
-        let (mut at, mut flipped) = (0_usize, 0);
+        let mut at = 0_usize;
+        let mut flipped = 0;
         while let Some(byte) = usize::try_from(self.next).ok().and_then(|n| bytes.get_mut(at + n)) {
             *byte ^= 1 << (self.rng.next() % 8);
             at += self.next as usize + 1;

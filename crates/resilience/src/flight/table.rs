@@ -155,7 +155,9 @@ impl<K: Eq, V> Shard<K, V> {
             (flight.waiting, flight.next, flight.driver) = (1, 1, None);
         } else {
             let others = BTreeMap::new();
-            let (waiting, next, driver) = (1, 1, None);
+            let waiting = 1;
+            let next = 1;
+            let driver = None;
             self.flights.push(Flight { key, hash, started, load, waiting, next, driver, others });
         }
         let Self { known, flights, .. } = self;

@@ -26,7 +26,8 @@ fn load(
     ms: u64,
     counts: &Arc<[AtomicU32; 2]>,
 ) -> impl FnOnce() -> outrigger_kernel::BoxFuture<'static, u32> + use<> {
-    let (world, counts) = (Arc::clone(world), Arc::clone(counts));
+    let world = Arc::clone(world);
+    let counts = Arc::clone(counts);
     move || {
         let number = counts[0].fetch_add(1, SeqCst) + 1;
         Box::pin(async move {
@@ -61,7 +62,9 @@ fn poll<F: Future + Unpin>(future: &mut F, counter: &Arc<CountingWaker>) -> Poll
 
 #[tokio::test(start_paused = true)]
 async fn many_callers_share_one_load() {
-    let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
+    let world = SimWorld::new(1);
+    let flights = flights();
+    let counts = counts();
     let joins = (0..1_000).map(|_| {
         let joined = flights.join(7, world.mono(), load(&world, 1_000, &counts)).unwrap();
         tokio_spawn(&*world, joined)
@@ -88,7 +91,9 @@ where
 
 #[tokio::test(start_paused = true)]
 async fn the_first_caller_may_leave() {
-    let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
+    let world = SimWorld::new(1);
+    let flights = flights();
+    let counts = counts();
     let start = world.mono();
     let join = || flights.join(7, world.mono(), load(&world, 1_000, &counts)).unwrap();
     let impatient = within(&*world, Deadline(start.plus(Duration::from_millis(20))), join());
@@ -109,11 +114,14 @@ fn futures_poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
 
 #[tokio::test(start_paused = true)]
 async fn every_later_driver_may_leave_too() {
-    let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
+    let world = SimWorld::new(1);
+    let flights = flights();
+    let counts = counts();
     let join = || flights.join(7, world.mono(), load(&world, 1_000, &counts)).unwrap();
     let waiters = (0..100_u64).map(|n| {
         let deadline = Deadline(world.mono().plus(Duration::from_millis(5 * n + 1)));
-        let (own, joined) = (Arc::clone(&world), join());
+        let own = Arc::clone(&world);
+        let joined = join();
         tokio_spawn(&*world, async move { within(&*own, deadline, joined).await })
     });
     let waiters: Vec<_> = waiters.collect();
@@ -126,9 +134,12 @@ async fn every_later_driver_may_leave_too() {
 
 #[tokio::test(start_paused = true)]
 async fn the_load_is_dropped_when_the_last_waiter_leaves() {
-    let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
+    let world = SimWorld::new(1);
+    let flights = flights();
+    let counts = counts();
     let join = || flights.join(7, world.mono(), load(&world, 50, &counts)).unwrap();
-    let (mut one, two) = (join(), join());
+    let mut one = join();
+    let two = join();
     assert!(poll(&mut one, &Arc::default()).is_pending());
     drop(one);
     drop(two);
@@ -152,7 +163,8 @@ async fn a_hung_load_is_forgotten() {
         forget_after: Duration::from_millis(500),
         ..SingleFlightSettings::default()
     };
-    let (flights, counts): (Table, _) = (SingleFlight::new(settings), counts());
+    let flights: Table = SingleFlight::new(settings);
+    let counts = counts();
     let hung = flights.join(7, world.mono(), std::future::pending).unwrap();
     let hung = tokio_spawn(&*world, hung);
     world.sleep(Duration::from_millis(499)).await;
@@ -257,7 +269,8 @@ fn a_forgotten_flight_goes_on_beside_its_successor() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flight_begun_at_an_unknown_time_is_as_old_as_its_first_wait() {
-    let (flights, world) = (flights(), SimWorld::new(1));
+    let flights = flights();
+    let world = SimWorld::new(1);
     flights.set_clock(world.clone());
     let join_at = || flights.join_at(7, None, std::future::pending::<u32>).unwrap();
     let wait = |seconds| world.sleep(Duration::from_secs(seconds));

@@ -120,7 +120,8 @@ async fn a_budget_is_shared_and_released_by_a_dropped_call() {
     let context = until(Idempotency::Method, Duration::MAX);
     let layer = RetryLayer::new(world.clone(), retry(10 * MS, 2), context, class);
     let layer = layer.within(Arc::clone(&budget));
-    let (mut one, mut two) = (layer.layer(inner.clone()), layer.layer(inner.clone()));
+    let mut one = layer.layer(inner.clone());
+    let mut two = layer.layer(inner.clone());
     for _ in 0..2_000 {
         assert_eq!(one.call(()).await, Err(500));
         assert_eq!(two.call(()).await, Err(500));
@@ -161,7 +162,8 @@ proptest! {
             let world = SimWorld::new(3);
             let inner = Scripted::new(&world, &script);
             let deadline = Deadline(Mono(0).plus(left_ms * MS));
-            let (context, retry) = (context.clone(), retry.clone());
+            let context = context.clone();
+            let retry = retry.clone();
             let answer = if alone {
                 let layer = RetryLayer::new(world.clone(), retry, context, class);
                 let mut service = layer.restrained(restraint.clone()).layer(inner.clone());

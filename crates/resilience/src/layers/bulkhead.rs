@@ -51,7 +51,8 @@ where
 
     fn call(&mut self, request: Request) -> Self::Future {
         let BulkheadLayer { world, bulkhead, permit_request, ended } = &self.layer;
-        let (world, ended) = (world.clone(), ended.clone());
+        let world = world.clone();
+        let ended = ended.clone();
         let stage = match bulkhead.enter(&permit_request(&request), world.mono()) {
             Ok(Entry::Seated(permit)) => {
                 BulkheadStage::Running { call: self.inner.call(request), permit: Some(permit) }

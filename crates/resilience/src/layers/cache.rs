@@ -213,7 +213,8 @@ impl RequestCopy {
     }
 
     fn head(&self) -> RequestHead<'_> {
-        let (method, headers) = (&self.parts.method, &self.parts.headers);
+        let method = &self.parts.method;
+        let headers = &self.parts.headers;
         RequestHead { scope: &self.scope, method, uri: &self.uri, headers }
     }
 }
@@ -298,7 +299,9 @@ impl<D: Clone, E> Shared<D, E> {
         asked_at: outrigger_kernel::Mono,
         unshared: Option<UnsharedSlot<D>>,
     ) -> Fetched<D, E> {
-        let (now, wall, random) = (self.world.mono(), self.world.wall(), self.world.random());
+        let now = self.world.mono();
+        let wall = self.world.wall();
+        let random = self.world.random();
         let times = Times { asked_at, now, wall, random };
         let head = request_copy.head();
         let (response, result) = match cached {
@@ -310,7 +313,8 @@ impl<D: Clone, E> Shared<D, E> {
                 (whole, result)
             }
             _ => {
-                let (status, headers) = (response.status(), response.headers());
+                let status = response.status();
+                let headers = response.headers();
                 let bytes = (self.bytes)(response.body());
                 let response_head = ResponseHead { status, headers };
                 let result =

@@ -64,7 +64,8 @@ where
         if plan.is_empty() {
             return FaultFuture { stage: FaultStage::Normal { call: self.inner.call(request) } };
         }
-        let (world, answer) = (Arc::clone(world), answer.clone());
+        let world = Arc::clone(world);
+        let answer = answer.clone();
         // A dropped or aborted request never reaches the service.
         let is_sent = !plan.drops && plan.abort.is_none();
         let call = is_sent.then(|| self.inner.call(request));

@@ -103,7 +103,9 @@ async fn a_bulkhead_queues_admits_and_refuses() {
     let layer = BulkheadLayer::new(world.clone(), bulkhead.clone(), permit_request, ended);
     let mut service = layer.layer(backend.clone());
     let slow = Request { ms: 20, status: 200 };
-    let (first, second, third) = (service.call(slow), service.call(slow), service.call(slow));
+    let first = service.call(slow);
+    let second = service.call(slow);
+    let third = service.call(slow);
     let (first, second, third) = tokio::join!(first, second, third);
     assert_eq!((first, second), (Ok(200), Ok(200)));
     assert!(matches!(third, Err(Denied::Refused(Refused { why: RefusalReason::Full, .. }))));

@@ -120,12 +120,16 @@ where
     fn call(&mut self, request: R) -> Self::Future {
         let PolicyLayer { world, policy, state, context, class } = &self.layer;
         let context = context(&request, world.mono());
-        let (world, policy) = (Arc::clone(world), Arc::clone(policy));
-        let (state, class, service) = (state.clone(), class.clone(), self.inner.clone());
+        let world = Arc::clone(world);
+        let policy = Arc::clone(policy);
+        let state = state.clone();
+        let class = class.clone();
+        let service = self.inner.clone();
         Box::pin(async move {
             let stack = Stack::new(&*world, &policy, &state);
             let called = stack.call(context, &(), class, |_attempt, ()| {
-                let (mut service, request) = (service.clone(), request.clone());
+                let mut service = service.clone();
+                let request = request.clone();
                 async move {
                     poll_fn(|cx| service.poll_ready(cx)).await?;
                     service.call(request).await

@@ -41,7 +41,8 @@ where
         let Self { world, throttle, rank, accepted } = self;
         let rank = rank(request);
         throttle.admit(rank, world.random(), world.mono())?;
-        let (world, throttle) = (Arc::clone(world), Arc::clone(throttle));
+        let world = Arc::clone(world);
+        let throttle = Arc::clone(throttle);
         Ok(ThrottleObserver { world, throttle, rank, accepted: accepted.clone() })
     }
 }

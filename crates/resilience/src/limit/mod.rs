@@ -212,7 +212,8 @@ impl AdaptiveLimit {
             return None;
         }
         let calls = self.calls.swap(0, AcqRel);
-        let (count, sum_us) = (calls / CALL, calls % CALL);
+        let count = calls / CALL;
+        let sum_us = calls % CALL;
         let mean_us = sum_us.checked_div(count)?.max(1);
         let stats = WindowStats {
             rtt_us: ratio(mean_us),

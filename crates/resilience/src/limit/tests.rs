@@ -46,14 +46,16 @@ impl Server {
             self.draws += 1;
             unit(mixed(self.draws)).max(1e-12)
         };
-        let (a, b) = (uniform(), uniform());
+        let a = uniform();
+        let b = uniform();
         let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
         (normal * 0.5 - 0.125).exp()
     }
 
     /// Runs with more calls arriving than are admitted. Returns the share of the capacity that was used.
     fn run(&mut self, seconds: f64) -> f64 {
-        let (began, before) = (self.now, self.done);
+        let began = self.now;
+        let before = self.done;
         let until = began + (seconds * 1e9) as u64;
         while self.now < until {
             while (self.running.len() as u32) < self.limit.limit() {

@@ -125,7 +125,8 @@ impl Algorithm {
     /// ```
     #[must_use]
     pub fn describe(self, quota: Quota) -> String {
-        let (calls, per) = (quota.calls(), quota.per());
+        let calls = quota.calls();
+        let per = quota.per();
         match self {
             Self::Gcra => format!("{calls} calls in {per:?}, {} at once", quota.burst()),
             Self::SlidingWindow => format!("{calls} calls in any {per:?}"),
@@ -268,7 +269,8 @@ impl RateLimiter {
 /// use outrigger_resilience::{Algorithm, Quota, RateLimiter, decide_all};
 /// use std::time::Duration;
 /// let of = |calls| RateLimiter::new(Algorithm::Gcra, Quota::new(calls, Duration::from_secs(1)));
-/// let (tenant, user) = (of(10), of(1));
+/// let tenant = of(10);
+/// let user = of(1);
 /// assert!(decide_all(&[&tenant, &user], 1, Mono(0)).is_some_and(|all| all.allowed));
 /// assert!(decide_all(&[&tenant, &user], 1, Mono(0)).is_some_and(|all| !all.allowed));
 /// assert_eq!(tenant.decide(1, Mono(0)).remaining(), 8, "what the user may not is not the tenant's loss");

@@ -224,7 +224,8 @@ pub enum OnLoss {
 /// use outrigger_resilience::{OnLoss, ShareHolder, ShareLedger, ShareTerms};
 ///
 /// let terms = ShareTerms::per_second(100);
-/// let (holder, mut ledger) = (ShareHolder::new(terms, OnLoss::LastShare), ShareLedger::default());
+/// let holder = ShareHolder::new(terms, OnLoss::LastShare);
+/// let mut ledger = ShareLedger::default();
 /// assert!(!holder.decide(1, Mono(0)).allowed, "nothing has been leased yet");
 ///
 /// let asked_at = Mono(0);

@@ -19,7 +19,8 @@ fn at(ms: u64) -> Mono {
 fn gcra_admits_its_rate_over_every_interval_and_in_the_long_run() {
     let quota = Quota::new(1_000, SECOND).with_burst(50);
     let limiter = RateLimiter::new(Algorithm::Gcra, quota);
-    let (mut now, mut admitted) = (0_u64, Vec::new());
+    let mut now = 0_u64;
+    let mut admitted = Vec::new();
     for draw in 0..300_000_u64 {
         // Bursts and pauses, three times the rate on average.
         let random = mixed(draw);
@@ -285,7 +286,8 @@ proptest! {
     #[test]
     fn shares_never_sum_up_to_more_than_the_limit(rate in 1_u64..10_000_000, steps in proptest::collection::vec((0_u64..8, any::<u64>(), 0_u64..700, any::<bool>()), 0..200)) {
         let terms = ShareTerms { rate_milli: rate, ..ShareTerms::per_second(1) };
-        let (mut ledger, mut now) = (ShareLedger::default(), 0);
+        let mut ledger = ShareLedger::default();
+        let mut now = 0;
         for (node, demand, wait, leaves) in steps {
             now += wait;
             if leaves && wait < 50 {

@@ -73,7 +73,8 @@ impl fmt::Display for Criticality {
 ///
 /// ```
 /// use outrigger_resilience::{Criticality, Rank};
-/// let (payment, crawl) = (Rank::new(Criticality::CriticalPlus, 3), Rank::new(Criticality::Sheddable, 90));
+/// let payment = Rank::new(Criticality::CriticalPlus, 3);
+/// let crawl = Rank::new(Criticality::Sheddable, 90);
 /// assert!(payment > crawl);
 /// assert_eq!(payment.criticality(), Criticality::CriticalPlus);
 /// ```
@@ -144,7 +145,8 @@ mod tests {
             assert_eq!(rank, Rank::of(Criticality::Critical, 9, &user.to_be_bytes()));
             sizes[rank.index() % 128] += 1;
         }
-        let (least, most) = (sizes.iter().min().unwrap(), sizes.iter().max().unwrap());
+        let least = sizes.iter().min().unwrap();
+        let most = sizes.iter().max().unwrap();
         assert!(*least > 850 && *most < 1_150, "of 1000 each: {least} to {most}");
     }
 }

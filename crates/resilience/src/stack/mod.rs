@@ -146,7 +146,8 @@ impl<'a> Stack<'a> {
     {
         let stack = *self;
         async move {
-            let (mut first, mut waiting) = (pin!(None), None::<Box<Call<'_, T, O, Fut>>>);
+            let mut first = pin!(None);
+            let mut waiting = None::<Box<Call<'_, T, O, Fut>>>;
             poll_fn(|cx| {
                 // A single variable for the result, so that it is written in place and not moved.
                 let polled;
@@ -266,7 +267,8 @@ impl<'a, T: Target> CallState<'a, T> {
 
     /// Decides the next step after an attempt that did not succeed.
     fn after(&mut self, report: &Report, now: Mono) -> After {
-        let (rules, world) = (self.stack.rules(now), self.stack.world);
+        let rules = self.stack.rules(now);
+        let world = self.stack.world;
         self.attempts.ended(&rules, &self.context, report, now, || world.random())
     }
 

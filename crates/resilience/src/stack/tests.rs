@@ -353,7 +353,9 @@ async fn the_adaptive_timeout_follows_the_latency() {
         Policy { adaptive: Some(adaptive), timeout: Some(5 * SECOND), ..Policy::default() };
     let state = PolicyState::new(&policy);
     let call = |takes| {
-        let (world, policy, state) = (world.clone(), policy.clone(), state.clone());
+        let world = world.clone();
+        let policy = policy.clone();
+        let state = state.clone();
         async move { scripted(&world, (&policy, &state), get(&*world), &[(takes, 200)]).await.0 }
     };
     assert_eq!(call(SECOND).await.result, Ok(200), "not warm: the fixed timeout holds");
@@ -393,8 +395,10 @@ async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
     let done = Arc::new(Mutex::new(Vec::new()));
     // The second call comes while the first one waits for its retry, the third while the second is on the wire.
     for (name, comes) in [("first", 0), ("second", 50), ("third", 60)] {
-        let (world, done) = (world.clone(), done.clone());
-        let (policy, state) = (policy.clone(), state.clone());
+        let world = world.clone();
+        let done = done.clone();
+        let policy = policy.clone();
+        let state = state.clone();
         let _task = world.clone().spawn(
             "call",
             Box::pin(async move {
@@ -450,7 +454,8 @@ async fn a_call_can_be_spawned() {
         future
     }
     let world = SimWorld::new(1);
-    let (policy, state) = (Policy::recommended(), PolicyState::default());
+    let policy = Policy::recommended();
+    let state = PolicyState::default();
     let stack = Stack::new(&*world, &policy, &state);
     let call = stack.call(get(&*world), &(), |_| Class::Success, |_, ()| async { Cell::new(1) });
     assert_eq!(spawnable(call).await.result, Ok(Cell::new(1)));

@@ -193,7 +193,8 @@ fn a_healed_replica_is_taken_back() {
     let slow =
         five(|replica, now| if replica == 3 && (5.0..25.0).contains(&now) { 10.0 } else { 1.0 });
     let (outcome, _) = run(&slow, by(Strategy::PeakEwma), 4);
-    let (ill, healed) = (outcome.share_of(3, 10..25), outcome.share_of(3, 40..55));
+    let ill = outcome.share_of(3, 10..25);
+    let healed = outcome.share_of(3, 40..55);
     assert!(ill > 0.0 && ill < 0.06, "{ill}");
     assert!(healed > 0.15, "{healed}");
 }
@@ -275,7 +276,8 @@ fn keys_spread_evenly_and_move_as_little_as_possible() {
 #[test]
 fn no_endpoint_holds_more_than_its_bound() {
     // A few keys make up nearly all calls: the worst case of plain hashing.
-    let (bounded, plain) = (sticky(10, 1.25), sticky(10, f64::INFINITY));
+    let bounded = sticky(10, 1.25);
+    let plain = sticky(10, f64::INFINITY);
     let mut random = Stream(8);
     for (balancer, limit) in [(&bounded, 1.26), (&plain, f64::INFINITY)] {
         let mut held = VecDeque::new();

@@ -84,7 +84,9 @@ fn of_a_thousand_callers_exactly_three_probe() {
 fn one_bad_replica_of_ten_is_left_out_and_the_service_is_not() {
     let replicas: Vec<Breaker> = (0..10).map(recommended).collect();
     let service = recommended(99);
-    let (mut errors, mut sent_to_bad, mut turn) = (0, 0, 0_usize);
+    let mut errors = 0;
+    let mut sent_to_bad = 0;
+    let mut turn = 0_usize;
     for n in 0..60_000_u64 {
         let now = at(n);
         let pass = service.enter(now).unwrap();
@@ -117,9 +119,12 @@ fn one_bad_replica_of_ten_is_left_out_and_the_service_is_not() {
 /// often the breaker opened, and the share of successes from 30 s after the recovery on.
 fn recover(ramp: Duration) -> (u64, f64) {
     let breaker = Breaker::seeded(BreakerSettings { ramp, ..BreakerSettings::recommended() }, 5);
-    let (down, up) = (5_000, 15_000);
+    let down = 5_000;
+    let up = 15_000;
     let mut queue: VecDeque<(u64, outrigger_resilience::Permit)> = VecDeque::new();
-    let (mut credit, mut good, mut all) = (0.0_f64, 0, 0);
+    let mut credit = 0.0_f64;
+    let mut good = 0;
+    let mut all = 0;
     for ms in 0..60_000_u64 {
         let arrivals = if ms % 10 == 0 { 0 } else { 1 };
         for _ in 0..arrivals {

@@ -31,7 +31,8 @@ impl Backend {
         self: &Arc<Self>,
         world: &Arc<dyn World>,
     ) -> impl FnOnce() -> BoxFuture<'static, Result<Loaded<u32>, &'static str>> + Send + use<> {
-        let (backend, world) = (Arc::clone(self), Arc::clone(world));
+        let backend = Arc::clone(self);
+        let world = Arc::clone(world);
         move || {
             Box::pin(async move {
                 let value = backend.calls.fetch_add(1, SeqCst) + 1;
@@ -69,7 +70,9 @@ async fn readers(
 ) -> Vec<(Answer, Duration)> {
     let answers = (0..count).map(|_| {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let (own, cache, load) = (Arc::clone(world), cache.clone(), backend.load(world));
+        let own = Arc::clone(world);
+        let cache = cache.clone();
+        let load = backend.load(world);
         let task = async move {
             let begun = own.mono();
             let answer = cache.get(&own, "key", load).await;
@@ -87,7 +90,9 @@ async fn readers(
 
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_readers_of_an_expired_entry_are_one_call() {
-    let (world, backend, cache) = (world(1), Arc::<Backend>::default(), Cache::new(settings()));
+    let world = world(1);
+    let backend = Arc::<Backend>::default();
+    let cache = Cache::new(settings());
     let cold = readers(&world, &cache, &backend, 10_000).await;
     assert_eq!(backend.calls.load(SeqCst), 1, "cold");
     assert!(
@@ -120,10 +125,12 @@ async fn ten_thousand_readers_of_an_expired_entry_are_one_call() {
 
 #[tokio::test(start_paused = true)]
 async fn readers_arriving_all_the_time_never_wait_and_load_once_per_expiry() {
-    let (world, backend) = (world(2), Arc::<Backend>::default());
+    let world = world(2);
+    let backend = Arc::<Backend>::default();
     let cache = Cache::new(ReadThroughSettings::default());
     assert_eq!(readers(&world, &cache, &backend, 1).await.len(), 1);
-    let (mut waited, mut stale) = (0, 0);
+    let mut waited = 0;
+    let mut stale = 0;
     // A reader every 5 ms for 100 s: some ten lifetimes.
     for _ in 0..20_000 {
         let before = world.mono();
@@ -139,7 +146,9 @@ async fn readers_arriving_all_the_time_never_wait_and_load_once_per_expiry() {
 
 #[tokio::test(start_paused = true)]
 async fn when_the_backend_is_down_the_last_good_answer_serves() {
-    let (world, backend, cache) = (world(3), Arc::<Backend>::default(), Cache::new(settings()));
+    let world = world(3);
+    let backend = Arc::<Backend>::default();
+    let cache = Cache::new(settings());
     readers(&world, &cache, &backend, 1).await;
     backend.fails.store(1, SeqCst);
     world.sleep(Duration::from_secs(30)).await;
@@ -170,7 +179,9 @@ async fn when_the_backend_is_down_the_last_good_answer_serves() {
 #[tokio::test(start_paused = true)]
 async fn a_hanging_load_times_out() {
     let settings = ReadThroughSettings { load_within: Duration::from_secs(2), ..settings() };
-    let (world, backend, cache) = (world(4), Arc::<Backend>::default(), Cache::new(settings));
+    let world = world(4);
+    let backend = Arc::<Backend>::default();
+    let cache = Cache::new(settings);
     backend.hangs.store(3_600, SeqCst);
     let answers = readers(&world, &cache, &backend, 100).await;
     assert!(
@@ -183,8 +194,12 @@ async fn a_hanging_load_times_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removal_invalidates_the_load_in_flight() {
-    let (world, backend, cache) = (world(5), Arc::<Backend>::default(), Cache::new(settings()));
-    let (own, early, load) = (Arc::clone(&world), cache.clone(), backend.load(&world));
+    let world = world(5);
+    let backend = Arc::<Backend>::default();
+    let cache = Cache::new(settings());
+    let own = Arc::clone(&world);
+    let early = cache.clone();
+    let load = backend.load(&world);
     let (sender, reader) = tokio::sync::oneshot::channel();
     let task = async move { drop(sender.send(early.get(&own, "key", load).await)) };
     drop(world.spawn("reader", Box::pin(task)));

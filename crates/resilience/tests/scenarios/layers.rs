@@ -61,7 +61,8 @@ fn world() -> Arc<dyn World> {
 
 #[tokio::test(start_paused = true)]
 async fn equal_requests_are_one_call() {
-    let (world, calls) = (world(), Arc::<AtomicU32>::default());
+    let world = world();
+    let calls = Arc::<AtomicU32>::default();
     let own = Arc::clone(&world);
     let slow = FnService(
         move |request: u32, _| {
@@ -111,7 +112,8 @@ fn no_header<'a>(_: &'a u32, _: &str) -> Option<&'a str> {
 
 #[tokio::test(start_paused = true)]
 async fn faults_are_injected_and_expire() {
-    let (world, faults) = (world(), Arc::new(Faults::default()));
+    let world = world();
+    let faults = Arc::new(Faults::default());
     let echo = |request: u32, _| -> BoxFuture<'static, Result<u32, Down>> {
         Box::pin(async move { Ok(request) })
     };
@@ -145,13 +147,11 @@ async fn faults_are_injected_and_expire() {
 
 #[tokio::test(start_paused = true)]
 async fn round_robin_avoids_a_failing_endpoint() {
-    let (world, balancer) = (
-        world(),
-        Balancer::new(BalanceSettings {
-            strategy: Strategy::RoundRobin,
-            ..BalanceSettings::default()
-        }),
-    );
+    let world = world();
+    let balancer = Balancer::new(BalanceSettings {
+        strategy: Strategy::RoundRobin,
+        ..BalanceSettings::default()
+    });
     let counts: Vec<Arc<AtomicU32>> = (0..3).map(|_| Arc::default()).collect();
     type Answer = BoxFuture<'static, Result<usize, Down>>;
     type Make = Arc<dyn Fn((), u32) -> Answer + Send + Sync>;
@@ -187,7 +187,8 @@ fn origin(
     + 'static,
     Received,
 ) {
-    let (world, received) = (Arc::clone(world), Received::default());
+    let world = Arc::clone(world);
+    let received = Received::default();
     let seen = Arc::clone(&received);
     let origin = move |request: Request<()>, number: u32| {
         let tag = request
@@ -238,7 +239,8 @@ where
 {
     let mut tasks = Vec::new();
     for _ in 0..count {
-        let (mut service, request) = (service.clone(), get(headers));
+        let mut service = service.clone();
+        let request = get(headers);
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let task = async move { drop(sender.send(call(&mut service, request).await)) };
         drop(world.spawn("call", Box::pin(task)));

@@ -102,7 +102,8 @@ impl Simulation {
     }
 
     fn service_ns(&mut self) -> u64 {
-        let (a, b) = (self.random().max(1e-12), self.random());
+        let a = self.random().max(1e-12);
+        let b = self.random();
         let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
         (SERVICE_MS * (normal * 0.4 - 0.08).exp() * 1e6) as u64
     }
@@ -328,7 +329,9 @@ fn pages(one_cohort: bool, seed: u64) -> f64 {
         .collect();
     let mut dice = Simulation::new(BulkheadSettings::default());
     dice.draws = seed << 50;
-    let (mut all, mut whole, mut now) = (0, 0, 0_u64);
+    let mut all = 0;
+    let mut whole = 0;
+    let mut now = 0_u64;
     let mut measured_pages: Vec<[usize; 4]> = Vec::new();
     while now < 30_000 * MS {
         now += (-dice.random().max(1e-12).ln() / (2.0 * CAPACITY) * 1e9) as u64;

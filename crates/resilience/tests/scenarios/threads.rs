@@ -60,12 +60,13 @@ async fn yield_times(mut count: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn waiters_that_stay_are_answered_when_others_leave() {
-    let (world, flights) =
-        (SimWorld::new(1), SingleFlight::<u64, u64>::new(SingleFlightSettings::default()));
+    let world = SimWorld::new(1);
+    let flights = SingleFlight::<u64, u64>::new(SingleFlightSettings::default());
     let loads = Arc::new(AtomicU32::new(0));
     let mut waiting = Vec::new();
     for n in 0..20_000_u64 {
-        let (flights, loads) = (flights.clone(), Arc::clone(&loads));
+        let flights = flights.clone();
+        let loads = Arc::clone(&loads);
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let leaves = n % 3 == 0;
         let task: BoxFuture<'static, ()> = Box::pin(async move {

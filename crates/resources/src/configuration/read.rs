@@ -203,7 +203,8 @@ fn read_api_version(report: &mut Report, fields: &mut Fields<'_>) -> String {
     let text = fields.required(report, "version");
     let short = text.to_ascii_lowercase().replace("v1.0-", "v1").replace("v1.0", "v1");
     if !text.is_empty() && !API_VERSIONS.contains(&short.as_str()) {
-        let (path, known) = (fields.path_of("version"), API_VERSIONS.join(", "));
+        let path = fields.path_of("version");
+        let known = API_VERSIONS.join(", ");
         let message = format!("{path} must be one of {known}, not \"{text}\"");
         report.error(codes::BAD_VALUE, fields.position_of("version"), message);
     }

@@ -63,7 +63,8 @@ fn read_template(report: &mut Report, fields: &Fields<'_>, name: &str, value: Va
 
 impl Composition {
     pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>) -> Self {
-        let (mut left, mut parts) = (Vec::new(), Vec::<Part>::new());
+        let mut left = Vec::new();
+        let mut parts = Vec::<Part>::new();
         for (name, node, path) in spec.entries(report, "parts").unwrap_or_default() {
             let Some(mut fields) = Fields::open(report, node, path) else { continue };
             left.push(Part::read(report, &mut fields, name));
@@ -95,7 +96,8 @@ impl Composition {
 
 impl Part {
     fn read(report: &mut Report, fields: &mut Fields<'_>, name: &str) -> Self {
-        let (get, app) = (fields.required(report, "get"), fields.required(report, "app"));
+        let get = fields.required(report, "get");
+        let app = fields.required(report, "app");
         fields.mention(report, "app", Noun::Callee);
         if !get.starts_with('/') || get.contains("/{") || get.contains("={") {
             wrong(

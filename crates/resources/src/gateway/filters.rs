@@ -171,7 +171,8 @@ impl HeaderChanges {
         let header = |report: &mut Report, it: &mut Fields<'_>| {
             (it.required(report, "name"), it.string(report, "value").unwrap_or_default())
         };
-        let (set, add) = (each(report, fields, "set", header), each(report, fields, "add", header));
+        let set = each(report, fields, "set", header);
+        let add = each(report, fields, "add", header);
         Self { set, add, remove: fields.texts(report, "remove").unwrap_or_default() }
     }
 }

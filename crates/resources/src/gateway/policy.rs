@@ -99,8 +99,8 @@ impl RoutePolicy {
         });
         let has_subjects = jwt.is_some() || api_key.is_some() || options.external_auth.is_some();
         let rate_limit = section(report, spec, "rateLimit", |report, it| {
-            let (calls, period) =
-                (it.integer(report, "calls", 1..=u32::MAX), it.duration(report, "period", None));
+            let calls = it.integer(report, "calls", 1..=u32::MAX);
+            let period = it.duration(report, "period", None);
             let is_by_subject = one_of(report, it, "by", &["subject", "client"])
                 .map_or(has_subjects, |by| by == "subject");
             if calls.is_none() || period.is_none_or(|it| it.is_zero()) {
@@ -119,10 +119,8 @@ impl RoutePolicy {
                 one_of(report, it, "mode", &["enforce", "report"]) != Some("report"),
             )
         });
-        let (allow, proto) = (
-            spec.string(report, "allow"),
-            section(report, spec, "grpcJson", |report, it| File::read(report, it, "proto")),
-        );
+        let allow = spec.string(report, "allow");
+        let proto = section(report, spec, "grpcJson", |report, it| File::read(report, it, "proto"));
         notes.keep(0, &options);
         Self { jwt, api_key, allow, rate_limit, openapi, proto }
     }

@@ -210,7 +210,8 @@ impl Rule {
             (it.duration(report, "request", None), it.duration(report, "backendRequest", None))
         });
         let (timeout, backend_timeout) = timeouts.unwrap_or_default();
-        let (origin, name) = (report.origin(rule.position()), rule.string(report, "name"));
+        let origin = report.origin(rule.position());
+        let name = rule.string(report, "name");
         let session = section(report, rule, "sessionPersistence", Session::read);
         Self { origin, name, matches, filters, backends, timeout, backend_timeout, session }
     }
@@ -233,10 +234,8 @@ impl Match {
             ("RegularExpression", PathMatch::Regex),
         ];
         let path = section(report, fields, "path", |report, it| {
-            let (kind, path) = (
-                it.choice(report, "type", &kinds).unwrap_or_default(),
-                it.text(report, "value").unwrap_or("/"),
-            );
+            let kind = it.choice(report, "type", &kinds).unwrap_or_default();
+            let path = it.text(report, "value").unwrap_or("/");
             if kind != PathMatch::Regex && (!path.starts_with('/') || path.contains(['*', '{'])) {
                 wrong(
                     report,
@@ -248,8 +247,8 @@ impl Match {
             (kind, path.to_owned())
         });
         let (kind, path) = path.unwrap_or((PathMatch::Prefix, "/".to_owned()));
-        let (headers, query) =
-            (values(report, fields, "headers"), values(report, fields, "queryParams"));
+        let headers = values(report, fields, "headers");
+        let query = values(report, fields, "queryParams");
         Self { kind, path, method: one_of(report, fields, "method", &METHODS), headers, query }
     }
 

@@ -29,11 +29,13 @@ fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
     let mut seen: BTreeMap<(&str, &str), ByScope<'_>> = BTreeMap::new();
     for resource in resources {
         let Body::Subscription(subscription) = &resource.body else { continue };
-        let (pubsub, topic) = (&*subscription.pubsub_name, &*subscription.topic);
+        let pubsub = &*subscription.pubsub_name;
+        let topic = &*subscription.topic;
         let earlier = seen.entry((pubsub, topic)).or_default();
         let name = &resource.head().name;
         if let Some(first) = earlier.add(resource) {
-            let (other, position) = (&first.head().name, &first.origin);
+            let other = &first.head().name;
+            let position = &first.origin;
             let message = format!(
                 "the subscription {name} is not used: {other}, at {position}, has the topic {topic} of {pubsub}"
             );
@@ -77,12 +79,14 @@ fn check_actor_stores(resources: &[Resource], issues: &mut Vec<Issue>) {
     let mut stores = ByScope::default();
     for store in resources.iter().filter(is_store) {
         let Some(earlier) = stores.add(store) else { continue };
-        let (name, first) = (&store.head().name, &earlier.head().name);
+        let name = &store.head().name;
+        let first = &earlier.head().name;
         let message = format!(
             "{name} is a second actor state store beside {first}, defined at {}",
             earlier.origin
         );
-        let (code, origin) = (codes::ACTOR_STORES, store.origin.clone());
+        let code = codes::ACTOR_STORES;
+        let origin = store.origin.clone();
         issues.push(Issue::new(Severity::Warning, code, origin, message));
     }
 }
@@ -138,7 +142,8 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
             let kind_name = kind.display_name();
             let message =
                 format!("{target} refers to the {kind_name} {name}, which is not defined");
-            let (code, origin) = (codes::UNDEFINED_POLICY, origin.clone());
+            let code = codes::UNDEFINED_POLICY;
+            let origin = origin.clone();
             let issue = Issue::new(severity, code, origin, message);
             issues.push(issue.did_you_mean(nearest(name, known)));
         }

@@ -192,7 +192,8 @@ impl SettingsTable for RetryPolicy {
         self.retry.matching.grpc.take_if(|codes| codes.is_empty());
         if RULES.iter().any(|key| given.has(key)) {
             self.rules();
-            let (own, faults) = (&mut self.retry.matching, Matching::server_faults());
+            let own = &mut self.retry.matching;
+            let faults = Matching::server_faults();
             own.http = own.http.take().or(faults.http);
             own.grpc = own.grpc.take().or(faults.grpc);
         }

@@ -82,7 +82,8 @@ impl SettingsTable for BulkheadPolicy {
         self.settings.seats =
             fixed.map_or(Concurrency::Adaptive(self.adaptive), Concurrency::Fixed);
         let Some(ShardPolicy { shards, .. }) = &mut self.shards else { return };
-        let (count, per_key) = (shards.cells, shards.hand);
+        let count = shards.cells;
+        let per_key = shards.hand;
         given.ordered(report, ("shards.perKey", per_key), ("shards.count", count as usize));
         let Some(all) = fixed else {
             if !given.has("maxConcurrent") {
@@ -323,8 +324,8 @@ impl SettingsTable for LoadBalancerPolicy {
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
         let OutlierSettings { ejection_base, ejection_max, .. } = *self.ejection();
-        let (base, max) =
-            (("ejection.baseTime", ejection_base), ("ejection.maxTime", ejection_max));
+        let base = ("ejection.baseTime", ejection_base);
+        let max = ("ejection.maxTime", ejection_max);
         given.ordered(report, base, max);
         self.ejection().ejection_max = ejection_max.max(ejection_base);
         given.one_of(report, &["stickyBy.header", "stickyBy.cookie"]);

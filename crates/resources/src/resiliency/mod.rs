@@ -62,7 +62,8 @@ impl Resiliency {
         let policies = spec.object(report, "policies").map(|fields| policies(report, fields));
         let targets = spec.object(report, "targets").map(|fields| Targets::read(report, fields));
         spec.finish_spec(report);
-        let (policies, targets) = (policies.unwrap_or_default(), targets.unwrap_or_default());
+        let policies = policies.unwrap_or_default();
+        let targets = targets.unwrap_or_default();
         Some(Self { head, policies, targets, origin })
     }
 }

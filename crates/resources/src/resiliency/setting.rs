@@ -393,7 +393,8 @@ fn within(
 ) -> Option<f64> {
     let number = number?;
     if !range.contains(&number) {
-        let (from, to) = (range.start(), range.end());
+        let from = range.start();
+        let to = range.end();
         let why = format!("must be between {from} and {to}, not {number}");
         refuse(report, fields, name, &why);
         return None;
@@ -432,7 +433,9 @@ fn statuses(
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let ranges: Result<Vec<_>, &str> = items.map(|item| range(item).ok_or(item)).collect();
     let refused = |bad| {
-        let (path, from, to) = (fields.path_of(name), bounds.start(), bounds.end());
+        let path = fields.path_of(name);
+        let from = bounds.start();
+        let to = bounds.end();
         let message = format!("{path}: \"{bad}\" is not a code or range between {from} and {to}");
         report.error(codes::BAD_STATUS_LIST, fields.position_of(name), message);
     };

@@ -30,7 +30,8 @@ pub(super) fn check(report: &mut Report, apps: &[App]) {
                 taken.insert((host, port), (app, name));
                 continue;
             };
-            let (id, their_id) = (&app.app_id, &other.app_id);
+            let id = &app.app_id;
+            let their_id = &other.app_id;
             let message =
                 format!("{name} of the app {id} is {port}, and so is {theirs} of {their_id}");
             report.push(Issue::error(codes::PORT_CLASH, app.origin.clone(), message));

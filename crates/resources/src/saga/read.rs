@@ -115,7 +115,8 @@ impl TopicName {
 
 impl Reader<'_> {
     fn definition(&mut self, spec: &mut Fields<'_>) -> Definition {
-        let (steps, deadline) = (self.steps(spec, "steps", false), self.duration(spec, "deadline"));
+        let steps = self.steps(spec, "steps", false);
+        let deadline = self.duration(spec, "deadline");
         let choice =
             spec.choice(self.report, "onDeadline", &[("report", false), ("compensate", true)]);
         if choice.is_some() && !spec.has("deadline") {
@@ -195,7 +196,8 @@ impl Reader<'_> {
         variables: &[&'static str],
     ) -> Option<Template> {
         let is_given = fields.has(name);
-        let (node, path) = (fields.get(name), fields.path_of(name));
+        let node = fields.get(name);
+        let path = fields.path_of(name);
         let text = match node.map(|node| &node.value) {
             Some(Value::Scalar(scalar)) => scalar.text.trim(),
             None if !is_given => return None,
@@ -243,7 +245,8 @@ impl Reader<'_> {
                 return Template::Map(members.collect());
             }
         };
-        let (text, origin) = (&scalar.text, self.report.origin(node.position));
+        let text = &scalar.text;
+        let origin = self.report.origin(node.position);
         let is_selection = |names: Vec<String>| names.len() > 1 && variables.contains(&&*names[0]);
         let read = match node.to_json() {
             // `NO` is a country.
@@ -276,7 +279,8 @@ impl Reader<'_> {
         origin: &crate::Origin,
     ) -> Result<Expression, String> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
-        let (mut done, mut rest) = (String::new(), text);
+        let mut done = String::new();
+        let mut rest = text;
         while let Some((before, after)) =
             rest.split_once("steps").filter(|_| variables.contains(&"steps"))
         {

@@ -35,7 +35,9 @@ impl Reader<'_> {
         if all.is_empty() && errors == self.report.errors() {
             fields.missing(self.report, name);
         }
-        let (before, mut hidden, mut steps) = (self.visible.len(), Vec::new(), Vec::new());
+        let before = self.visible.len();
+        let mut hidden = Vec::new();
+        let mut steps = Vec::new();
         for fields in all {
             steps.extend(self.step(fields));
             if is_parallel {
@@ -70,7 +72,8 @@ impl Reader<'_> {
             _ => self.action(&mut fields, timeout).map(Box::new).map(StepKind::Act),
         };
         self.visible.extend((!is_group).then(|| name.clone()));
-        let (mut is_pivot, mut compensation) = (false, None);
+        let mut is_pivot = false;
+        let mut compensation = None;
         if !is_group {
             is_pivot = fields.switch(self.report, "pivot").unwrap_or_default();
             compensation = fields
@@ -199,8 +202,8 @@ impl Reader<'_> {
         fields: &mut Fields<'_>,
         timeout: Option<std::time::Duration>,
     ) -> Option<Action> {
-        let (name, errors) =
-            (if fields.has("call") { "call" } else { "publish" }, self.report.errors());
+        let name = if fields.has("call") { "call" } else { "publish" };
+        let errors = self.report.errors();
         let target = fields.object(self.report, name).map(|it| match name {
             "call" => self.call(it),
             _ => self.publish(it),
@@ -262,8 +265,8 @@ impl Reader<'_> {
     }
 
     fn locks(&mut self, mut fields: Fields<'_>) -> Locks {
-        let (store, app) =
-            (fields.required(self.report, "store"), fields.string(self.report, "app"));
+        let store = fields.required(self.report, "store");
+        let app = fields.string(self.report, "app");
         fields.mention(self.report, "store", Noun::STATE_STORE);
         fields.mention(self.report, "app", Noun::App);
         let keys = self.template(&mut fields, "keys", OF_STEP).unwrap_or_else(|| {

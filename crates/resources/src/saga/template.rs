@@ -163,7 +163,9 @@ impl From<Expression> for String {
 
 /// The length of the expression at the start of `text`, up to the brace that closes it.
 fn expression_length(text: &str) -> Option<usize> {
-    let (mut depth, mut quote, mut chars) = (0, None, text.char_indices());
+    let mut depth = 0;
+    let mut quote = None;
+    let mut chars = text.char_indices();
     while let Some((at, next)) = chars.next() {
         match (quote, next) {
             (Some(_), '\\') => drop(chars.next()),
@@ -186,7 +188,8 @@ impl Template {
     ) -> Result<Self, String> {
         // A block scalar ends with a line break.
         let is_whole = text.trim().starts_with("${") && text.trim().ends_with('}');
-        let (mut parts, mut rest) = (Vec::new(), if is_whole { text.trim() } else { text });
+        let mut parts = Vec::new();
+        let mut rest = if is_whole { text.trim() } else { text };
         while let Some((before, after)) = rest.split_once("${") {
             if let Some(before) = before.strip_suffix('$') {
                 parts.push(Self::Literal(format!("{before}${{").into()));

@@ -24,7 +24,8 @@ impl Glob {
     /// [`Misspelt`] for a malformed class, or a backslash at the end.
     pub fn parse(text: &str) -> Result<Self, Misspelt> {
         let one = |c: char, is_negated| Token::Class { ranges: vec![c..=c], is_negated };
-        let (mut rest, mut tokens) = (text.chars().peekable(), Vec::new());
+        let mut rest = text.chars().peekable();
+        let mut tokens = Vec::new();
         while let Some(next) = rest.next() {
             let token = match next {
                 '*' => Some(Token::Star),
@@ -75,7 +76,8 @@ fn class(rest: &mut Peekable<Chars<'_>>) -> Option<Token> {
         '\\' => rest.next(),
         c => Some(c),
     };
-    let (is_negated, mut ranges) = (rest.next_if_eq(&'^').is_some(), Vec::new());
+    let is_negated = rest.next_if_eq(&'^').is_some();
+    let mut ranges = Vec::new();
     while ranges.is_empty() || rest.next_if_eq(&']').is_none() {
         let low = member(rest)?;
         let high = if rest.next_if_eq(&'-').is_some() { member(rest)? } else { low };

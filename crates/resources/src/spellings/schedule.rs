@@ -170,7 +170,8 @@ mod tests {
     #[test]
     fn a_change_of_the_clocks_neither_skips_nor_repeats_a_time_of_day() {
         let berlin = |text, from| times(&format!("TZ=Europe/Berlin {text}"), from, 3);
-        let (spring, autumn) = ("2027-03-27T23:45:00Z", "2027-10-30T23:45:00Z");
+        let spring = "2027-03-27T23:45:00Z";
+        let autumn = "2027-10-30T23:45:00Z";
         let nightly = "30 2 * * *";
         assert_eq!(berlin(nightly, spring), ["03-28 01:00:00", "03-29 00:30:00", "03-30 00:30:00"]);
         assert_eq!(berlin(nightly, autumn), ["10-31 00:30:00", "11-01 01:30:00", "11-02 01:30:00"]);

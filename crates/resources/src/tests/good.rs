@@ -79,7 +79,8 @@ fn resiliency() {
     let [Body::Resiliency(resiliency)] = bodies.as_slice() else { panic!("{bodies:?}") };
     let Resiliency { policies, targets, head, .. } = &**resiliency;
     assert!(head.applies_to("shop", None) && !head.applies_to("cart", None));
-    let (millis, secs) = (Duration::from_millis, Duration::from_secs);
+    let millis = Duration::from_millis;
+    let secs = Duration::from_secs;
     let named = |kind, name: &str| &policies[&(kind, name.to_owned())].settings;
     for (name, duration) in [("bare", millis(250)), ("general", secs(5)), ("long", secs(60))] {
         let PolicySettings::Timeout(timeout) = named(PolicyKind::Timeout, name) else { panic!() };

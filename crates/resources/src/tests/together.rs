@@ -156,7 +156,8 @@ fn configurations_and_run_files_from_disk() {
 
 #[test]
 fn what_programs_leave_in_a_folder_is_passed_over_and_an_empty_file_is_named() {
-    let (store, attributes) = (component("store", ""), &b"\0\x05\x16\x07\0\x02Mac OS X\xb0"[..]);
+    let store = component("store", "");
+    let attributes = &b"\0\x05\x16\x07\0\x02Mac OS X\xb0"[..];
     let mut files = vec![("store.yaml", store.as_bytes()), ("new.yaml", b"\xef\xbb\xbf\r\n")];
     files.push(("off.yaml", b"# kind: Component\n"));
     let left = ["._store.yaml", "._store.yaml.txt", ".#store.yaml", "~$store.yaml", ".DS_Store"];

@@ -45,7 +45,8 @@ fn mapping<'v>(document: &'v mut Value, path: &str) -> Option<&'v mut Map<String
 
 #[test]
 fn every_misspelt_key_is_reported() {
-    let (mut tried, mut silent) = (0, Vec::new());
+    let mut tried = 0;
+    let mut silent = Vec::new();
     for name in SAMPLES {
         for document in yaml::documents(&sample(name), &mut |_, _| None) {
             let mut document = document.root.unwrap().to_json();

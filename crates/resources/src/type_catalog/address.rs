@@ -125,7 +125,8 @@ fn read(text: &str, port: u16) -> Vec<HostPort> {
 
 /// `host=a port=1` (PostgreSQL) and `Server=a,1;Database=b` (SQL Server).
 fn key_values(text: &str, default_port: u16) -> Vec<HostPort> {
-    let (mut hosts, mut ports) = ("", "");
+    let mut hosts = "";
+    let mut ports = "";
     // SQL Server separates by semicolons and allows blanks in its keys; PostgreSQL separates by blanks.
     let separator: fn(char) -> bool =
         if text.contains(';') { |c| c == ';' } else { char::is_whitespace };

@@ -80,7 +80,8 @@ fn path_of(method: &str) -> Result<CanonicalPath, BadPath> {
 /// Moves a query that follows the method name to the front of the `querystring` field.
 fn split_query(message: &mut common::InvokeRequest) {
     if let Some((method, query)) = message.method.split_once('?') {
-        let (method, mut query) = (method.to_owned(), query.to_owned());
+        let method = method.to_owned();
+        let mut query = query.to_owned();
         let extension = message.http_extension.get_or_insert_default();
         if !extension.querystring.is_empty() {
             query.push('&');
@@ -100,7 +101,9 @@ async fn to_grpc(
     headers: HeaderMap,
     message: common::InvokeRequest,
 ) -> (StatusCode, Answer<common::InvokeResponse>) {
-    let (host, trace, named_deadline) = (&*x.host, &*x.trace, x.named_deadline);
+    let host = &*x.host;
+    let trace = &*x.trace;
+    let named_deadline = x.named_deadline;
     let call = app_grpc::OnInvoke { host, trace, named_deadline, callee, operation };
     match call.send(headers, message).await {
         Ok((answer, headers)) => {

@@ -267,7 +267,8 @@ async fn send_to_grpc(
             }
             let http = http_of(status.code());
             let http = if http.is_success() { StatusCode::INTERNAL_SERVER_ERROR } else { http };
-            let (code, message) = (status.code() as i32, status.message());
+            let code = status.code() as i32;
+            let message = status.message();
             let mut reply =
                 json_as(http, &json!({ "code": code, "message": message, "details": [] }))?;
             if let Some(replayed) = status.metadata().as_ref().get(names::IDEMPOTENT_REPLAYED) {

@@ -110,7 +110,8 @@ impl<'a> ObservedCall<'a> {
             Target::Endpoint(_) => ("", callee.target.id()),
             Target::Url(base) => ("", base.root()),
         };
-        let (attempts, call) = (callee.log.attempts(), self.facts(callee));
+        let attempts = callee.log.attempts();
+        let call = self.facts(callee);
         let is_outside = !matches!(callee.target, Target::App(_));
         let location = is_outside.then_some(target.1);
         let observation =

@@ -130,7 +130,8 @@ pub(crate) async fn resolve(
     };
     if let Some(policy) = &callee.policy {
         policy.watch_with(|| {
-            let (names, target) = (&components.resiliencies, format!("app_{}", callee.label()));
+            let names = &components.resiliencies;
+            let target = format!("app_{}", callee.label());
             host.metrics.policy_watch(names, target, Direction::Outbound)
         });
     }

@@ -155,10 +155,8 @@ impl<'a> OutsideCall<'a> {
         let mut callee = callee.inspect_err(|error| observed.unresolved(error))?;
         callee.has_deadline = self.timeouts.deadline().is_some();
         let target = host.invoker.outbound().backend(&callee.target);
-        let (targets, defaults) = (
-            MarkedTargets(FallbackTargets { host, trace, is_grpc }),
-            invocation(host, trace, &callee, path, None),
-        );
+        let targets = MarkedTargets(FallbackTargets { host, trace, is_grpc });
+        let defaults = invocation(host, trace, &callee, path, None);
         let call = Invocation {
             target: &target,
             method: method.clone(),

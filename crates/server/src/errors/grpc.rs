@@ -51,7 +51,8 @@ impl Fault {
         let encoded = status.encode_to_vec().into();
         let headers = HeaderMap::from_iter(fault.headers.iter().cloned());
         let metadata = MetadataMap::from_headers(headers);
-        let (code, message) = (self.grpc(), self.message());
+        let code = self.grpc();
+        let message = self.message();
         let mut status = Status::with_details_and_metadata(code, message, encoded, metadata);
         status.set_source(Arc::new(self));
         status

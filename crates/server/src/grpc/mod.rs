@@ -259,7 +259,8 @@ impl Call {
         handling: impl Future<Output = Answer<A>>,
         bytes: fn(&A) -> usize,
     ) -> Answer<A> {
-        let (host, method) = (&self.host, self.method);
+        let host = &self.host;
+        let method = self.method;
         let Some((path, rpc)) = method else { return handling.await };
         let version = version_of(rpc.name);
         let is_permitted =

@@ -36,7 +36,8 @@ struct Restarts {
 
 /// Notes that the app's process has ended, as `cause` says, and is started again.
 pub fn note_restart(host: &Host, cause: String) {
-    let (last, restarts) = (host.world.wall(), &mut probed(host).restarts);
+    let last = host.world.wall();
+    let restarts = &mut probed(host).restarts;
     let earlier = restarts.take().filter(|it| last.since(it.last) < RESTARTS.1);
     let (count, first) = earlier.map_or((1, last), |it| (it.count.saturating_add(1), it.first));
     *restarts = Some(Restarts { count, first, last, cause });
@@ -49,7 +50,8 @@ fn probed(host: &Host) -> MutexGuard<'_, Probed> {
 
 /// The problem of an app that keeps ending, does not listen, fails its health check, or says that it is not ready.
 pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
-    let (app, probed) = (host.storage_name(), probed(host));
+    let app = host.storage_name();
+    let probed = probed(host);
     let is_long_ago = |time: &Wall| host.world.wall().since(*time) >= START_WITHIN;
     let of = |severity, what: &str| {
         ListedProblem::new(severity, "app-unready", &app, format!("an instance of {app} {what}"))
@@ -61,7 +63,8 @@ pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
     } else if probed.last_success.is_none() && !is_long_ago(&host.started) {
         return None;
     } else if !host.health.has_been_ready() {
-        let (address, port) = (&host.settings.app.address, host.settings.app.port?);
+        let address = &host.settings.app.address;
+        let port = host.settings.app.port?;
         of(Severity::Error, "has not started")
             .since(host.started)
             .cause(format!("nothing listens on {address}:{port}; is --app-port right?"))
@@ -106,7 +109,8 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
     };
     let counting = Arc::clone(host);
     let counted = Box::new(move |deadline| {
-        let (host, result) = (Arc::clone(&counting), probe(deadline));
+        let host = Arc::clone(&counting);
+        let result = probe(deadline);
         Box::pin(async move {
             let started = host.world.mono();
             let result = result.await;

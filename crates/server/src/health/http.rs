@@ -144,9 +144,11 @@ fn with_outages(
     }
     // Causes name addresses and files.
     let is_trusted = x.host.settings.admits(&x.parts.headers);
-    let (mut listed, mut failing) = (Vec::new(), Vec::new());
+    let mut listed = Vec::new();
+    let mut failing = Vec::new();
     for outage @ Outage { kind, name, cause, .. } in outages {
-        let ([what, _], since) = (kind.sentences(name), rfc3339(outage.since.0));
+        let [what, _] = kind.sentences(name);
+        let since = rfc3339(outage.since.0);
         let seconds = outage.duration(&*x.host.world).as_secs();
         let cause = is_trusted.then(|| cause.clone());
         let sentence = match &cause {

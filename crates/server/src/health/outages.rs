@@ -124,7 +124,8 @@ impl Outages {
         (began, threshold): (Mono, u32),
         cause: String,
     ) {
-        let (now, (app_id, kind, name)) = (world.mono(), key);
+        let now = world.mono();
+        let (app_id, kind, name) = key;
         let ago_ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
         let since = (Wall(world.wall().0.saturating_sub(ago_ms)), began);
         let begins = self.change(|entries| {
@@ -155,8 +156,8 @@ impl Outages {
             entry.state == State::Away
         });
         if begins {
-            let ([away, _], app_id) =
-                (kind.sentences(name), Some(app_id).filter(|id| !id.is_empty()));
+            let [away, _] = kind.sentences(name);
+            let app_id = Some(app_id).filter(|id| !id.is_empty());
             tracing::warn!(scope = "health", app_id, kind = kind.word(), name, "{away}: {cause}");
         }
     }
@@ -246,7 +247,9 @@ fn find(entries: &[Entry], key: Dependency<'_>) -> Result<usize, usize> {
 
 impl Entry {
     fn new((app_id, kind, name): Dependency<'_>, since: (Wall, Mono)) -> Self {
-        let (app_id, name, cause) = (app_id.into(), name.into(), "it has not answered yet".into());
+        let app_id = app_id.into();
+        let name = name.into();
+        let cause = "it has not answered yet".into();
         Self { app_id, kind, name, state: State::Unknown, since, cause, failed_at: since.1 }
     }
 
@@ -261,7 +264,8 @@ impl Entry {
 
     fn log_end(&self, world: &dyn World, what: &str) {
         if self.state == State::Away {
-            let (Self { name, cause, .. }, kind) = (self, self.kind.word());
+            let Self { name, cause, .. } = self;
+            let kind = self.kind.word();
             let seconds = self.duration(world).as_secs();
             let app_id = Some(&*self.app_id).filter(|id| !id.is_empty());
             // A warning, so that every log that has the start of an outage has its end too.

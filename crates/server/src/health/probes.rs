@@ -96,7 +96,8 @@ pub fn watch_store(
     space: Space,
     place: String,
 ) -> impl Future<Output = ()> + use<> {
-    let (outages, world) = (metrics.outages.clone(), Arc::clone(space.world()));
+    let outages = metrics.outages.clone();
+    let world = Arc::clone(space.world());
     let mut refusals = space.refusals();
     outages.expect(&*world, STORE);
     outages.expect(&*world, DISK);
@@ -155,7 +156,8 @@ pub async fn watch_standby(
 
 /// Reads from the store. Also fails if it takes no writes, or is slow again and again, which `slow_answers` counts.
 async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), String> {
-    let (began, before) = (space.world().mono(), slow_answers.swap(0, Relaxed));
+    let began = space.world().mono();
+    let before = slow_answers.swap(0, Relaxed);
     space.ping().await.map_err(|error| match error {
         ReadError::Unavailable(why) => why,
         damaged => damaged.to_string(),
@@ -166,7 +168,8 @@ async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), Strin
     if count < SLOW_ANSWERS {
         return check_writes(space).await;
     }
-    let (took, most) = (took.as_millis(), SLOW.as_millis());
+    let took = took.as_millis();
+    let most = SLOW.as_millis();
     Err(format!("a read takes {took} ms, and jobs and workflows may stop above {most} ms"))
 }
 
@@ -175,7 +178,8 @@ async fn check_writes(space: &Space) -> Result<(), String> {
     if space.unanswered_for() < WRITE_PATIENCE {
         return Ok(());
     }
-    let (world, what) = (&**space.world(), "it answers reads, but takes no writes");
+    let world = &**space.world();
+    let what = "it answers reads, but takes no writes";
     match within(world, Deadline::after(world, WRITE_PATIENCE), space.probe_room()).await {
         Ok(Ok(()) | Err(CommitError::Full(_))) => Ok(()),
         Ok(Err(error)) if error.is_throttled() => Ok(()),
@@ -186,7 +190,8 @@ async fn check_writes(space: &Space) -> Result<(), String> {
 
 /// Makes the listed components of `host` those of `components`.
 pub(crate) fn expect_components(host: &Host, components: &Components) {
-    let (outages, world) = (host.outages(), &*host.world);
+    let outages = host.outages();
+    let world = &*host.world;
     for name in components.probes.keys() {
         outages.expect(world, (&host.app_id, Kind::Component, name));
     }

@@ -8,11 +8,12 @@ use crate::{
 
 /// The outages of the app and of its process, and the nodes that fail.
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    let (app, id) = (host.storage_name(), &host.app_id);
+    let app = host.storage_name();
+    let id = &host.app_id;
     let away = host.outages().troubles(id).into_iter().filter(|one| one.state == State::Away);
     away.map(|one| {
-        let ([what, _], name) =
-            (one.kind.sentences(&one.name), outrigger_command::output::shell_value(&one.name));
+        let [what, _] = one.kind.sentences(&one.name);
+        let name = outrigger_command::output::shell_value(&one.name);
         let (kind, app, next) = match one.kind {
             Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
             Kind::Disk => ("store-full", "", "outrigger doctor".to_owned()),

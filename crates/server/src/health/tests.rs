@@ -26,7 +26,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 fn starting(settings: Settings) -> Arc<Host> {
     let world: Arc<dyn World> = SimWorld::new(1);
     let app = settings.app.port.map(|port| {
-        let (protocol, socket) = (AppProtocol::Http, Some("/dev/null/app".into()));
+        let protocol = AppProtocol::Http;
+        let socket = Some("/dev/null/app".into());
         let target = AppTarget { protocol, host: String::new(), port, socket };
         AppChannel::new(target, ChannelSettings::default(), Arc::clone(&world))
     });
@@ -212,7 +213,8 @@ async fn a_breaker_that_nothing_tries_again_is_not_listed_for_ever() {
     let host = host(Settings::default());
     let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
     let policy = Arc::new(CallPolicy::new(policy, 9));
-    let (breaker, now) = (policy.target_breaker().unwrap(), host.world.mono());
+    let breaker = policy.target_breaker().unwrap();
+    let now = host.world.mono();
     while let Ok(pass) = breaker.enter(now) {
         pass.report(outrigger_resilience::Outcome::FAILURE, now);
     }
@@ -251,8 +253,8 @@ async fn a_call_of_an_unknown_app_waits_for_the_start_of_the_runtime() {
     let host = host(Settings::default());
     host.directory.set_starting(true);
     let headers = http::HeaderMap::new();
-    let (began, resolve) =
-        (host.world.mono(), || crate::calls::resolve(&host, ("till", &headers), None));
+    let began = host.world.mono();
+    let resolve = || crate::calls::resolve(&host, ("till", &headers), None);
     assert!(resolve().await.is_err());
     assert_eq!(host.world.mono().since(began), Duration::from_secs(3));
     let starting = async {

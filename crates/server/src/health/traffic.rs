@@ -70,7 +70,8 @@ pub(crate) fn not_reached(host: &Host, callee: (&str, &str), error: &CallError) 
 }
 
 fn failed(host: &Host, callee: (&str, &str), threshold: u32, cause: String) {
-    let (world, name) = (&*host.world, name(host, callee));
+    let world = &*host.world;
+    let name = name(host, callee);
     if name.len() <= NAME_BYTES_MAX {
         let key = (&*host.app_id, Kind::Callee, &*name);
         host.outages().failed(world, key, (world.mono(), threshold), cause);
@@ -89,9 +90,12 @@ fn name(host: &Host, (id, namespace): (&str, &str)) -> String {
 
 /// Follows the breakers of `host`, and forgets what is no longer called, until the future is dropped.
 pub(super) async fn follow(host: &Host) {
-    let (outages, world, app_id) = (host.outages(), &*host.world, &*host.app_id);
+    let outages = host.outages();
+    let world = &*host.world;
+    let app_id = &*host.app_id;
     loop {
-        let (open, now) = (open_breakers(host), world.mono());
+        let open = open_breakers(host);
+        let now = world.mono();
         outages.forget(world, app_id, |one| {
             !one.kind.is_probed() && now.since(one.failed_at) >= LISTED_FOR
         });
@@ -119,7 +123,8 @@ pub(super) async fn follow(host: &Host) {
 
 /// The targets that have a breaker which is not closed, each with the reason; `None` if they are only half-open.
 fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
-    let (components, now) = (host.components.load_full(), host.world.mono());
+    let components = host.components.load_full();
+    let now = host.world.mono();
     let mut open = BTreeMap::<_, Option<String>>::new();
     let mut look = |target: &str, calls: &str, breaker: &Breaker| {
         let status = breaker.status(now);

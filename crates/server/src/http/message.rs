@@ -103,7 +103,8 @@ pub(crate) async fn read(
     if body.size_hint().exact().is_some_and(|length| length > limit as u64) {
         return Err(too_large());
     }
-    let (mut first, mut rest) = (Bytes::new(), BytesMut::new());
+    let mut first = Bytes::new();
+    let mut rest = BytesMut::new();
     while !body.is_end_stream() {
         let next = Deadline::after(world, PAUSE_MAX).earliest(deadline);
         let frame = within(world, next, body.frame()).await.map_err(|_| {

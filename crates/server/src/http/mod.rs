@@ -161,7 +161,8 @@ impl<'a> Exchange<'a> {
 
 /// Reads a body within the size limit of `host` and by `deadline`. It counts towards the memory for bodies until it is dropped.
 pub async fn read_body(host: &Host, body: Body, deadline: Deadline) -> Result<Bytes, Fault> {
-    let (memory, limit) = (&host.settings.body_memory, host.settings.max_body_bytes);
+    let memory = &host.settings.body_memory;
+    let limit = host.settings.max_body_bytes;
     let content = read(&*host.world, body, limit, deadline, &Held::empty(&**memory)).await?;
     Whole::of(&content).map_or(Ok(content), |whole| held(memory, whole))
 }
@@ -195,7 +196,8 @@ pub(crate) async fn handle_from(
     let request_bytes = body.size_hint().exact();
     let trace =
         Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
-    let (uri, named) = (std::mem::take(&mut parts.uri), header_timeout(&parts.headers));
+    let uri = std::mem::take(&mut parts.uri);
+    let named = header_timeout(&parts.headers);
     let cleaned = clean(uri.path());
     let matched = route_for(&host, components, surface, &parts.method, &cleaned);
     let exchange = Exchange {

@@ -118,7 +118,8 @@ where
 #[doc(hidden)]
 #[must_use]
 pub const fn placeholders(path: &str) -> usize {
-    let (mut rest, mut count) = (path.as_bytes(), 0);
+    let mut rest = path.as_bytes();
+    let mut count = 0;
     while let [first, after @ ..] = rest {
         count += (*first == b'{') as usize;
         rest = after;

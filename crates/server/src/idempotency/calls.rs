@@ -46,9 +46,10 @@ impl Gate for KeyGate {
     fn read<'a>(&'a self, head: &'a Parts, body: Body) -> BoxFuture<'a, Result<Bytes, Reply>> {
         let reading = async {
             let host = self.0.upgrade().ok_or_else(stopping)?;
-            let (settings, world) = (&host.settings, &*host.world);
-            let (memory, deadline) =
-                (&settings.body_memory, Deadline::after(world, settings.request_timeout));
+            let settings = &host.settings;
+            let world = &*host.world;
+            let memory = &settings.body_memory;
+            let deadline = Deadline::after(world, settings.request_timeout);
             let content =
                 read(world, body, settings.max_body_bytes, deadline, &Held::empty(memory)).await?;
             held(memory, Whole(content))
@@ -57,7 +58,8 @@ impl Gate for KeyGate {
     }
 
     fn pass(&self, call: GatedCall) -> BoxFuture<'static, Result<Reply, CallError>> {
-        let (host, is_grpc) = (self.0.upgrade(), is_grpc(call.head()));
+        let host = self.0.upgrade();
+        let is_grpc = is_grpc(call.head());
         Box::pin(async move {
             let Some(host) = host else { return Ok(reply(is_grpc, stopping())) };
             let handled = in_task(&host, handle(Arc::clone(&host), call)).await;
@@ -84,7 +86,8 @@ pub(super) fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&
 /// Whether the settings cover the method and the path of a call.
 pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> bool {
     let has_key = RequestIdentity::of(&head.headers).has_key();
-    let (mut method, mut path) = (head.method.clone(), head.uri.path().to_owned());
+    let mut method = head.method.clone();
+    let mut path = head.uri.path().to_owned();
     if path == ON_INVOKE {
         let Some(content) = content else { return true };
         let message =

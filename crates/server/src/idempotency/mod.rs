@@ -97,8 +97,8 @@ async fn in_task<T: Send + 'static>(
     host: &Host,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
-    let (Tasks(tasks, _), (sender, result)) =
-        (host.part().get_or_init(Tasks::default), oneshot::channel());
+    let Tasks(tasks, _) = host.part().get_or_init(Tasks::default);
+    let (sender, result) = oneshot::channel();
     tasks.spawn(&*host.world, "request with a key", async { drop(sender.send(work.await)) });
     result.await.ok()
 }

@@ -78,7 +78,9 @@ pub(super) async fn keep(
     }
     let (head, mut rest) = reply.into_parts();
     let kind = head.headers.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
-    let (mut seen, mut trailers, mut error) = (BytesMut::new(), HeaderMap::new(), None);
+    let mut seen = BytesMut::new();
+    let mut trailers = HeaderMap::new();
+    let mut error = None;
     let mut is_whole = false;
     while !is_whole
         && error.is_none()
@@ -94,7 +96,8 @@ pub(super) async fn keep(
             None => is_whole = true,
         }
     }
-    let (seen, is_grpc) = (seen.freeze(), kind.starts_with(b"application/grpc"));
+    let seen = seen.freeze();
+    let is_grpc = kind.starts_with(b"application/grpc");
     let stored = Stored {
         status: head.status.as_u16().into(),
         headers: listed(&head.headers),

@@ -44,8 +44,10 @@ pub fn serve_browsers(
     Box::pin(async move {
         let server = Server::new(Arc::clone(&world), Duration::from_secs(1), LIMITS);
         let serve = |socket, permit| {
-            let (world, shutdown) = (Arc::clone(&world), Arc::clone(&server.shutdown));
-            let (tls, answer) = (tls.clone(), answer.clone());
+            let world = Arc::clone(&world);
+            let shutdown = Arc::clone(&server.shutdown);
+            let tls = tls.clone();
+            let answer = answer.clone();
             async move {
                 let _permit = permit;
                 let stream = match tls {

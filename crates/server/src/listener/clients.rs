@@ -135,12 +135,10 @@ pub fn serve_clients(
     listener: Listener,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let (world, limits) = (
-        Arc::clone(&host.world),
-        Limits { streams: STREAMS.0, unread: STREAMS.1, ..Limits::of(host) },
-    );
-    let (server, mut builder) =
-        (Server::new(Arc::clone(&world), host.settings.drain, limits), builder(&world, limits));
+    let world = Arc::clone(&host.world);
+    let limits = Limits { streams: STREAMS.0, unread: STREAMS.1, ..Limits::of(host) };
+    let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
+    let mut builder = builder(&world, limits);
     builder
         .http2()
         .initial_stream_window_size(WINDOWS.0)
@@ -149,13 +147,12 @@ pub fn serve_clients(
     let builder = Arc::new(builder);
     Box::pin(async move {
         let serve = |socket, permit| {
-            let (world, shutdown, requests, builder) = (
-                Arc::clone(&world),
-                Arc::clone(&server.shutdown),
-                Arc::clone(&requests),
-                Arc::clone(&builder),
-            );
-            let (open, cut) = (server.open.clone(), shutdown.cut.clone());
+            let world = Arc::clone(&world);
+            let shutdown = Arc::clone(&server.shutdown);
+            let requests = Arc::clone(&requests);
+            let builder = Arc::clone(&builder);
+            let open = server.open.clone();
+            let cut = shutdown.cut.clone();
             async move {
                 let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
                 let accepting =

@@ -158,9 +158,12 @@ pub(super) async fn serve_until_end<C>(
 ) where
     C: GracefulConnection<Error: fmt::Display>,
 {
-    let (mut drain, mut cut) = (pin!(shutdown.drain.cancelled()), pin!(shutdown.cut.cancelled()));
-    let (mut is_registered, mut is_draining) = (false, false);
-    let (waker, mut streams) = (DeferredWaker::default(), Streams::new(world));
+    let mut drain = pin!(shutdown.drain.cancelled());
+    let mut cut = pin!(shutdown.cut.cancelled());
+    let mut is_registered = false;
+    let mut is_draining = false;
+    let waker = DeferredWaker::default();
+    let mut streams = Streams::new(world);
     let ended = poll_fn(|cx| {
         // The tokens need to be polled only once before shutdown begins: this task's waker stays the same.
         if !is_registered || shutdown.begun.load(Ordering::Acquire) {

@@ -51,9 +51,10 @@ pub fn serve_direct(
     Box::pin(async move {
         let server = Server::new(Arc::clone(&world), DRAIN, LIMITS);
         let serve = |socket, handshake| {
-            let (world, shutdown) = (Arc::clone(&world), Arc::clone(&server.shutdown));
-            let (DirectCallers { tls, admits, workload }, answer) =
-                (callers.clone(), answer.clone());
+            let world = Arc::clone(&world);
+            let shutdown = Arc::clone(&server.shutdown);
+            let DirectCallers { tls, admits, workload } = callers.clone();
+            let answer = answer.clone();
             let revocations = Arc::clone(&revocations);
             async move {
                 let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
@@ -95,7 +96,8 @@ async fn answer(relay: Arc<Relay>, probe: Arc<str>, request: Request<Incoming>) 
     if Relay::is_peer_request(request.headers()) {
         return relay.answer(request.map(body::streamed)).await;
     }
-    let (mut answer, is_own) = (Response::new(body::empty()), request.uri().path() == &*probe);
+    let mut answer = Response::new(body::empty());
+    let is_own = request.uri().path() == &*probe;
     *answer.status_mut() = if is_own { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND };
     answer
 }

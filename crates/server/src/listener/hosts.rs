@@ -271,8 +271,8 @@ impl HostServer {
     fn admit(&self, stream: Secured, target: SniTarget) -> Result<Accepted, String> {
         let certificates = stream.get_ref().1.peer_certificates();
         let presented = peer(certificates).map_err(|e| e.to_string())?;
-        let (chain, mut refused) =
-            (certificates.unwrap_or_default(), std::future::pending().boxed());
+        let chain = certificates.unwrap_or_default();
+        let mut refused = std::future::pending().boxed();
         let (mut peer_identity, until) = presented.unzip();
         let left = until.map(|until: Wall| until.since(self.world.wall()));
         let (purpose, lifetime) = match target {
@@ -350,9 +350,11 @@ impl HostServer {
         if share.as_ref().is_some_and(Option::is_none) {
             return self.log("the connection limit for one app is reached");
         }
-        let (hosts, purpose) = (Arc::clone(&self), Arc::new(purpose));
+        let hosts = Arc::clone(&self);
+        let purpose = Arc::new(purpose);
         let answer = move |request| {
-            let (hosts, purpose) = (Arc::clone(&hosts), Arc::clone(&purpose));
+            let hosts = Arc::clone(&hosts);
+            let purpose = Arc::clone(&purpose);
             async move { hosts.answer(&purpose, request).await }
         };
         let builder = builder(&self.world, limits).http2_only();
@@ -442,7 +444,8 @@ impl HostServer {
             return plain(StatusCode::BAD_REQUEST, "That is not a request for a certificate.\n");
         };
         let result = authority.enrol(&enrol_request, chain).await;
-        let (app, namespace) = (for_log(&enrol_request.app_id), for_log(&enrol_request.namespace));
+        let app = for_log(&enrol_request.app_id);
+        let namespace = for_log(&enrol_request.namespace);
         let (status, answer) = match result {
             Ok(answer) => {
                 let by = if chain.is_some() { "its certificate" } else { "a join token" };

@@ -127,11 +127,13 @@ pub fn serve_http(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let limits = Limits::of(&host);
-    let (world, drain) = (Arc::clone(&host.world), host.settings.drain);
+    let world = Arc::clone(&host.world);
+    let drain = host.settings.drain;
     let builder = builder(&world, limits);
     let server = Server::new(Arc::clone(&world), drain, limits);
     let connect = move |socket: Socket| {
-        let (host, client) = (Arc::clone(&host), client(&socket));
+        let host = Arc::clone(&host);
+        let client = client(&socket);
         let answer = move |request: Request<Incoming>| {
             let host = Arc::clone(&host);
             early_response::announcing_close(request, move |request| {
@@ -155,7 +157,8 @@ pub fn serve_grpc(
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
     let router = GrpcRouter::new(host, stop.clone());
     let connect = move |socket| {
-        let (router, open) = (router.clone(), Arc::new(()));
+        let router = router.clone();
+        let open = Arc::new(());
         let answer = move |request: Request<Incoming>| {
             if router.is_light(request.uri().path()) {
                 streams::mark_light();
@@ -233,7 +236,8 @@ impl Server {
             let permit = Arc::clone(&permits).acquire_owned().await.ok();
             Ok::<_, std::io::Error>((listener.accept().await?, permit))
         };
-        let (mut stopped, mut next_warning) = (pin!(stop.cancelled()), self.world.mono());
+        let mut stopped = pin!(stop.cancelled());
+        let mut next_warning = self.world.mono();
         loop {
             let next = tokio::select! {
                 biased;

@@ -49,8 +49,9 @@ pub fn serve_peers(
     let server = Server::new(Arc::clone(&world), drain, LIMITS);
     let handler_world = Arc::clone(&world);
     let answer = move |request: Request<Incoming>| {
-        let (relay, upgrades, world) =
-            (Arc::clone(&relay), Arc::clone(&upgrades), Arc::clone(&handler_world));
+        let relay = Arc::clone(&relay);
+        let upgrades = Arc::clone(&upgrades);
+        let world = Arc::clone(&handler_world);
         // Boxed: hyper keeps the room for this future for as long as the connection is open.
         Box::pin(async move {
             match Relay::is_peer_request(request.headers()) {

@@ -21,7 +21,8 @@ pub(super) fn replace_bare_error(response: &[u8]) -> Option<Vec<u8>> {
     };
     let (status, rest) = std::str::from_utf8(response).ok()?.split_once(BARE)?;
     let body = Fault::new(entry, message).to_json().to_string();
-    let (kind, length) = (names::JSON, body.len());
+    let kind = names::JSON;
+    let length = body.len();
     let text = format!("connection: close\r\ncontent-type: {kind}\r\ncontent-length: {length}");
     // The status line is all that comes before.
     (!status.contains('\n')).then(|| format!("{status}\r\n{text}\r\n{rest}{body}").into_bytes())

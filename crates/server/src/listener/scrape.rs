@@ -68,7 +68,8 @@ async fn answer(host: Arc<Host>, request: Request<Incoming>) -> Response<Body> {
 }
 
 async fn metrics(host: &Arc<Host>) -> String {
-    let (world, apps) = (&*host.world, Apps::not_elsewhere(host));
+    let world = &*host.world;
+    let apps = Apps::not_elsewhere(host);
     // A scrape must be quick above all in an outage.
     let timeout = if host.is_store_away() { Duration::from_millis(50) } else { GAUGES_TIMEOUT };
     let deadline = Deadline::after(world, timeout);

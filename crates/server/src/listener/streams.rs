@@ -111,7 +111,9 @@ mod tests {
         let world = SimWorld::new(1);
         let executor = StreamExecutor { world: world.clone(), unread: Duration::from_secs(1) };
         let (sender, mut seen) = mpsc::channel(count);
-        let (mut streams, mut new, mut all) = (Streams::new(&*world), 0..count, Vec::new());
+        let mut streams = Streams::new(&*world);
+        let mut new = 0..count;
+        let mut all = Vec::new();
         poll_fn(|cx| {
             streams.poll(cx, |cx| {
                 for number in &mut new {

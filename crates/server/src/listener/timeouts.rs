@@ -187,7 +187,8 @@ impl<S> TimeoutStream<S> {
 
     /// Whether the peer's EOF should be passed on now.
     fn is_gone(&mut self, cx: &mut Context<'_>) -> bool {
-        let (now, active) = (self.world.mono(), self.active);
+        let now = self.world.mono();
+        let active = self.active;
         let gone_at = *self.gone_at.get_or_insert_with(|| {
             let done = now.since(active) <= DONE_WITHIN;
             if done { now.plus(HALF_CLOSED_MAX) } else { now }
@@ -267,7 +268,8 @@ impl<S: AsyncRead + Unpin> TimeoutStream<S> {
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut bytes = [MaybeUninit::uninit(); 16 * 1024];
         loop {
-            let (now, mut buffer) = (self.world.mono(), ReadBuf::uninit(&mut bytes));
+            let now = self.world.mono();
+            let mut buffer = ReadBuf::uninit(&mut bytes);
             match Pin::new(&mut self.socket).poll_read(cx, &mut buffer) {
                 Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
                     self.active = now;
@@ -296,7 +298,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
         if this.gone_at.is_some() {
             return if this.is_gone(cx) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
-        let (before, room) = (buffer.filled().len(), buffer.remaining());
+        let before = buffer.filled().len();
+        let room = buffer.remaining();
         match poll_read_in_budget(&mut this.socket, cx, buffer) {
             Poll::Ready(Ok(())) => match buffer.filled().get(before..) {
                 Some(new) if !new.is_empty() => {

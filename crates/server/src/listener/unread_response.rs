@@ -52,7 +52,8 @@ pub(super) async fn with_unread_timeout(
 ) {
     let progress = Arc::<ReadProgress>::default();
     let mut task = pin!(PROGRESS.scope(Arc::clone(&progress), task));
-    let (mut timer, mut seen) = (LazyTimer::default(), (u64::MAX, Mono(0)));
+    let mut timer = LazyTimer::default();
+    let mut seen = (u64::MAX, Mono(0));
     poll_fn(|cx| {
         if task.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());

@@ -164,11 +164,9 @@ pub struct ActorCount {
 
 impl From<pb::GetMetadataResponse> for RuntimeMetadata {
     fn from(all: pb::GetMetadataResponse) -> Self {
-        let (actors, count) =
-            (all.actor_runtime.unwrap_or_default(), |one: pb::ActiveActorsCount| ActorCount {
-                r#type: one.r#type,
-                count: one.count,
-            });
+        let actors = all.actor_runtime.unwrap_or_default();
+        let count =
+            |one: pb::ActiveActorsCount| ActorCount { r#type: one.r#type, count: one.count };
         let component = |one: pb::RegisteredComponents| ListedComponent {
             name: one.name,
             r#type: one.r#type,

@@ -44,7 +44,8 @@ impl RouterAlias {
         });
         let query: Vec<String> =
             parameters.chain(head.uri.query().map(ToOwned::to_owned)).collect();
-        let (to, separator) = (found.value, if found.value.contains('?') { "&" } else { "?" });
+        let to = found.value;
+        let separator = if found.value.contains('?') { "&" } else { "?" };
         let separator = if query.is_empty() { "" } else { separator };
         let target = PathAndQuery::try_from(format!("{to}{separator}{}", query.join("&")));
         let mut uri = head.uri.clone().into_parts();

@@ -220,10 +220,8 @@ mod tests {
         let named = || BTreeMap::from([("orders".to_owned(), CallPolicy::new(broken.clone(), 9))]);
         let named = || named().into_iter().map(|(name, policy)| (name, Arc::new(policy))).collect();
         let policies = CallPolicies::new(named(), None);
-        let (own, other) = (
-            policies.for_target("orders").unwrap(),
-            policies.for_app_of("prod", "orders").unwrap(),
-        );
+        let own = policies.for_target("orders").unwrap();
+        let other = policies.for_app_of("prod", "orders").unwrap();
         let forced = |policy: &CallPolicy| policy.breakers().unwrap().forced();
         other.breakers().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(0));
         assert_eq!((forced(&own), forced(&other)), (None, Some(Forced::Open)));

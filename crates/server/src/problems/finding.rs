@@ -38,7 +38,8 @@ pub async fn stored_apps<K: KeyTuple, V: Record>(
     table: &Table<K, V>,
     app_of: fn(K) -> String,
 ) -> Result<BTreeSet<String>, StoreFault> {
-    let (mut apps, mut range) = (BTreeSet::new(), table.range(&()));
+    let mut apps = BTreeSet::new();
+    let mut range = table.range(&());
     for _ in 0..APPS_MAX {
         let page = snapshot.scan(&range, 1, Direction::Forward).await?;
         let Some(first) = page.entries.first() else { break };

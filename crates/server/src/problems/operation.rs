@@ -87,7 +87,9 @@ async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
         .blocks
         .iter()
         .map(|block| within(&*host.world, deadline, block.stored_problems(host, apps)));
-    let (mut problems, mut unchecked, mut cause) = (Vec::new(), Vec::new(), String::new());
+    let mut problems = Vec::new();
+    let mut unchecked = Vec::new();
+    let mut cause = String::new();
     for (block, answer) in host.blocks.descriptions().zip(join_all(asked).await) {
         cause = match answer {
             Ok(Ok(found)) => {

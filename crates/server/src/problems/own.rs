@@ -43,7 +43,8 @@ fn reported(host: &Host) -> &Tracker<ListedProblem> {
 }
 
 pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
-    let (mut problems, app) = (health::problems(host), host.storage_name());
+    let mut problems = health::problems(host);
+    let app = host.storage_name();
     problems.extend(wrong_clock(host));
     problems.extend(versions::unfinished_upgrade(versions::registered(host)));
     problems.extend(hanging::problems(host));

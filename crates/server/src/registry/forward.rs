@@ -123,7 +123,8 @@ pub async fn forward(
     process: Option<&str>,
     request: ForwardedRequest,
 ) -> ForwardedResponse {
-    let (local, mut others) = (local_hosts(host), other_processes(host));
+    let local = local_hosts(host);
+    let mut others = other_processes(host);
     let is_local =
         request.app.is_empty() || local.iter().any(|one| one.storage_name() == request.app);
     others.retain(|node| {
@@ -198,7 +199,8 @@ pub async fn gather<O: Operation, T: DeserializeOwned>(
         };
         answer.map_err(|why| (node, why))
     };
-    let (mut answers, mut missing) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut missing = Vec::new();
     for answer in join_all(other_processes(host).into_iter().map(ask)).await {
         match answer {
             Ok(answer) => answers.push(answer),

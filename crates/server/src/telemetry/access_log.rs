@@ -43,9 +43,12 @@ pub(crate) fn http(
     reply: &mut Reply,
     error: Option<&str>,
 ) {
-    let (status, open) = (reply.status(), reply.extensions_mut().remove::<Arc<OpenSpans>>());
+    let status = reply.status();
+    let open = reply.extensions_mut().remove::<Arc<OpenSpans>>();
     let open = open.as_deref();
-    let (host, matched, method) = (x.host, x.matched, &x.parts.method);
+    let host = x.host;
+    let matched = x.matched;
+    let method = &x.parts.method;
     let logging = &host.configuration.load().api_logging;
     let muted = matched.is_probe() && logging.omit_health_checks.unwrap_or_default();
     if !muted && is_enabled(host) {

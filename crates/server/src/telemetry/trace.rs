@@ -332,7 +332,8 @@ pub fn add_binary(headers: &mut HeaderMap) {
     else {
         return;
     };
-    let (trace_id, span_id) = (trace_id.to_be_bytes(), span_id.to_be_bytes());
+    let trace_id = trace_id.to_be_bytes();
+    let span_id = span_id.to_be_bytes();
     let bytes = [&[0, 0], &trace_id[..], &[1], &span_id[..], &[2, u8::from(sampled)]].concat();
     let encoded = general_purpose::STANDARD_NO_PAD.encode(bytes);
     if let Ok(value) = HeaderValue::try_from(encoded) {

@@ -317,7 +317,8 @@ impl State {
     pub(super) fn resume(&mut self, node: usize) {
         let place = &mut self.nodes[node];
         place.paused = false;
-        let (parked, inbox) = (std::mem::take(&mut place.parked), std::mem::take(&mut place.inbox));
+        let parked = std::mem::take(&mut place.parked);
+        let inbox = std::mem::take(&mut place.inbox);
         self.ready.extend(parked);
         self.ready.sort_unstable();
         for delivery in inbox {

@@ -25,7 +25,8 @@ impl Log {
 
 /// Logs `what` every second.
 fn tick(node: &Node, what: &'static str, log: &Log) {
-    let (world, log) = (node.process(), log.clone());
+    let world = node.process();
+    let log = log.clone();
     let task = async move {
         loop {
             world.sleep(SECOND).await;
@@ -41,14 +42,17 @@ fn names(log: &Log) -> Vec<String> {
 
 #[test]
 fn a_paused_node_catches_up_and_a_killed_one_does_not() {
-    let (run, log) = (Simulation::new(1), Log::default());
-    let (a, b) = (run.node("a"), run.node("b"));
+    let run = Simulation::new(1);
+    let log = Log::default();
+    let a = run.node("a");
+    let b = run.node("b");
     tick(&a, "a", &log);
     tick(&b, "b", &log);
     run.run_for(SECOND + SECOND / 2);
     assert_eq!(log.take().len(), 2);
     a.pause();
-    let (sender, receiver_log) = (b.process(), log.clone());
+    let sender = b.process();
+    let receiver_log = log.clone();
     sender.send(&a, "hello", {
         let a = a.clone();
         move || receiver_log.add("hello", &a)
@@ -77,8 +81,10 @@ fn a_paused_node_catches_up_and_a_killed_one_does_not() {
 
 #[test]
 fn timers_follow_clocks_that_drift_and_jump() {
-    let (run, log) = (Simulation::new(1), Log::default());
-    let (fast, right) = (run.node("fast"), run.node("right"));
+    let run = Simulation::new(1);
+    let log = Log::default();
+    let fast = run.node("fast");
+    let right = run.node("right");
     tick(&fast, "fast", &log);
     run.run_for(SECOND / 2);
     // While the timer runs: its remainder passes in half the time.
@@ -96,10 +102,13 @@ fn timers_follow_clocks_that_drift_and_jump() {
 
 #[test]
 fn links_are_cut_one_way_and_lose_duplicate_and_reorder() {
-    let (run, log) = (Simulation::new(7), Log::default());
-    let (a, b) = (run.node("a"), run.node("b"));
+    let run = Simulation::new(7);
+    let log = Log::default();
+    let a = run.node("a");
+    let b = run.node("b");
     let send = |from: &Node, to: &Node, what: &'static str| {
-        let (log, to_too) = (log.clone(), to.clone());
+        let log = log.clone();
+        let to_too = to.clone();
         from.process().send(to, what, move || log.add(what, &to_too));
     };
     run.network().cut(&a, &b);
@@ -140,7 +149,8 @@ fn chatter(seed: u64, draw_one_more: bool) -> (u64, String) {
     run.network().set_quality(LinkQuality { loss: 100, duplication: 100, ..LinkQuality::RELIABLE });
     let nodes: Vec<Node> = ["a", "b", "c"].iter().map(|name| run.node(name)).collect();
     for node in &nodes {
-        let (world, nodes) = (node.process(), nodes.clone());
+        let world = node.process();
+        let nodes = nodes.clone();
         let task = async move {
             loop {
                 world.sleep(Duration::from_micros(world.random() % 10_000)).await;
@@ -187,9 +197,11 @@ fn a_busy_loop_is_detected() {
 #[test]
 fn a_dropped_run_leaks_nothing() {
     let run = Simulation::new(1);
-    let (a, b) = (run.node("a"), run.node("b"));
+    let a = run.node("a");
+    let b = run.node("b");
     let kept = Arc::new(());
-    let (in_task, in_mail) = (Arc::clone(&kept), Arc::clone(&kept));
+    let in_task = Arc::clone(&kept);
+    let in_mail = Arc::clone(&kept);
     let world = a.process();
     drop(a.process().spawn(
         "wait",

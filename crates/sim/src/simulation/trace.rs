@@ -27,7 +27,8 @@ impl Trace {
 
     /// Hashes an event, and adds a readable line for it.
     pub(super) fn note(&mut self, now: u64, who: &str, what: &str) {
-        let (whole, micros) = (now / 1_000_000_000, now % 1_000_000_000 / 1_000);
+        let whole = now / 1_000_000_000;
+        let micros = now % 1_000_000_000 / 1_000;
         for word in [who, what] {
             self.hash = word.bytes().fold(mix(self.hash ^ now), |h, b| mix(h ^ u64::from(b)));
         }

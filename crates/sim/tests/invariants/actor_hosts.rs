@@ -63,10 +63,9 @@ impl Peers for Hosts {
         message: &'a Message,
     ) -> BoxFuture<'a, Result<Response, ActorError>> {
         Box::pin(async move {
-            let ((process, actors), message) = (
-                self.host(member).ok_or_else(|| Cause::Moved.because("it is gone"))?,
-                message.clone(),
-            );
+            let (process, actors) =
+                self.host(member).ok_or_else(|| Cause::Moved.because("it is gone"))?;
+            let message = message.clone();
             let response = run_in(&process, async move { actors.serve(&message).await }).await;
             response.ok_or_else(|| Cause::Unanswered.because("it was killed"))
         })

@@ -41,7 +41,8 @@ impl Cluster {
         let disk = swarm.disk.then(|| SimDisk::new(seed));
         let holder = Holder::new(run.node("holder"), disk);
         let nodes = (1..=swarm.nodes).map(|number| run.node(&format!("node-{number}"))).collect();
-        let (faults, observer) = (run.node("faults"), run.node("judge"));
+        let faults = run.node("faults");
+        let observer = run.node("judge");
         Self { run, environment: Environment { swarm, holder, nodes, findings }, faults, observer }
     }
 

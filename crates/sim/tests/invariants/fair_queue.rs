@@ -75,7 +75,9 @@ impl Invariant for FairQueue {
     async fn work(self: Arc<Self>, member: Member) {
         let locks = Locks::new(member.space.clone(), "locks");
         for _ in 1..THREADS {
-            let (own, member, locks) = (Arc::clone(&self), member.clone(), locks.clone());
+            let own = Arc::clone(&self);
+            let member = member.clone();
+            let locks = locks.clone();
             let process = member.clone();
             process.spawn(async move { own.take_turns(&member, &locks).await });
         }
@@ -85,7 +87,8 @@ impl Invariant for FairQueue {
     async fn observe(self: Arc<Self>, observer: Member) {
         let locks = Locks::new(observer.space.clone(), "locks");
         let mut changes = observer.space.watch(KeyRange::all());
-        let (mut before, mut latest) = (Vec::<String>::new(), 0);
+        let mut before = Vec::<String>::new();
+        let mut latest = 0;
         loop {
             let Ok(status) = locks.status("r", 100).await else { continue };
             // A member that was granted the lock but got no response in time queues again while it holds the lock.

@@ -134,7 +134,8 @@ async fn power_cuts(mut injector: Injector) {
 async fn partitions(mut injector: Injector) {
     loop {
         injector.sleep_between(200 * MILLI, 4_000 * MILLI).await;
-        let (node, holder) = (injector.some_node(), injector.holder.node.clone());
+        let node = injector.some_node();
+        let holder = injector.holder.node.clone();
         let (out, back) = injector.random.pick(&[(true, true), (true, false), (false, true)]);
         let times = injector.random.pick(&[1, 1, 8]);
         for _ in 0..times {

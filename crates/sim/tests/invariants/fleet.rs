@@ -94,7 +94,8 @@ impl Fleet {
             Behaviour::LongLifetime => Joining { lifetime: first.lifetime * 2, ..first },
             _ => first,
         };
-        let (mut joining, mut running) = (first.clone(), BTreeMap::new());
+        let mut joining = first.clone();
+        let mut running = BTreeMap::new();
         loop {
             member.sleep_between(MILLI, 20 * MILLI).await;
             if !locked(&self.present).contains(&number) {
@@ -194,9 +195,12 @@ impl Fleet {
     pub(crate) async fn wait_until_stable(&self, observer: &Member, before: &Owners) -> Change {
         let groups = Groups::new(observer.space.clone(), "groups");
         let began = observer.elapsed();
-        let (mut last, mut given) = (before.clone(), BTreeMap::new());
-        let (mut members, mut changed_at) = (Vec::new(), began);
-        let (mut revision, mut served_at) = (0, None);
+        let mut last = before.clone();
+        let mut given = BTreeMap::new();
+        let mut members = Vec::new();
+        let mut changed_at = began;
+        let mut revision = 0;
+        let mut served_at = None;
         loop {
             let until = observer.within(if served_at.is_some() { STABLE_AFTER } else { 5 * MILLI });
             let Ok(status) = groups.observe("g", revision, until).await else {
@@ -224,7 +228,8 @@ impl Fleet {
             }
             match served_at {
                 Some(at) if same && self.is_served(&status) => {
-                    let (before, settled_in) = (before.clone(), at - changed_at.min(at));
+                    let before = before.clone();
+                    let settled_in = at - changed_at.min(at);
                     return Change { before, after: owners, given, settled_in, took: at - began };
                 }
                 _ if self.is_served(&status) => served_at = Some(observer.elapsed()),

@@ -96,7 +96,8 @@ impl Invariant for Notes {
 
     async fn conclude(self: Arc<Self>, observer: Member) {
         let Ok(snapshot) = observer.space.snapshot(Level::Linearizable).await else { return };
-        let (mut range, mut stored) = (KeyRange::prefix(NOTES), BTreeSet::new());
+        let mut range = KeyRange::prefix(NOTES);
+        let mut stored = BTreeSet::new();
         while let Ok(page) = snapshot.scan(&range, 1_000, Direction::Forward).await {
             let numbers = page.entries.iter().filter_map(|entry| {
                 entry.key[NOTES.len()..].try_into().ok().map(u64::from_be_bytes)

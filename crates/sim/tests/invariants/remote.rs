@@ -99,9 +99,13 @@ impl Link {
         work: &Work<T>,
         sender: &Arc<Mutex<Option<oneshot::Sender<T>>>>,
     ) {
-        let (link, work, sender) = (Arc::clone(self), Arc::clone(work), Arc::clone(sender));
+        let link = Arc::clone(self);
+        let work = Arc::clone(work);
+        let sender = Arc::clone(sender);
         let serve = move || {
-            let (link, work, sender) = (Arc::clone(&link), Arc::clone(&work), sender.clone());
+            let link = Arc::clone(&link);
+            let work = Arc::clone(&work);
+            let sender = sender.clone();
             let serving = link.holder.node.process();
             let process = Arc::clone(&serving);
             let task = async move {
@@ -120,7 +124,8 @@ impl Link {
     }
 
     fn observe_time(&self, time: Wall) {
-        let (mono, estimate) = (self.process.mono(), self.estimate());
+        let mono = self.process.mono();
+        let estimate = self.estimate();
         let mut time_sample = locked(&self.time_sample);
         if time >= estimate || mono.since(time_sample.1) > TIME_SAMPLE_TTL {
             *time_sample = (time, mono);
@@ -157,9 +162,11 @@ impl KeySpace for Remote {
     ) -> BoxFuture<'_, Result<Committed, CommitError>> {
         let world = &*self.0.process;
         transaction.id.get_or_insert_with(|| CommitId::random(world));
-        let (engine, service) = (Arc::clone(&self.0.holder), self.0.client.service);
+        let engine = Arc::clone(&self.0.holder);
+        let service = self.0.client.service;
         let work: Work<Result<Committed, CommitError>> = Arc::new(move |serving| {
-            let (engine, transaction) = (Arc::clone(&engine), transaction.clone());
+            let engine = Arc::clone(&engine);
+            let transaction = transaction.clone();
             Box::pin(async move {
                 serving.sleep(service / 2).await;
                 let response = engine.commit(transaction).await;
@@ -212,7 +219,8 @@ impl View {
         + Sync
         + 'static,
     ) -> Result<T, ReadError> {
-        let (view, owner) = (Arc::clone(&self.view), Arc::clone(&self.serving));
+        let view = Arc::clone(&self.view);
+        let owner = Arc::clone(&self.serving);
         let work: Work<Result<T, ReadError>> = Arc::new(move |_| {
             if owner.runs() {
                 return operation(Arc::clone(&view));

@@ -175,11 +175,13 @@ fn run<I: Invariant>(seed: u64, findings: &Findings, with_lines: bool) -> Outcom
 }
 
 fn play<I: Invariant>(cluster: &Cluster) -> Result<(), String> {
-    let (run, environment) = (&cluster.run, &cluster.environment);
+    let run = &cluster.run;
+    let environment = &cluster.environment;
     cluster.observer.note(&format!("{:?}", environment.swarm));
     let invariant = Arc::new(I::new(&environment.swarm, &mut run.stream("invariant")));
     let start: Arc<dyn Fn(&Node) + Send + Sync> = {
-        let (invariant, environment) = (Arc::clone(&invariant), environment.clone());
+        let invariant = Arc::clone(&invariant);
+        let environment = environment.clone();
         Arc::new(move |node| {
             let process = node.start();
             let work = Arc::clone(&invariant).work(environment.member(Arc::clone(&process)));
@@ -234,7 +236,9 @@ fn finish(cluster: &Cluster, work: BoxFuture<'static, ()>) -> Result<(), String>
 /// Adds a hash of all stored entries to the trace.
 async fn trace_contents(observer: Member) {
     let Ok(snapshot) = observer.space.snapshot(Level::Local).await else { return };
-    let (mut range, mut hasher, mut count) = (KeyRange::all(), DefaultHasher::new(), 0);
+    let mut range = KeyRange::all();
+    let mut hasher = DefaultHasher::new();
+    let mut count = 0;
     loop {
         let Ok(page) = snapshot.scan(&range, 1_000, Direction::Forward).await else { return };
         for entry in &page.entries {
@@ -246,6 +250,7 @@ async fn trace_contents(observer: Member) {
             _ => break,
         }
     }
-    let (revision, digest) = (snapshot.revision(), hasher.finish());
+    let revision = snapshot.revision();
+    let digest = hasher.finish();
     observer.note(&format!("{count} entries at revision {revision}, together {digest:016x}"));
 }

@@ -92,7 +92,8 @@ impl Slots {
         // If clocks are seconds apart, only the commits show which member is late.
         let one_clock = !member.environment.swarm.client.own_clocks;
         if one_clock && kept.is_alive() {
-            let (own, other) = (&member.name, process.node().name());
+            let own = &member.name;
+            let other = process.node().name();
             member.broken(format!("{own} has taken over from {other}, who was not told to stop"));
         }
     }
@@ -152,7 +153,8 @@ impl Invariant for Slots {
 
     async fn conclude(self: Arc<Self>, observer: Member) {
         let Ok(snapshot) = observer.space.snapshot(Level::Linearizable).await else { return };
-        let (mut range, mut owner) = (KeyRange::prefix(NOTES), Bytes::new());
+        let mut range = KeyRange::prefix(NOTES);
+        let mut owner = Bytes::new();
         while let Ok(page) = snapshot.scan(&range, 1_000, Direction::Forward).await {
             for entry in &page.entries {
                 let session = entry.value.bytes.slice(1..);

@@ -41,9 +41,16 @@ impl Swarm {
     pub(crate) fn drawn(random: &mut Stream) -> Self {
         let calm = random.chance(200);
         let mut on = |per_mille| random.chance(per_mille) && !calm;
-        let (pauses, kills, holder_kills) = (on(600), on(500), on(250));
-        let (partitions, jumps, drifts) = (on(500), on(500), on(300));
-        let (lossy, doubling, late, slow) = (on(400), on(400), on(400), on(300));
+        let pauses = on(600);
+        let kills = on(500);
+        let holder_kills = on(250);
+        let partitions = on(500);
+        let jumps = on(500);
+        let drifts = on(300);
+        let lossy = on(400);
+        let doubling = on(400);
+        let late = on(400);
+        let slow = on(300);
         let own_clocks = random.chance(500);
         // With their own clocks, nodes mismeasure lifetimes by the offset between the clocks.
         let furthest = if own_clocks { 2_000 * MILLI } else { 3_600_000 * MILLI };

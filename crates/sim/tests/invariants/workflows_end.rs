@@ -51,7 +51,8 @@ impl Ends {
         form: (&'static str, &str),
     ) {
         let (name, output) = form;
-        let (id, input) = (name.to_owned(), Some("1".to_owned()));
+        let id = name.to_owned();
+        let input = Some("1".to_owned());
         let start = Start { id, name: name.to_owned(), input, is_unique: true, ..Start::default() };
         match workflows.start(start).await {
             Ok(_) => member.note(&format!("has started {name}")),
@@ -111,8 +112,8 @@ impl Invariant for Ends {
 
     async fn conclude(self: Arc<Self>, observer: Member) {
         let expected: usize = self.forms.iter().map(|(.., activities)| activities).sum();
-        let (applied, runs) =
-            (locked(&self.activity_log.applied).len(), *locked(&self.activity_log.runs));
+        let applied = locked(&self.activity_log.applied).len();
+        let runs = *locked(&self.activity_log.runs);
         if applied != expected {
             observer.broken(format!("{applied} activities were applied, not {expected}"));
         }

@@ -16,7 +16,8 @@ fn keys() -> (Keys, Arc<dyn World>) {
 }
 
 fn request(key: &'static str) -> Request {
-    let (key, fingerprint) = (key.into(), "body".into());
+    let key = key.into();
+    let fingerprint = "body".into();
     Request { key, fingerprint, lifetime: 100 * SECOND, repeats_interrupted: false, undoes: None }
 }
 
@@ -34,16 +35,20 @@ async fn run(keys: &Keys, request: &Request, seconds: u32, ending: Ending) -> Re
 
 #[tokio::test(start_paused = true)]
 async fn one_of_many_is_handled_however_long_it_takes_and_its_response_expires() {
-    let ((keys, world), first) = (keys(), request("a"));
+    let (keys, world) = keys();
+    let first = request("a");
     let later = |seconds: u32| {
-        let (keys, first, pause) = (&keys, &first, world.sleep(seconds * SECOND));
+        let keys = &keys;
+        let first = &first;
+        let pause = world.sleep(seconds * SECOND);
         async move {
             pause.await;
             run(keys, first, 3_600, answered()).await
         }
     };
     let results = join_all([0, 0, 10, 1_000, 1_010, 3_650].map(later)).await;
-    let (busy, replay) = (Err(Known::UnderWay), Err(Known::Answered("done".into())));
+    let busy = Err(Known::UnderWay);
+    let replay = Err(Known::Answered("done".into()));
     assert_eq!(results, [Ok(()), busy.clone(), busy.clone(), busy.clone(), busy, replay]);
     let other = Request { fingerprint: "other".into(), ..first.clone() };
     assert_eq!(run(&keys, &other, 0, answered()).await, Err(Known::Different));
@@ -54,7 +59,8 @@ async fn one_of_many_is_handled_however_long_it_takes_and_its_response_expires()
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_holder_leaves_the_key_interrupted_unless_it_may_be_repeated() {
-    let ((keys, world), first) = (keys(), request("a"));
+    let (keys, world) = keys();
+    let first = request("a");
     let crash = Deadline::after(&*world, SECOND);
     assert!(within(&*world, crash, run(&keys, &first, 9, answered())).await.is_err());
     world.sleep(30 * SECOND).await;
@@ -65,7 +71,8 @@ async fn a_lost_holder_leaves_the_key_interrupted_unless_it_may_be_repeated() {
 
 #[tokio::test(start_paused = true)]
 async fn a_compensation_waits_for_its_request_or_keeps_it_out() {
-    let ((keys, _), first) = (keys(), request("a"));
+    let (keys, _) = keys();
+    let first = request("a");
     let undo = |key, of: &'static str| Request { undoes: Some(of.into()), ..request(key) };
     let early = undo("b", "a");
     let both =

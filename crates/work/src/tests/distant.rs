@@ -90,7 +90,8 @@ async fn ten_members_get_and_keep_all_slots_at_a_round_trip_of_350_ms() {
     let tasks = Arc::new(Mutex::new(Vec::new()));
     for _ in 0..10 {
         let space = Space::new(Arc::clone(&engine) as _, Arc::clone(&world) as _);
-        let (slots, tasks) = (Slots::new(&space, "store", "app", 64), Arc::clone(&tasks));
+        let slots = Slots::new(&space, "store", "app", 64);
+        let tasks = Arc::clone(&tasks);
         let task = move |slot: crate::Slot| {
             tasks.lock().unwrap().push(slot.clone());
             slot.draining.cancelled_owned()

@@ -74,7 +74,8 @@ impl Kafka {
     /// # Errors
     /// If the brokers return an error.
     pub async fn trim(&self, name: &str, partition: i32, offset: i64) -> Result<()> {
-        let (admin, mut before) = (self.admin()?, TopicPartitionList::new());
+        let admin = self.admin()?;
+        let mut before = TopicPartitionList::new();
         before.add_partition_offset(name, partition, Offset::Offset(offset))?;
         let trimmed = admin.delete_records(&before, &options()).await?;
         Ok(trimmed.elements().iter().try_for_each(|one| one.error())?)
@@ -113,7 +114,8 @@ impl Kafka {
         const LITERAL: u8 = 3;
         const ALLOW: u8 = 3;
         let text = |text: &str| [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat();
-        let (key_version_id, one_entry) = ([0, 30, 0, 1, 0, 0, 0, 0], [0, 0, 0, 1]);
+        let key_version_id = [0, 30, 0, 1, 0, 0, 0, 0];
+        let one_entry = [0, 0, 0, 1];
         let head = [&key_version_id[..], &text("harness"), &one_entry].concat();
         let resource = [&[kind][..], &text(name), &[LITERAL]].concat();
         let who = [text(&format!("User:{GUEST}")), text("*")].concat();

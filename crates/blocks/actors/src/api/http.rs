@@ -81,7 +81,8 @@ async fn invoke(
     request: Request<'_, InvokeActor>,
 ) -> Result<WithHeaders<Content>, Fault> {
     let [actor_type, id, method] = request.path()?;
-    let (headers, body) = (x.parts.headers.clone(), request.bytes().await?.clone());
+    let headers = x.parts.headers.clone();
+    let body = request.bytes().await?.clone();
     let sent = Invocation {
         method: &method,
         query: x.raw_query(),
@@ -107,7 +108,8 @@ async fn save(
     let fences = scope.fences_of(x).map_err(refused)?;
     let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
         let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
-        let (key, etag) = (key.unwrap_or_default(), etag.filter(|it| !it.is_empty()));
+        let key = key.unwrap_or_default();
+        let etag = etag.filter(|it| !it.is_empty());
         let value = || {
             (
                 Bytes::from(compact(value.map_or("null", |it| it.get()))),
@@ -135,7 +137,8 @@ async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetActorState>,
 ) -> Result<Option<WithHeaders<Content>>, Fault> {
-    let ([actor_type, id, _], key) = (request.path()?, x.path_after(5)?);
+    let [actor_type, id, _] = request.path()?;
+    let key = x.path_after(5)?;
     let found = operation::get(x.host, x.trace, (&actor_type, &id), &key, x.deadline).await?;
     Ok(found.filter(|item| !item.data.is_empty()).map(|item| {
         let mut answer = WithHeaders::new(Content { data: item.data, media_type: None });
@@ -166,7 +169,8 @@ async fn add_reminder(
     x: &Exchange<'_>,
     request: Request<'_, RegisterActorReminder>,
 ) -> Result<Empty, Fault> {
-    let ([actor_type, id, name], body) = (request.path()?, request.json().await?);
+    let [actor_type, id, name] = request.path()?;
+    let body = request.json().await?;
     let overwrites = body.overwrite;
     operation::add_reminder(x.host, (&actor_type, &id), &name, written(x, body)?, overwrites)
         .await
@@ -196,7 +200,8 @@ async fn add_timer(
     x: &Exchange<'_>,
     request: Request<'_, RegisterActorTimer>,
 ) -> Result<Empty, Fault> {
-    let ([actor_type, id, name], mut body) = (request.path()?, request.json().await?);
+    let [actor_type, id, name] = request.path()?;
+    let mut body = request.json().await?;
     let callback = body.callback.take().unwrap_or_default();
     operation::set_timer(x.host, (&actor_type, &id), &name, Some((written(x, body)?, callback)))
         .await

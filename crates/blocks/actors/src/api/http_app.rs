@@ -372,7 +372,8 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
             Firing { data: times::data(job), callback: None, due_time: "", period: "" },
         ),
         Request::Timer(timer) => {
-            let (job, callback) = (timer.job.as_ref(), Some(&*timer.callback));
+            let job = timer.job.as_ref();
+            let callback = Some(&*timer.callback);
             let due_time =
                 job.and_then(|it| it.written.as_ref()?.due.as_deref()).unwrap_or_default();
             firing(
@@ -439,7 +440,8 @@ fn settings_as_the_sdks_write_them() {
     let types = |json: &str| {
         parse::<Config<'_>>(json.as_bytes()).unwrap().types().into_values().collect::<Vec<_>>()
     };
-    let (usual, seconds) = (TypeSettings::default(), Duration::from_secs);
+    let usual = TypeSettings::default();
+    let seconds = Duration::from_secs;
     let go = r#"{"entities":["A"],"actorIdleTimeout":"","drainOngoingCallTimeout":"","drainRebalancedActors":false}"#;
     assert_eq!(types(go), std::slice::from_ref(&usual));
     assert_eq!(

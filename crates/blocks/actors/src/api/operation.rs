@@ -150,8 +150,9 @@ pub(super) async fn call(
     actor: Actor<'_>,
     mut sent: Invocation<'_>,
 ) -> Result<Reply, Fault> {
-    let (world, actors, method) =
-        (&*host.world, &find(host)?.actors, check(actor).and_then(|()| clean_method(sent.method))?);
+    let world = &*host.world;
+    let actors = &find(host)?.actors;
+    let method = check(actor).and_then(|()| clean_method(sent.method))?;
     let chain = sent
         .headers
         .get(CHAIN_HEADER)
@@ -304,7 +305,8 @@ pub(super) async fn save(
     deadline: Deadline,
 ) -> Result<(), Fault> {
     let actors = &find(host)?.actors;
-    let (space, what) = (&actors.shared.space, "error saving actor transaction state");
+    let space = &actors.shared.space;
+    let what = "error saving actor transaction state";
     let replaced = || Fault::new(&codes::STATE_SAVE, format!("{what}: {}", ActorError::replaced()));
     let arrives_within =
         if scope.is_in(space) { TRANSACTION_AGE_MAX } else { EXTERNAL_WRITE_AGE_MAX };
@@ -364,7 +366,8 @@ pub(super) async fn hosting<'a>(
     entry: &'static Entry,
 ) -> Result<&'a Service, Fault> {
     let service = check_type(actor_type).and_then(|()| find(host))?;
-    let (shared, mut types) = (&service.actors.shared, service.types.subscribe());
+    let shared = &service.actors.shared;
+    let mut types = service.types.subscribe();
     let is_named = |types: &Option<super::service::Types>| {
         types.as_ref().is_some_and(|it| it.contains_key(actor_type))
     };
@@ -417,8 +420,8 @@ pub(super) async fn add_reminder(
 ) -> Result<(), Fault> {
     let entry = &codes::REMINDER_CREATE;
     check(actor).and_then(|()| check_name("reminder name", name))?;
-    let (job, actors) =
-        (planned(host, written, entry, "reminder"), &hosting(host, actor.0, entry).await?.actors);
+    let job = planned(host, written, entry, "reminder");
+    let actors = &hosting(host, actor.0, entry).await?.actors;
     let set = actors.set_reminder(actor, name, Some(&job?), overwrites.unwrap_or(true)).await;
     reminder_result(set, (entry, "creating"), name)
 }
@@ -474,8 +477,8 @@ pub(super) async fn set_timer(
     new: Option<(Written, String)>,
 ) -> Result<(), Fault> {
     check(actor).and_then(|()| check_name("timer name", name))?;
-    let (mut timer, mut failure) =
-        (Timer { name: name.to_owned(), ..Timer::default() }, (&codes::TIMER_DELETE, "deleting"));
+    let mut timer = Timer { name: name.to_owned(), ..Timer::default() };
+    let mut failure = (&codes::TIMER_DELETE, "deleting");
     if let Some((written, callback)) = new {
         failure = (&codes::TIMER_CREATE, "creating");
         timer = Timer {

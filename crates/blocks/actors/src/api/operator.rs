@@ -73,8 +73,8 @@ async fn reports(
     actor_type: &str,
     limit: u32,
 ) -> Result<Vec<(MemberStatus, Option<Report>)>, Fault> {
-    let (world, members) =
-        (actors.shared.world(), actors.group(actor_type).await.map_err(failed)?.members);
+    let world = actors.shared.world();
+    let members = actors.group(actor_type).await.map_err(failed)?.members;
     let ask = |member: MemberStatus| async move {
         let report = within(
             world,
@@ -126,7 +126,8 @@ async fn active(
     x: &Exchange<'_>,
     request: Request<'_, ListActors>,
 ) -> Result<Json<ActiveActors>, Fault> {
-    let ([actor_type], mut all) = (request.path()?, ActiveActors::default());
+    let [actor_type] = request.path()?;
+    let mut all = ActiveActors::default();
     check_type(&actor_type)?;
     for (member, report) in reports(&find(x.host)?.actors, &actor_type, LISTED_MAX).await? {
         let host = parts_of(&member.name)[0];
@@ -154,7 +155,8 @@ async fn reminders(
     x: &Exchange<'_>,
     request: Request<'_, ListActorReminders>,
 ) -> Result<Json<ActorReminderPage>, Fault> {
-    let ([actor_type], ReminderSelection { id, after }) = (request.path()?, request.query());
+    let [actor_type] = request.path()?;
+    let ReminderSelection { id, after } = request.query();
     let actors = &operation::hosting(x.host, &actor_type, &codes::LIST).await?.actors;
     let (found, has_more) = actors
         .reminders(&actor_type, id.get(), after.get().and_then(|it| it.split_once('/')))
@@ -175,7 +177,8 @@ async fn state(
     x: &Exchange<'_>,
     request: Request<'_, ListActorState>,
 ) -> Result<Json<ActorStatePage>, Fault> {
-    let ([actor_type, id], StateSelection { after }) = (request.path()?, request.query());
+    let [actor_type, id] = request.path()?;
+    let StateSelection { after } = request.query();
     let listed = store::open(x.host, x.trace, (&actor_type, &id))?
         .list(after.get().unwrap_or_default(), x.deadline)
         .await;

@@ -35,7 +35,9 @@ pub(super) async fn stored_types(
 }
 
 pub(crate) fn hanging_turns(host: &Host, service: &Service) -> Vec<ListedProblem> {
-    let (app, now, mut problems) = (host.storage_name(), host.world.wall(), Vec::new());
+    let app = host.storage_name();
+    let now = host.world.wall();
+    let mut problems = Vec::new();
     for (actor_type, report) in service.reports(INSPECTED_MAX.rows) {
         for it in report
             .actors
@@ -65,13 +67,12 @@ pub(crate) async fn problems(
     apps: &Apps,
     running: &BTreeSet<String>,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
-    let (types, now, mut problems) =
-        (stored_types(space, None).await?, space.world().wall(), Vec::new());
+    let types = stored_types(space, None).await?;
+    let now = space.world().wall();
+    let mut problems = Vec::new();
     for (app, stored) in types.iter().filter(|(app, _)| apps.contains(app)) {
-        let (snapshot, name) = (
-            space.snapshot(Level::Linearizable).await?,
-            stored.rsplit('/').next().unwrap_or_default(),
-        );
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let name = stored.rsplit('/').next().unwrap_or_default();
         let members = Slots::new(space, STORE, stored, SLOTS).status().await?.members;
         let hosts: BTreeSet<_> = members.iter().map(|it| parts_of(&it.name)[1]).collect();
         // The type has gone to another app.
@@ -140,8 +141,8 @@ async fn failing(
     let mut failures =
         Scan::new(snapshot, &FAILING, FAILING.range(&(stored.to_owned(),))).limit(INSPECTED_MAX);
     while let Some(Row { key, value: last, .. }) = failures.next().await? {
-        let (count, goes_on) =
-            (last.failed_in_a_row, snapshot.get(&REMINDERS.key(&key)).await?.is_some());
+        let count = last.failed_in_a_row;
+        let goes_on = snapshot.get(&REMINDERS.key(&key)).await?.is_some();
         let end = if goes_on {
             format!(" {count} times in a row")
         } else {

@@ -128,14 +128,15 @@ impl Service {
     pub(crate) fn start(self: &Arc<Self>, host: &Arc<Host>, health: HealthWatch) {
         locked(&self.health).clone_from(&health);
         let Some(app) = HttpApp::new(host, health.clone()) else { return };
-        let (this, stop) = (Arc::clone(self), self.leaving.child_token());
+        let this = Arc::clone(self);
+        let stop = self.leaving.child_token();
         *locked(&self.attached) = Some(stop.clone().drop_guard());
         self.actors.shared.spawn("actors", async move {
             while let Some(types) =
                 stop.run_until_cancelled(app.until_configured(&this.types)).await
             {
-                let (instance, replaced) =
-                    (app.instance(), Box::pin(app.until_replaced(types.clone())));
+                let instance = app.instance();
+                let replaced = Box::pin(app.until_replaced(types.clone()));
                 this.host((Arc::clone(&app) as _, &instance), types, &stop, replaced).await;
             }
         });
@@ -150,7 +151,8 @@ impl Service {
     /// Hosts the actors of the app's latest stream, for as long as `app` is one of its streams.
     pub(super) fn add_stream(self: &Arc<Self>, app: Arc<StreamApp>, types: Types) {
         self.streams.send_modify(|all| all.push((Arc::clone(&app), types.clone())));
-        let (this, stop) = (Arc::clone(self), self.leaving.child_token());
+        let this = Arc::clone(self);
+        let stop = self.leaving.child_token();
         self.actors.shared.spawn("actors", async move {
             let until_latest_is = async |wanted: bool| {
                 let is_latest = |all: &Vec<(Arc<StreamApp>, Types)>| {
@@ -188,8 +190,9 @@ impl Service {
         stop: &CancellationToken,
         gone: impl Future<Output = ()>,
     ) {
-        let (world, stay, _only) =
-            (self.actors.shared.world(), stop.child_token(), self.stay.lock().await);
+        let world = self.actors.shared.world();
+        let stay = stop.child_token();
+        let _only = self.stay.lock().await;
         let has_store = || self.host.upgrade().is_some_and(|host| self.has_store(&host));
         let mut types = valid(types);
         let lacks_store = !types.is_empty() && !has_store();
@@ -284,8 +287,8 @@ impl Peers for Runtimes {
         message: &'a Message,
     ) -> BoxFuture<'a, Result<Response, ActorError>> {
         Box::pin(async move {
-            let (host, [process, _, service]) =
-                (self.0.upgrade().ok_or_else(ActorError::moved)?, parts_of(member));
+            let host = self.0.upgrade().ok_or_else(ActorError::moved)?;
+            let [process, _, service] = parts_of(member);
             let answer = host
                 .directory
                 .ask(process, service, message.encode_to_vec().into())

@@ -70,7 +70,8 @@ impl Service {
 
     /// Notes which store the app's actors use, and warns if the instance before this one has used another.
     pub(super) async fn note_store(&self, host: &Host) -> Option<()> {
-        let (name, shared) = (self.store.choose(host), &self.actors.shared);
+        let name = self.store.choose(host);
+        let shared = &self.actors.shared;
         let store =
             format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
         let key = &(shared.app.clone(),);

@@ -55,7 +55,8 @@ pub(super) async fn subscribe(
     x: Call,
     request: tonic::Request<Streaming<pb::SubscribeActorEventsRequestAlpha1>>,
 ) -> Answer<Requests> {
-    let (service, mut incoming) = (Arc::clone(find(&x.host)?), request.into_inner());
+    let service = Arc::clone(find(&x.host)?);
+    let mut incoming = request.into_inner();
     if x.host.settings.app.port.is_some() && !x.host.settings.app.is_grpc() {
         return Err(Status::failed_precondition(
             "an app with an HTTP port gets the callbacks of its actors there, and not over a stream",
@@ -75,7 +76,8 @@ pub(super) async fn subscribe(
     drop(
         outgoing.try_send(ToApp::InitialResponse(pb::SubscribeActorEventsResponseInitialAlpha1 {})),
     );
-    let (instance, ended) = (format!("{} stream", machine(&x.host)), x.stop.child_token());
+    let instance = format!("{} stream", machine(&x.host));
+    let ended = x.stop.child_token();
     let app = Arc::new(StreamApp {
         host: Arc::downgrade(&x.host),
         instance,
@@ -211,7 +213,8 @@ fn message(
     request: Request<'_>,
     chain: &str,
 ) -> ToApp {
-    let (actor_type, actor_id) = (actor_type.to_owned(), actor_id.to_owned());
+    let actor_type = actor_type.to_owned();
+    let actor_id = actor_id.to_owned();
     let due_time =
         |job: &Job| job.written.as_ref().and_then(|it| it.due.clone()).unwrap_or_default();
     match request {

@@ -101,7 +101,8 @@ fn schedule(period: &str) -> Result<(Option<String>, Option<u32>), String> {
 
 /// A duration as Go prints it, to the millisecond.
 fn shown(time: Duration) -> String {
-    let (all, millis) = (time.as_secs(), time.subsec_millis());
+    let all = time.as_secs();
+    let millis = time.subsec_millis();
     let seconds = format!("{}.{millis:03}", all % 60);
     let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
     match all {

@@ -54,7 +54,8 @@ impl Cron {
         if parsed.has_no_pause() {
             return Err("@every takes a time of at least 1ms".to_owned());
         }
-        let (name, schedule) = (name.to_owned(), schedule.to_owned());
+        let name = name.to_owned();
+        let schedule = schedule.to_owned();
         Ok(Self { jobs, name, schedule, parsed, since: Wall(0), world })
     }
 
@@ -83,7 +84,8 @@ impl Input for Cron {
             let ticks = Arc::new(Ticks { cron: self.clone(), app, latest_ms, is_waiting, arrived });
             let stop = CancellationToken::new();
             let _stops_when_dropped = stop.clone().drop_guard();
-            let (jobs, handler) = (self.jobs.clone(), Arc::clone(&ticks));
+            let jobs = self.jobs.clone();
+            let handler = Arc::clone(&ticks);
             drop(self.world.spawn("clock", Box::pin(async move { jobs.run(handler, stop).await })));
             let mut calls = FuturesUnordered::new();
             loop {
@@ -171,7 +173,8 @@ impl outrigger_jobs::Handler for Ticks {
     /// A job that is neither retried nor made up for when it is long overdue.
     fn configured(&self) -> Option<(&str, NewJob)> {
         let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
-        let (schedule, missed) = (Some(self.cron.schedule.clone()), Some(Missed::None));
+        let schedule = Some(self.cron.schedule.clone());
+        let missed = Some(Missed::None);
         Some((JOB, NewJob { schedule, failure_policy, missed, ..NewJob::default() }))
     }
 

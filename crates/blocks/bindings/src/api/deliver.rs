@@ -102,20 +102,25 @@ pub(super) async fn deliver(
     let (Some(channel), Some(input)) = (&host.app, &component.input) else {
         return Err(Unhandled::Failed("the app has no port".to_owned()));
     };
-    let (world, name) = (&*host.world, &component.name);
-    let (started, entry) = (Started::now(world), |name: &str| event.metadata.get(name));
-    let parent = (entry(names::TRACEPARENT), entry(names::TRACESTATE));
-    let (parent, state) = (parent.0.map(String::as_str), parent.1.map(String::as_str));
+    let world = &*host.world;
+    let name = &component.name;
+    let started = Started::now(world);
+    let entry = |name: &str| event.metadata.get(name);
+    let parent = entry(names::TRACEPARENT).map(String::as_str);
+    let state = entry(names::TRACESTATE).map(String::as_str);
     let trace = Trace::from_event(world, parent, state, host.settings.sampling_rate.get());
     let mut headers = HeaderMap::new();
     attach(&mut headers, &event.metadata);
     trace.write(&mut headers, host.telemetry.exports());
-    let (route, event, headers) = (&*input.route, &event, &headers);
+    let route = &*input.route;
+    let event = &event;
+    let headers = &headers;
     let call = BindingCall { host, channel, presence, name, route, event, headers };
     let deadline = Deadline::after(world, host.settings.call_timeout);
     let (policy, state) = input.inbound.watched(Direction::Inbound, host, ("Binding", name));
     let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
-    let (waits, is_wanted) = (is_wanted.is_none(), is_wanted.unwrap_or(&|| true));
+    let waits = is_wanted.is_none();
+    let is_wanted = is_wanted.unwrap_or(&|| true);
     let attempt = |due| requests.track_future(call.attempt(due, is_wanted, &trace));
     let work = host.metrics.begin_work(WorkKind::Bindings, &host.world);
     let response = caller.call_waiting(waits, deadline, class, attempt).await;
@@ -128,7 +133,8 @@ pub(super) async fn deliver(
     };
     let response = response.and_then(|response| response.map_err(|failure| failure.1));
     WatchedWork::end(work, response.is_err());
-    let (took, outcome) = (started.elapsed(world), Outcome::of(response.as_ref().err()));
+    let took = started.elapsed(world);
+    let outcome = Outcome::of(response.as_ref().err());
     metrics::input_binding_called(&host.metrics, name, response.is_ok(), took);
     super::problems::note(host, name, response.as_ref().err());
     let observation = Observation::new(EdgeKind::Trigger, ("", name), took, outcome);
@@ -219,7 +225,8 @@ impl BindingCall<'_> {
     async fn http(self, due: Deadline) -> Result<DeliveryResult, Away> {
         let failed = |class, reason: String| Ok(Err(DeliveryFailure(class, reason)));
         let data = self.event.data.clone();
-        let (world, length) = (&*self.host.world, data.len());
+        let world = &*self.host.world;
+        let length = data.len();
         let started = Started::now(world);
         let mut request = match Request::post(path(self.route)).body(body::full(data)) {
             Ok(request) => request,
@@ -253,7 +260,8 @@ impl BindingCall<'_> {
     }
 
     async fn grpc(self, due: Deadline) -> Result<DeliveryResult, Away> {
-        let (world, event) = (&*self.host.world, self.event);
+        let world = &*self.host.world;
+        let event = self.event;
         let mut request = tonic::Request::new(pb::BindingEventRequest {
             name: self.name.to_owned(),
             data: event.data.clone(),
@@ -362,7 +370,8 @@ impl ResponseActions {
             None => {}
         }
         let send = |name: String| {
-            let (operation, data) = ("create".to_owned(), self.data.clone());
+            let operation = "create".to_owned();
+            let data = self.data.clone();
             let request = Outgoing { operation, data, ..Outgoing::default() };
             async move { invoke(host, &name, request, trace, deadline).await.map(drop) }
         };

@@ -20,7 +20,8 @@ async fn call(
     let output = invoke(&x.host, &name, request, &x.trace, x.deadline).await?;
     let mut reply_headers: HeaderMap = headers(&output.metadata).into_iter().collect();
     keep_metadata_names(&mut reply_headers);
-    let (data, metadata) = (output.data.unwrap_or_default(), output.metadata);
+    let data = output.data.unwrap_or_default();
+    let metadata = output.metadata;
     let mut response = Response::new(pb::InvokeBindingResponse { data, metadata });
     *response.metadata_mut() = MetadataMap::from_headers(reply_headers);
     Ok(response)

@@ -247,7 +247,8 @@ impl InputTask {
     /// itself.
     async fn deliver_events(&self) -> Option<String> {
         let input = self.component.input.as_ref()?;
-        let (channel, leaving) = (self.host.upgrade()?.app.clone(), self.stop.child_token());
+        let channel = self.host.upgrade()?.app.clone();
+        let leaving = self.stop.child_token();
         let app = Arc::new(AppHandler {
             host: self.host.clone(),
             component: Arc::clone(&self.component),

@@ -100,7 +100,8 @@ pub(super) async fn invoke(
     };
     let operations = output.operations();
     if !operations.contains(&request.operation.as_str()) {
-        let (requested, supported) = (&request.operation, operations.join(" "));
+        let requested = &request.operation;
+        let supported = operations.join(" ");
         return Err(failed(&if requested.is_empty() {
             format!("operation field is missing from request. supported operations:{supported}")
         } else {
@@ -110,9 +111,11 @@ pub(super) async fn invoke(
         }));
     }
     add_trace(&mut request.metadata, trace);
-    let (started, operation) = (host.world.mono(), request.operation.clone());
+    let started = host.world.mono();
+    let operation = request.operation.clone();
     let once = component.outbound.is_idle();
-    let (is_repeatable, is_unanswered) = (output.is_repeatable(&request), &AtomicBool::new(false));
+    let is_repeatable = output.is_repeatable(&request);
+    let is_unanswered = &AtomicBool::new(false);
     let attempt = |due| {
         let request = if once { std::mem::take(&mut request) } else { request.clone() };
         async move {

@@ -114,7 +114,8 @@ fn hanging(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
 }
 
 fn failing(host: &Host) -> Vec<ListedProblem> {
-    let (mut all, components) = (failures(host), host.components.load());
+    let mut all = failures(host);
+    let components = host.components.load();
     all.retain(|name, _| components.of::<BindingComponent>().contains_key(name));
     let problem = |(name, failing): (&String, &Failing)| {
         ListedProblem::new(

@@ -44,7 +44,8 @@ impl AppCaller {
     }
 
     async fn notify_all(&self, follower: &mut ComponentFollower, id: &str) {
-        let (mut pending, mut failures) = (BTreeMap::new(), 0_u32);
+        let mut pending = BTreeMap::new();
+        let mut failures = 0_u32;
         loop {
             if pending.is_empty() {
                 failures = 0;
@@ -89,7 +90,8 @@ impl AppCaller {
         let items = BTreeMap::from([(key, Item::from(version.clone()))]);
         let content = json!({ "id": id, "items": items }).to_string();
         let path = format!("/configuration/{}/{}", segment(&self.store), segment(key));
-        let (started, sent) = (Started::now(&*self.world), content.len());
+        let started = Started::now(&*self.world);
+        let sent = content.len();
         let mut request = Request::new(body::full(content));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = path.parse().unwrap_or_default();

@@ -39,7 +39,8 @@ async fn subscribe(
     let request = request.into_inner();
     let store = find(&x.host, &request.store_name)?;
     let (follower, feed) = store.follow(&request.keys, x.stop.child_token()).await?;
-    let (id, ended) = (feed.id.clone(), feed.ended.clone());
+    let id = feed.id.clone();
+    let ended = feed.ended.clone();
     let opened = pb::SubscribeConfigurationResponse { id, items: BTreeMap::new() };
     let changes = stream::unfold((follower, feed), |(mut follower, feed)| async move {
         let items = items(follower.changed().await);

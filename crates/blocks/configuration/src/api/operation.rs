@@ -134,7 +134,8 @@ impl ConfigurationStore<'_> {
         let follower = self.counted("subscribe", self.component.store.follow(keys)).await;
         let follower = follower
             .map_err(|error| get_fault(&self.component, &error, &codes::CONFIGURATION_SUBSCRIBE))?;
-        let (name, store) = (Arc::clone(&self.component.name), self.component.store.clone());
+        let name = Arc::clone(&self.component.name);
+        let store = self.component.store.clone();
         Ok(ComponentFollower {
             name,
             store,

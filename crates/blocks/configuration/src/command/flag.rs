@@ -164,7 +164,8 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
     let client = |target: TargetArgs| target.store_client(None, &context);
     let change = |options: FlagChangeArgs| -> Result<FlagEditor, Failure> {
         let author = context.environment.get("USER").unwrap_or_default().to_owned();
-        let (author, note) = (Some(author).into(), Some(options.note).into());
+        let author = Some(author).into();
+        let note = Some(options.note).into();
         let signature = FlagChangeQuery { author, note, ..FlagChangeQuery::default() };
         Ok(FlagEditor { client: client(options.target)?, signature })
     };
@@ -203,7 +204,8 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
             })?;
             attributes.extend(key.map(|key| ("targetingKey".to_owned(), json!(key).into())));
             let body = EvaluationRequest { context: Some(attributes) };
-            let (client, what) = (client(target)?, format!("evaluating the flag {name}"));
+            let client = client(target)?;
+            let what = format!("evaluating the flag {name}");
             let reply = EvaluateFlag::call(&client, [&name]).json(&body).send(&what).await?;
             output::rows(output.format(), &EVALUATION_COLUMNS, &[reply]);
         }

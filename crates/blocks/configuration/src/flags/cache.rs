@@ -112,7 +112,8 @@ impl FlagSet {
         if before.is_none() && self.0.len() >= FLAGS_MAX {
             return Err(FlagError::TooMany);
         }
-        let (after, all) = (name.len() + bytes, self.0.values().map(|cached| cached.bytes));
+        let after = name.len() + bytes;
+        let all = self.0.values().map(|cached| cached.bytes);
         let sum = all.sum::<usize>() + after - before.unwrap_or_default();
         let small = before.is_some_and(|before| after <= before + SMALL_BYTES);
         let room = FLAGS_BYTES_MAX + if small { RESERVE_BYTES } else { 0 };
@@ -127,7 +128,8 @@ impl FlagSet {
                 flags.remove(&name);
                 continue;
             };
-            let (flag, bytes) = (Document::parse(&text), name.len() + text.len());
+            let flag = Document::parse(&text);
+            let bytes = name.len() + text.len();
             match flag.and_then(|document| Flag::compile(&name, version.number, document)) {
                 Ok(flag) => drop(flags.insert(name, Arc::new(CachedFlag { flag, bytes }))),
                 Err(error) => {
@@ -171,7 +173,8 @@ impl Flags {
 
     /// Loads the flags in the background, so that they are known when the store goes away.
     pub fn preload(self: &Arc<Self>) {
-        let (flags, world) = (Arc::downgrade(self), self.store.space().world());
+        let flags = Arc::downgrade(self);
+        let world = self.store.space().world();
         let clock = Arc::clone(world);
         let loading = async move {
             while let Some(flags) = flags.upgrade() {

@@ -38,7 +38,8 @@ impl Flags {
     /// Reads memory only: an app that was served a flag has evaluated it here, so the flags are cached.
     pub fn observe(self: &Arc<Self>, served: &str, succeeded: bool) {
         let Some(running) = self.running.get() else { return };
-        let (flags, now) = (running.set.load(), self.store.space().now());
+        let flags = running.set.load();
+        let now = self.store.space().now();
         let mut observed = self.observed();
         for (name, variant) in served.split(',').filter_map(|one| one.trim().split_once('=')) {
             let Some(document) = flags.get(name).map(|flag| &flag.document) else { continue };

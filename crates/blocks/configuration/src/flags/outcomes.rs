@@ -55,7 +55,8 @@ impl Flags {
         }
         let share =
             |tally: Tally| format!("{:.1} % of {}", tally.failure_rate() * 100.0, tally.count());
-        let (treated, others) = (share(sums.treated), share(sums.others));
+        let treated = share(sums.treated);
+        let others = share(sums.others);
         let why = format!("{:?} failed for {treated}, the others for {others}", rollout.variant);
         tracing::warn!(flag = name, why, "a roll-out is stopped");
         let stopped = Some(Stopped { at: now.0, why: why.clone() });

@@ -204,7 +204,8 @@ mod tests {
     /// stopped, if it is.
     fn run(seed: u64, every: u64, treated_fails: f64, others_fail: f64, count: u64) -> Option<u64> {
         let world = SimWorld::new(seed);
-        let (mut treated, mut others) = (Tally::default(), Tally::default());
+        let mut treated = Tally::default();
+        let mut others = Tally::default();
         #[expect(clippy::cast_precision_loss, reason = "a random number")]
         let below = |share: f64| (world.random() >> 11) as f64 / (1_u64 << 53) as f64 <= share;
         for n in 0..count {

@@ -95,8 +95,9 @@ fn invalid_documents_and_targets_are_rejected() {
 proptest! {
     /// A share that grows keeps the variant for the keys that have it, and has the configured size.
     #[test]
-    fn shares_are_sticky_and_fair(less in 1..99_u32, more in 1..99_u32, seed in 0..1_000_u32, staged: bool) {
-        let (less, more) = (less.min(more), less.max(more));
+    fn shares_are_sticky_and_fair(one in 1..99_u32, other in 1..99_u32, seed in 0..1_000_u32, staged: bool) {
+        let less = one.min(other);
+        let more = one.max(other);
         let share = |percent: u32| {
             flag(&if staged {
                 let steps = json!([{ "percent": percent }]);
@@ -105,7 +106,8 @@ proptest! {
                 json!({ "default": { "on": percent, "off": 100 - percent } })
             })
         };
-        let (before, after) = (share(less), share(more));
+        let before = share(less);
+        let after = share(more);
         let mut count = 0;
         for n in 0..2_000 {
             let user = json!({ "targetingKey": format!("user-{seed}-{n}") });
@@ -164,7 +166,8 @@ async fn served(flags: &Flags, version: u64) -> Option<String> {
 #[tokio::test(start_paused = true)]
 async fn a_change_reaches_every_process_that_has_the_flags() {
     let (_world, store) = fresh();
-    let (here, there) = (Flags::of(&store), Flags::of(&store));
+    let here = Flags::of(&store);
+    let there = Flags::of(&store);
     assert!(there.current().await.unwrap().get("f").is_none());
     let version = put(&here, json!({}), Some(0)).await.unwrap();
     assert_eq!(served(&there, version).await.as_deref(), Some("off"));
@@ -312,7 +315,8 @@ async fn full_store_rejects_new_flags_but_can_switch_one_off() {
     let large = Document { description: "x".repeat(200 * 1024), ..Document::default() };
     let mut count = 0;
     loop {
-        let (name, anonymous) = (format!("f{count:03}"), Signature::default());
+        let name = format!("f{count:03}");
+        let anonymous = Signature::default();
         match flags.put(&name, large.clone(), None, &anonymous, soon()).await {
             Ok(_) => count += 1,
             Err(error) => {

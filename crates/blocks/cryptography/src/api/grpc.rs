@@ -66,7 +66,8 @@ async fn decrypt(
     let options = options.ok_or_else(no_options)?;
     let component = find(&x.host, &options.component_name)?;
     let rest = incoming.map_ok(|message| (message.options.is_some(), message.payload));
-    let (mut pieces, mut content) = (pieces(payload, rest), BytesMut::new());
+    let mut pieces = pieces(payload, rest);
+    let mut content = BytesMut::new();
     let head = loop {
         match Head::take(names::ENCRYPTED_DOCUMENT, &mut content).map_err(|error| failed(&error))? {
             Some(head) => break head,

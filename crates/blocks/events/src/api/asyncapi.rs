@@ -115,7 +115,8 @@ async fn get(
     x: &Exchange<'_>,
     _: Request<'_, GetAsyncApi>,
 ) -> Result<OrRefusal<AsyncApiDocument>, Fault> {
-    let (mut channels, mut operations) = (BTreeMap::new(), BTreeMap::new());
+    let mut channels = BTreeMap::new();
+    let mut operations = BTreeMap::new();
     for one in Subscriptions::of(x.host).list() {
         let reference = AsyncApiReference { target: format!("#/channels/{}", pointer(&one.topic)) };
         let action = AsyncApiOperation { action: "receive", channel: reference };

@@ -87,7 +87,8 @@ async fn list(
     x: &Exchange<'_>,
     request: Request<'_, ListDeadLetters>,
 ) -> Result<Json<FoundDeadLetters>, Fault> {
-    let ([pubsub, topic], query) = (request.path()?, request.query());
+    let [pubsub, topic] = request.path()?;
+    let query = request.query();
     let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
     let given = |parameter: &Parameter| parameter.get().map(str::to_owned);
     let limit = query.limit.get().map(str::parse);

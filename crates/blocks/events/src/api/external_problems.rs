@@ -15,7 +15,8 @@ use outrigger_server::{
 use std::collections::BTreeSet;
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    let (components, now) = (host.components.load(), host.world.wall());
+    let components = host.components.load();
+    let now = host.world.wall();
     let components = components.of::<PubsubComponent>().values();
     let mut problems: Vec<_> =
         components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
@@ -64,7 +65,8 @@ pub(crate) fn of_broker(
     let AnyBroker::External(external) = broker else { return Vec::new() };
     let mut lagging = BTreeSet::new();
     external.held.select(|Held { subscriber, id, since, state }| {
-        let (topic, group) = (&subscriber.options.topic, &subscriber.options.group);
+        let topic = &subscriber.options.topic;
+        let group = &subscriber.options.group;
         let event = || format!("the event {id} of {name}/{topic}");
         let (kind, what, cause) = match state {
             HeldState::InFlight

@@ -51,9 +51,11 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 async fn publish(x: Call, request: Request<pb::PublishEventRequest>) -> Answer<()> {
-    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
+    let key = RequestKey::of_grpc(&x, &request)?;
+    let request = request.into_inner();
     let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
-    let (data, content_type) = (request.data, request.data_content_type);
+    let data = request.data;
+    let content_type = request.data_content_type;
     let event =
         NewMessage { data, content_type, metadata: request.metadata, ..NewMessage::default() };
     Ok(Response::new(topic.publish_once((key, event), &x.trace, x.deadline).await?))
@@ -63,7 +65,8 @@ async fn publish_all(
     x: Call,
     request: Request<pb::BulkPublishRequest>,
 ) -> Answer<pb::BulkPublishResponse> {
-    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
+    let key = RequestKey::of_grpc(&x, &request)?;
+    let request = request.into_inner();
     let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
     let mut seen = HashSet::new();
     let mut events = Vec::with_capacity(request.entries.len());
@@ -74,7 +77,8 @@ async fn publish_all(
             return Err(topic.fault(&codes::PUBSUB_MARSHAL_EVENTS, message).into());
         }
         let metadata = metadata_of(&request.metadata, entry.metadata, index);
-        let (data, content_type) = (entry.event, entry.content_type);
+        let data = entry.event;
+        let content_type = entry.content_type;
         events.push(NewMessage { data, content_type, metadata, ..NewMessage::default() });
     }
     // Any failure is an error, as in Dapr: an app that looks for no failed entries would take a response for success.
@@ -110,7 +114,8 @@ async fn subscribe(
     x: Call,
     request: Request<Streaming<pb::SubscribeTopicEventsRequestAlpha1>>,
 ) -> Answer<ResponseStream> {
-    let (host, mut incoming) = (&x.host, request.into_inner());
+    let host = &x.host;
+    let mut incoming = request.into_inner();
     let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
     // A stream that opens with the runtime must not get events before the rollouts are read.
     drop(outrigger_server::calls::presence::standby(host).await);

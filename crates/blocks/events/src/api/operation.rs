@@ -515,7 +515,8 @@ impl<'a> Topic<'a> {
         since: Mono,
         result: &Result<(), Fault>,
     ) {
-        let (component, took) = (&self.component.name, self.host.world.mono().since(since));
+        let component = &self.component.name;
+        let took = self.host.world.mono().since(since);
         let count = if result.is_ok() { types.total() } else { 0 };
         metrics::bulk_published(
             &self.host.metrics,
@@ -532,7 +533,8 @@ impl<'a> Topic<'a> {
     }
 
     fn observe(&self, types: &EventTypes, trace: &Trace, took: Duration, failure: Option<&Fault>) {
-        let (topic, outcome) = ((&*self.component.name, &*self.name), Outcome::of(failure));
+        let topic = (&*self.component.name, &*self.name);
+        let outcome = Outcome::of(failure);
         for (operation, count) in types.counts() {
             self.host.metrics.observe(&Observation {
                 operation,
@@ -604,8 +606,8 @@ impl<'a> Topic<'a> {
         };
         let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
-        let (data, content_type) =
-            (correlation::apply(baggage, data), envelope::CONTENT_TYPE.into());
+        let data = correlation::apply(baggage, data);
+        let content_type = envelope::CONTENT_TYPE.into();
         Ok(NewMessage { data, content_type, metadata, ..delivery_options })
     }
 
@@ -644,9 +646,11 @@ impl<'a> Topic<'a> {
     ) -> (Result<(), NotPublished>, Duration) {
         let Self { host, component, name, is_http, receipt } = self;
         let class = if *is_http { http_class } else { class };
-        let (once, attempts) = (component.outbound.is_idle(), &OpenAttempts::default());
+        let once = component.outbound.is_idle();
+        let attempts = &OpenAttempts::default();
         // The result of each message, once they differ.
-        let (count, results) = (messages.len(), &Mutex::new(Vec::new()));
+        let count = messages.len();
+        let results = &Mutex::new(Vec::new());
         let results = || results.lock().unwrap_or_else(PoisonError::into_inner);
         let publishing = |due| {
             let mut open = if once { std::mem::take(&mut messages) } else { messages.clone() };
@@ -689,7 +693,8 @@ impl<'a> Topic<'a> {
     }
 
     fn failed(&self, error: &dyn fmt::Display) -> Fault {
-        let (topic, name) = (&self.name, &self.component.name);
+        let topic = &self.name;
+        let name = &self.component.name;
         let message = format!("could not publish to topic {topic} in pubsub {name}: {error}");
         self.fault(&codes::PUBSUB_PUBLISH, message)
             .with("topic", topic)

@@ -59,7 +59,8 @@ pub fn overdue<'a>(
     app: &'a str,
 ) -> BoxFuture<'a, Result<Vec<(String, Duration)>, StoreFault>> {
     Box::pin(async move {
-        let (lags, now) = (lags_of(&Readers::of(host), app).await?, host.world.wall());
+        let lags = lags_of(&Readers::of(host), app).await?;
+        let now = host.world.wall();
         let waited = |(one, lag): (Registered, Lag)| {
             Some((
                 format!("{}/{}", one.broker, one.topic),
@@ -74,7 +75,8 @@ pub fn overdue<'a>(
 pub(crate) async fn backlog(readers: &Readers, app: &str) -> Result<u64, StoreFault> {
     let mut due = lags_of(readers, app).await?.iter().map(|(_, lag)| lag.due).sum();
     let Some(store) = &readers.store else { return Ok(due) };
-    let (snapshot, now) = (store.snapshot(Level::Linearizable).await?, store.world().wall());
+    let snapshot = store.snapshot(Level::Linearizable).await?;
+    let now = store.world().wall();
     for queue in survey::groups(&*snapshot, None)
         .await?
         .into_iter()
@@ -136,8 +138,8 @@ impl Findings {
     pub(crate) async fn read(readers: &Readers, apps: &Apps) -> Result<Self, StoreFault> {
         let mut found = Self::default();
         for (space, broker) in readers.spaces() {
-            let (snapshot, now) =
-                (space.snapshot(Level::Linearizable).await?, space.world().wall());
+            let snapshot = space.snapshot(Level::Linearizable).await?;
+            let now = space.world().wall();
             let mut owners = BTreeMap::new();
             for one in survey::groups(&*snapshot, broker).await? {
                 if one.broker.starts_with(OUTBOX) {
@@ -168,7 +170,8 @@ impl Findings {
                         (storage_name(letters.namespace.as_deref().unwrap_or(""), id), name)
                     }
                     None => {
-                        let (broker, newest) = (&letters.broker, &letters.newest);
+                        let broker = &letters.broker;
+                        let newest = &letters.newest;
                         let owner =
                             owners.get(&[broker, &newest.topic, &newest.group].map(String::clone));
                         (
@@ -208,7 +211,8 @@ impl Findings {
             labels: labels.map(String::clone).into(),
             value,
         };
-        let ([events, seconds, dead], mut samples) = (&GAUGES, Vec::new());
+        let [events, seconds, dead] = &GAUGES;
+        let mut samples = Vec::new();
         for (app, one, lag) in &self.groups {
             let labels = [app, &one.broker, &one.topic, &one.group];
             samples.push(sample(events, labels, lag.events as f64));
@@ -283,8 +287,8 @@ impl Findings {
 }
 
 fn failing(app: &str, one: &Registered, id: &str, attempts: &Attempts) -> ListedProblem {
-    let (Registered { broker, topic, group, .. }, Attempts { failed, key, reason, .. }) =
-        (one, attempts);
+    let Registered { broker, topic, group, .. } = one;
+    let Attempts { failed, key, reason, .. } = attempts;
     let blocks =
         if key.is_empty() { String::new() } else { format!(", and blocks the key {key:?}") };
     let what = format!(
@@ -325,7 +329,8 @@ fn late(
 
 fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
     let DeadLetters { broker, topic, newest, .. } = letters;
-    let (count, group) = (counted(letters.count, "dead letter"), &newest.group);
+    let count = counted(letters.count, "dead letter");
+    let group = &newest.group;
     let (at_least, more) =
         if letters.is_complete { ("", "") } else { ("at least ", ", and perhaps of others") };
     let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}{more}");

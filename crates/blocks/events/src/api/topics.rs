@@ -192,7 +192,8 @@ impl ReplayBody {
             _ => Err(malformed(USAGE)),
         });
         let time = self.time.map(|text| past(world, &text).map(Place::Time));
-        let (offset, event) = (self.offset.map(Place::Offset), self.event.map(Place::Event));
+        let offset = self.offset.map(Place::Offset);
+        let event = self.event.map(Place::Event);
         let places = [place.transpose()?, offset, time.transpose()?, event];
         let mut places = places.into_iter().flatten();
         match (places.next(), places.next()) {

@@ -43,17 +43,21 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Deletes the unreferenced blobs of `range`. Returns whether there were any blobs.
 async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Error + Send + Sync>> {
-    let (space, world) = (&shared.space, shared.space.world());
+    let space = &shared.space;
+    let world = shared.space.world();
     let mut any = false;
     loop {
-        let (begun, now) = (world.mono(), space.now());
+        let begun = world.mono();
+        let now = space.now();
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
         let Some(last) = page.entries.last() else { return Ok(any) };
         // Leave the work to a process that has the blob store configured.
         let Ok(store) = store(shared) else { return Ok(true) };
         (range, any) = (range.after(&last.key), true);
-        let (mut names, mut marks, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut marks = Vec::new();
+        let mut deletes = Vec::new();
         let pinned_after =
             pins::pinned_after(&*space.whole().snapshot(Level::Linearizable).await?).await?;
         let location = store.location();
@@ -74,7 +78,8 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
                 }
                 continue;
             }
-            let (key, value) = (entry.key, Upload::default().encode_record());
+            let key = entry.key;
+            let value = Upload::default().encode_record();
             marks.push(Write::Put { key: key.clone(), value, expires_at: None });
             marks.push(Write::DeleteRange { range: REFERRERS.range(&(name.clone(),)) });
             deletes.push(Write::Delete { key });

@@ -171,8 +171,8 @@ pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
             list(&at, selection, after, limit, &client_args, &context).await?;
         }
         DeadLetterCommand::Show { at, id, client_args } => {
-            let (client, what) =
-                (client_args.runtime.client(&context)?, format!("dead letter {id}"));
+            let client = client_args.runtime.client(&context)?;
+            let what = format!("dead letter {id}");
             let query = DeadLetterQuery { id: Some(id).into(), ..DeadLetterQuery::default() };
             let response =
                 ListDeadLetters::call(&client, at.path()).query(&query).response().await?;
@@ -230,7 +230,8 @@ async fn list(
     context: &Context,
 ) -> Result<(), Failure> {
     let client = client_args.runtime.client(context)?;
-    let (mut query, mut found) = (selection.into_query(), Vec::new());
+    let mut query = selection.into_query();
+    let mut found = Vec::new();
     while found.len() < limit {
         query.limit = Some((limit - found.len()).min(1_000)).into();
         query.after = after.into();
@@ -258,7 +259,9 @@ async fn apply_to_selection(
     context: &Context,
 ) -> Outcome {
     let client = client_args.runtime.client(context)?;
-    let (world, mut moved, mut stayed) = (&context.world, 0, 0);
+    let world = &context.world;
+    let mut moved = 0;
+    let mut stayed = 0;
     let started = world.mono();
     loop {
         let page = action(&client, &request).await?;

@@ -134,7 +134,8 @@ impl AdminCommand {
                 output::rows(output.format(), &TOPICS, &list.topics);
             }
             Self::Show { pubsub, topic, target, output } => {
-                let (client, what) = (target.client(&context)?, format!("topic {topic}"));
+                let client = target.client(&context)?;
+                let what = format!("topic {topic}");
                 let details = GetTopic::call(&client, [&pubsub, &topic]).send(&what).await?;
                 output::detail(output.format(), "topic", &Json::of(&details));
                 if details.groups.iter().any(|group| group.consumers == 0) {
@@ -148,10 +149,12 @@ impl AdminCommand {
                 let place = if start { Some("start") } else { end.then_some("end") };
                 let place = place.map(str::to_owned);
                 let request = ReplayBody { group: group.clone(), place, offset, time, event };
-                let (client, what) = (target.client(&context)?, format!("group {group}"));
+                let client = target.client(&context)?;
+                let what = format!("group {group}");
                 let call = ReplayTopic::call(&client, [&pubsub, &topic]).json(&request);
                 let reply = call.send(&what).await?;
-                let (offset, events) = (reply.offset, reply.events);
+                let offset = reply.offset;
+                let events = reply.events;
                 let text = format!(
                     "{group} resumes at offset {offset}, with {events} events to come, besides any that wait for a retry"
                 );
@@ -179,7 +182,8 @@ async fn skip(args: ConsumerGroupArgs, event: &str, context: &Context) -> Result
 
 async fn delete_group(args: ConsumerGroupArgs, context: &Context) -> Result<(), Failure> {
     let ConsumerGroupArgs { pubsub, topic, group, force, target, output } = args;
-    let (client, what) = (target.client(context)?, format!("group {group}"));
+    let client = target.client(context)?;
+    let what = format!("group {group}");
     let query = DeleteGroupQuery { force: force.then_some(true).into() };
     DeleteConsumerGroup::call(&client, [&pubsub, &topic, &group]).query(&query).send(&what).await?;
     output::done(
@@ -197,8 +201,10 @@ async fn set_paused(
     context: &Context,
 ) -> Result<(), Failure> {
     let ConsumerGroupArgs { pubsub, topic, group, target, output, .. } = args;
-    let (client, what) = (target.client(context)?, format!("group {group}"));
-    let (path, request) = ([&*pubsub, &*topic], PauseBody { group: group.clone() });
+    let client = target.client(context)?;
+    let what = format!("group {group}");
+    let path = [&*pubsub, &*topic];
+    let request = PauseBody { group: group.clone() };
     let (reply, done) = if paused {
         (PauseGroup::call(&client, path).json(&request).send(&what).await?, "is paused")
     } else {

@@ -69,7 +69,9 @@ impl Adoption {
     ) -> Self {
         let deadline = Deadline::after(&**world, REJOIN_WITHIN);
         let wait = |process: &String| -> BoxFuture<'static, String> {
-            let (process, peers, world) = (process.clone(), peers.cloned(), Arc::clone(world));
+            let process = process.clone();
+            let peers = peers.cloned();
+            let world = Arc::clone(world);
             Box::pin(async move {
                 if let Some(peers) = peers {
                     let lost =
@@ -187,7 +189,8 @@ impl Dispatcher {
     fn answer_offers(&mut self, offered: &BTreeMap<(Stamp, u32), usize>) {
         let offers = std::mem::take(&mut self.adoption.offers);
         let mut adopted: Vec<Vec<Pending>> = vec![Vec::new(); offers.len()];
-        let (mut others, mut previous) = (Vec::new(), None);
+        let mut others = Vec::new();
+        let mut previous = None;
         // After an adopted message, the next one of its key may have been delivered too.
         while let Some(message) = self.ledger.take(previous.as_ref()) {
             let index = offered.get(&(message.stamp, message.failed.saturating_add(1)));

@@ -31,7 +31,8 @@ impl Dispatcher {
 
     /// Decides whether deliveries may start, and reads the claim if messages need that.
     pub(super) fn check_lease(&mut self) {
-        let (shared, now) = (&self.start.shared, self.now());
+        let shared = &self.start.shared;
+        let now = self.now();
         let is_recent = self.confirmed_at.is_some_and(|at| now.since(at) < LEASE);
         self.has_lease = shared.peers.is_none() || is_recent;
         let has_work =
@@ -39,7 +40,8 @@ impl Dispatcher {
         if self.has_lease || !has_work || self.is_challenged || self.confirming.is_some() {
             return;
         }
-        let (space, claimed) = (shared.space.clone(), self.claimed.clone());
+        let space = shared.space.clone();
+        let claimed = self.claimed.clone();
         self.confirming = Some(Box::pin(async move {
             let read = async { space.snapshot(Level::Linearizable).await?.get(&claimed.key).await };
             let Ok(claim) = read.await else {

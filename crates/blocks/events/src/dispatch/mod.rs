@@ -173,7 +173,8 @@ impl Dispatcher {
     async fn run(mut self) {
         loop {
             if self.claimed.is_void_at(self.seen) {
-                let (topic, group) = (&self.start.topic, &self.start.group);
+                let topic = &self.start.topic;
+                let group = &self.start.group;
                 tracing::warn!(%topic, %group, "the store may have lost commits, so this group is read again");
                 return;
             }
@@ -183,7 +184,8 @@ impl Dispatcher {
             self.start_work();
             self.report();
             if self.superseded {
-                let (topic, group) = (&self.start.topic, &self.start.group);
+                let topic = &self.start.topic;
+                let group = &self.start.group;
                 tracing::info!(%topic, %group, "another dispatcher took this group over, or it was replayed or forgotten");
                 return;
             }
@@ -327,13 +329,16 @@ impl Dispatcher {
 
     /// Whether so many messages failed or wait for their key that no new ones are read. Logs when that begins.
     fn has_too_many_waiting(&mut self) -> bool {
-        let (failed, max) = (self.ledger.parked(), self.start.shared.settings.parked_max);
-        let (held, held_max) = (self.ledger.held(), self.held_max());
+        let failed = self.ledger.parked();
+        let max = self.start.shared.settings.parked_max;
+        let held = self.ledger.held();
+        let held_max = self.held_max();
         // Hysteresis: resume at half the limit, or each finished message would cause a read.
         let too_many = if self.overfull { held > held_max / 2 } else { held >= held_max };
         let before = std::mem::replace(&mut self.overfull, failed >= max || too_many);
         if self.overfull && !before {
-            let (topic, group) = (&self.start.topic, &self.start.group);
+            let topic = &self.start.topic;
+            let group = &self.start.group;
             if too_many {
                 tracing::debug!(%topic, %group, held, "new messages wait until those behind their keys are handled or spilled");
             } else {
@@ -407,7 +412,8 @@ impl Dispatcher {
             }
             Saved::Superseded => self.superseded = true,
             Saved::NoRoom => {
-                let (topic, group) = (&self.start.topic, &self.start.group);
+                let topic = &self.start.topic;
+                let group = &self.start.group;
                 tracing::warn!(%topic, %group, "the store is full: failed messages are kept in memory only");
                 self.refused(true);
                 self.full_until = Some(self.now().plus(FULL_PAUSE));

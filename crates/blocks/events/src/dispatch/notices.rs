@@ -17,7 +17,8 @@ impl Dispatcher {
             return;
         }
         self.notices_read = true;
-        let (space, group) = (self.start.shared.space.clone(), self.group_keys.clone());
+        let space = self.start.shared.space.clone();
+        let group = self.group_keys.clone();
         let reading_notices = notice::read(space, group, self.claimed.clone(), self.seen);
         self.reading_notices = Some(Box::pin(reading_notices));
     }

@@ -35,7 +35,8 @@ impl Dispatcher {
         }
         // Set before the read, so that the watch signals messages published during it.
         self.searched = true;
-        let (space, keys) = (self.start.shared.space.clone(), self.topic_keys.clone());
+        let space = self.start.shared.space.clone();
+        let keys = self.topic_keys.clone();
         let found = find(space, keys, self.searched_to, room.min(PAGE.0), self.seen);
         self.searching = Some(Box::pin(found));
     }

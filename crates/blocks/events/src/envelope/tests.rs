@@ -374,7 +374,8 @@ fn content_types_are_compared_without_parameters_and_case() {
 #[tokio::test(start_paused = true)]
 async fn fresh_ids_are_uuids() {
     let world = outrigger_sim::SimWorld::new(3);
-    let (one, two) = (fresh_id(&*world), fresh_id(&*world));
+    let one = fresh_id(&*world);
+    let two = fresh_id(&*world);
     assert_ne!(one, two);
     for id in [one, two] {
         let parts: Vec<&str> = id.split('-').collect();

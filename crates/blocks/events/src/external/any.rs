@@ -253,7 +253,8 @@ impl External {
         let stalls = Arc::clone(&self.stalls);
         let outgoing =
             Arc::new(Outgoing::new(space, &scoped, broker, dead_letters.clone(), stalls));
-        let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
+        let closing = CancellationToken::new();
+        let closed = CancellationToken::new();
         let gate = Arc::clone(&self.gate);
         let publishing = Box::pin(Arc::clone(&outgoing).run(unscoped, gate, closing.clone()));
         let running = closed.clone().drop_guard();
@@ -332,7 +333,8 @@ impl External {
         due: Deadline,
         was_stored: bool,
     ) -> Result<(), PublishError> {
-        let (this, (answer, answered)) = (self.clone(), oneshot::channel());
+        let this = self.clone();
+        let (answer, answered) = oneshot::channel();
         let sending = async move {
             let send = |messages, due| this.send(&topic, messages, due, was_stored);
             let delayed = &outgoing.delayed;
@@ -411,7 +413,8 @@ impl External {
             }
             let own = self.broker.for_options(&options);
             let own = own.map_err(SubscribeError::External)?;
-            let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
+            let broker = own.as_ref().unwrap_or(&self.broker);
+            let world = &self.world;
             if let Some(batch) = &mut options.batch
                 && let Some(wait_max) = broker.batch_wait_max(batch.max_messages)
             {

@@ -89,7 +89,8 @@ async fn publish_now(
     world: &dyn World,
     messages: &[(&str, NewMessage)],
 ) -> Vec<Result<(), PublishError>> {
-    let (end, mut results) = (Deadline::after(world, REDRIVEN_WITHIN.0), Vec::new());
+    let end = Deadline::after(world, REDRIVEN_WITHIN.0);
+    let mut results = Vec::new();
     for run in messages.chunk_by(|one, next| one.0 == next.0) {
         let send = async |batch| {
             if end.expired(world.mono()) {
@@ -267,7 +268,9 @@ impl AnyBroker {
         if delay.is_zero() && pause.is_zero() {
             results = publish_now(&*external.broker, world, &messages).await;
         }
-        let (mut ids, mut waiting, mut failure) = (Vec::new(), Vec::new(), None);
+        let mut ids = Vec::new();
+        let mut waiting = Vec::new();
+        let mut failure = None;
         for (at, (letter, message)) in letters.iter().zip(messages).enumerate() {
             match results.get(at) {
                 Some(Ok(())) => ids.push(letter.id.clone()),
@@ -287,8 +290,8 @@ impl AnyBroker {
         let mut moved = Moved::default();
         // A filter without ids selects all.
         if !ids.is_empty() {
-            let (redriven, discard) =
-                (Filter { ids, ..Filter::default() }, DeadLetterAction::Discard);
+            let redriven = Filter { ids, ..Filter::default() };
+            let discard = DeadLetterAction::Discard;
             moved = store.settle_dead_letters(topic, &redriven, limit, &discard).await?;
         }
         failure.map_or(Ok(Moved { stayed, next, ..moved }), Err)

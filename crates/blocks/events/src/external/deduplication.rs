@@ -39,7 +39,9 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
     }
     let mut reserved = Reservation::take(space, &wanted, (&RESERVED, LEASE), due).await?;
     // For each message, the place among the new ones of that which it is or repeats; `None` if it was published before.
-    let (mut places, mut new, mut place_of) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut places = Vec::new();
+    let mut new = Vec::new();
+    let mut place_of = BTreeMap::new();
     for message in messages {
         let place = match message.once.as_ref().map(|once| key(&once.id)) {
             Some(key) => reserved.has(&key).then(|| *place_of.entry(key).or_insert(new.len())),
@@ -48,7 +50,8 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
         new.extend((place == Some(new.len())).then_some(message));
         places.push(place);
     }
-    let (count, deadline) = (new.len(), || Deadline::after(&**space.world(), SENT_WITHIN));
+    let count = new.len();
+    let deadline = || Deadline::after(&**space.world(), SENT_WITHIN);
     let sent = PublishError::each(send(new, deadline()).await, count);
     let failed = reserved.split_off(|key| place_of.get(key).is_none_or(|at| sent[*at].is_err()));
     let confirmed = reserved.confirm(&CONFIRMED).await;

@@ -145,7 +145,9 @@ impl Messages {
             }
             None => {
                 let lane = message.lane.map_or(LaneId::Own(self.count), LaneId::Shared);
-                let (receipt, state, given_up) = (message.receipt, State::Held, None);
+                let receipt = message.receipt;
+                let state = State::Held;
+                let given_up = None;
                 let known = Known { receipt, fingerprint, lane, state, losses: 0, given_up };
                 self.known.insert(Arc::clone(&id), known);
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
@@ -438,7 +440,8 @@ mod tests {
     fn a_message_with_the_id_of_an_older_one_is_not_taken_for_a_repetition() {
         let mut messages = Messages::default();
         for (at, data) in [(1, "a"), (1, "a"), (2, "a"), (2, "a"), (1, "b")] {
-            let (id, published_at) = ("0-0".to_owned(), Some(Wall(at)));
+            let id = "0-0".to_owned();
+            let published_at = Some(Wall(at));
             messages.read(
                 Received { id, published_at, data: data.into(), ..Received::default() },
                 Mono(0),

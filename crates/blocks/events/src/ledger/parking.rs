@@ -81,7 +81,8 @@ impl Ledger {
 
     /// Parks `message` after the failure in `record`; it may be retried at `due`.
     pub(crate) fn park(&mut self, mut message: Pending, mut record: Attempts, due: Mono) {
-        let (bytes, first_failed_ms) = (message.value.len(), record.first_failed_ms);
+        let bytes = message.value.len();
+        let first_failed_ms = record.first_failed_ms;
         let new = Parked { failed: 0, first_failed_ms, bytes, key: message.key.clone() };
         let parked = self.parked.entry(message.stamp).or_insert(new);
         if parked.first_failed_ms == 0 {
@@ -164,7 +165,10 @@ impl Ledger {
         let key = parked.key.clone();
         match value {
             Some(value) => {
-                let (ordinal, failed, deferred, since) = (None, parked.failed, None, now);
+                let ordinal = None;
+                let failed = parked.failed;
+                let deferred = None;
+                let since = now;
                 let urgent = is_urgent(&value);
                 self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
             }

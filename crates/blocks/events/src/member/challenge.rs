@@ -31,7 +31,8 @@ pub(super) async fn challenge(space: &Space, group: &GroupKeys, reason: &str) ->
 
 /// Challenges the dispatcher of `group`, and returns whether there is one that answers.
 pub(crate) async fn is_answered(space: &Space, group: &GroupKeys) -> Result<bool, StoreError> {
-    let (key, world) = (group.notices.clone(), &**space.world());
+    let key = group.notices.clone();
+    let world = &**space.world();
     let mut changes = space.watch(KeyRange::prefix(group.cursor.clone()));
     let put = Write::Put { key: key.clone(), value: Bytes::new(), expires_at: None };
     let asked = space.write_making_room(vec![put, Write::Delete { key }]).await?.revision;

@@ -46,8 +46,9 @@ pub async fn serve_member(
         return;
     };
     let (member, mut outbox) = Member::new(&mut join, &world);
-    let (broker, process, survives) =
-        (find(&join.broker), &member.process, join.survivor.is_some());
+    let broker = find(&join.broker);
+    let process = &member.process;
+    let survives = join.survivor.is_some();
     let others =
         broker.as_ref().and_then(|it| Some((it.shared.peers.clone()?, it.shared.space.clone())));
     // It would lose its messages in a moment. Without an answer it does not take the group over either.
@@ -171,10 +172,12 @@ impl Member {
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<Queued>) {
         #[expect(clippy::disallowed_methods, reason = "other frames only follow deliveries")]
         let (send, outbox) = mpsc::unbounded_channel();
-        let (places, world) = (Arc::new(Semaphore::new(QUEUED_MAX)), Arc::clone(world));
+        let places = Arc::new(Semaphore::new(QUEUED_MAX));
+        let world = Arc::clone(world);
         let (number, pending) = Default::default();
-        let (id, process, offer) =
-            (join.survivor.unwrap_or_default(), join.process.clone(), join.take_offer());
+        let id = join.survivor.unwrap_or_default();
+        let process = join.process.clone();
+        let offer = join.take_offer();
         (Arc::new(Self { id, process, offer, send, places, world, number, pending }), outbox)
     }
 

@@ -42,7 +42,8 @@ pub(crate) async fn join(
     unsettled: Arc<Unsettled>,
     space: &Space,
 ) -> Result<SubscriptionHandle, Refused> {
-    let (world, holder) = (space.world(), (Arc::clone(peers), space.clone(), held.owner.clone()));
+    let world = space.world();
+    let holder = (Arc::clone(peers), space.clone(), held.owner.clone());
     let lost = Box::pin(async move { until_lost(&*holder.0, &holder.1, &holder.2).await });
     let unclear = |error: io::Error| Refused::Unclear(error.to_string());
     let group = GroupKeys::new(broker, &subscriber.options.topic, &subscriber.options.group);
@@ -62,7 +63,8 @@ pub(crate) async fn join(
             }
         };
         let mut frames = framed(connection);
-        let (options, timeout) = (&subscriber.options, subscriber.delivery_timeout);
+        let options = &subscriber.options;
+        let timeout = subscriber.delivery_timeout;
         let join = Join::new((peers.own(), broker), options, timeout, &*unsettled);
         frames.send(Frame::Join(join)).await.map_err(unclear)?;
         match frames.next().await.transpose().map_err(unclear)? {
@@ -101,7 +103,8 @@ async fn serve(
     // Bounded by the consumer's in-flight limit.
     let mut deliveries = FuturesUnordered::new();
     let mut replies: Vec<oneshot::Sender<Left>> = Vec::new();
-    let (mut tick, mut is_answered) = (world.sleep(TICK), false);
+    let mut tick = world.sleep(TICK);
+    let mut is_answered = false;
     loop {
         let before = world.mono();
         let answer = tokio::select! {

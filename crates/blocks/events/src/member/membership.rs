@@ -49,13 +49,16 @@ pub(crate) async fn subscribe(
     options: SubscribeOptions,
     consumer: Arc<dyn Consumer>,
 ) -> Result<SubscriptionHandle, SubscribeError> {
-    let (world, subscriber) = (shared.space.world(), shared.subscriber(options, consumer, None));
-    let (consumer, timeout) = (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
+    let world = shared.space.world();
+    let subscriber = shared.subscriber(options, consumer, None);
+    let consumer = Arc::clone(&subscriber.consumer);
+    let timeout = subscriber.delivery_timeout;
     let unsettled = Arc::new(Unsettled::new(consumer, timeout, Arc::clone(world)));
     let first = shared.subscribe_anywhere(&subscriber.options, &unsettled).await?;
     let (state, given_up) = Default::default();
     let this = Arc::new(Membership { shared: Arc::clone(shared), unsettled, state, given_up });
-    let (mut ended, commanded) = (this.attach(first), Arc::clone(&this));
+    let mut ended = this.attach(first);
+    let commanded = Arc::clone(&this);
     let send = move |command| commanded.command(command);
     let handle = SubscriptionHandle::sending(Arc::clone(&subscriber), send, Arc::clone(world));
     let following = async move {
@@ -144,7 +147,8 @@ impl Membership {
 
     /// `None` if the broker is closed, the group was deleted or replayed, or its dispatcher cannot be joined.
     async fn subscribe_again(&self, options: &SubscribeOptions) -> Option<SubscriptionHandle> {
-        let (shared, world) = (&self.shared, &**self.shared.space.world());
+        let shared = &self.shared;
+        let world = &**self.shared.space.world();
         let SubscribeOptions { topic, group, .. } = options;
         let keys = GroupKeys::new(&shared.name, topic, group);
         let mut deadline = Deadline::after(world, MOVE_WITHIN);

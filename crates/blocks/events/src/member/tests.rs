@@ -103,7 +103,8 @@ fn times(seen: &[(String, String)]) -> BTreeMap<&str, usize> {
 #[tokio::test(start_paused = true)]
 async fn a_group_in_two_processes_gets_each_message_once_and_both_work() {
     let machine = Machine::new();
-    let (a, b) = (machine.start("a"), machine.start("b"));
+    let a = machine.start("a");
+    let b = machine.start("b");
     let log = Log::new(&machine);
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
@@ -120,7 +121,8 @@ async fn a_group_in_two_processes_gets_each_message_once_and_both_work() {
 #[tokio::test(start_paused = true)]
 async fn messages_of_a_dead_member_are_redelivered_uncounted() {
     let machine = Machine::new();
-    let (a, b) = (machine.start("a"), machine.start("b"));
+    let a = machine.start("a");
+    let b = machine.start("b");
     let log = Log::new(&machine);
     let attempts = Arc::new(Mutex::new(Vec::new()));
     let tried = Arc::clone(&attempts);
@@ -152,7 +154,8 @@ async fn messages_of_a_dead_member_are_redelivered_uncounted() {
 #[tokio::test(start_paused = true)]
 async fn messages_of_a_member_that_dies_while_leaving_are_redelivered_at_once() {
     let machine = Machine::new();
-    let (a, b) = (machine.start("a"), machine.start("b"));
+    let a = machine.start("a");
+    let b = machine.start("b");
     let log = Log::new(&machine);
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let hangs = reader("b", &log, |_| Box::pin(std::future::pending()));
@@ -174,7 +177,8 @@ async fn messages_of_a_member_that_dies_while_leaving_are_redelivered_at_once() 
 #[tokio::test(start_paused = true)]
 async fn the_claim_of_a_process_that_left_the_group_is_taken_over() {
     let machine = Machine::new();
-    let (a, b) = (machine.start("a"), machine.start("b"));
+    let a = machine.start("a");
+    let b = machine.start("b");
     let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.stop(Duration::from_secs(1)).await;
@@ -214,7 +218,8 @@ async fn many_start_at_once_and_one_dispatches() {
 #[tokio::test(start_paused = true)]
 async fn a_member_leaves_in_order_pauses_and_fails_like_any_other() {
     let machine = Machine::new();
-    let (a, b) = (machine.start("a"), machine.start("b"));
+    let a = machine.start("a");
+    let b = machine.start("b");
     let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.pause();
@@ -243,10 +248,12 @@ async fn a_member_leaves_in_order_pauses_and_fails_like_any_other() {
 async fn a_frozen_process_loses_its_messages_and_its_group() {
     for frozen in ["a", "b"] {
         let machine = Machine::new();
-        let (log, other) = (Log::new(&machine), if frozen == "a" { "b" } else { "a" });
+        let log = Log::new(&machine);
+        let other = if frozen == "a" { "b" } else { "a" };
         let hangs = |name| reader(name, &log, |_| Box::pin(std::future::pending()));
         let consumer = |name| if name == frozen { hangs(name) } else { acks(name, &log) };
-        let (a, b) = (machine.start("a"), machine.start("b"));
+        let a = machine.start("a");
+        let b = machine.start("b");
         let _one = a.subscribe(options(), consumer("a")).await.unwrap();
         let two = b.subscribe(options(), consumer("b")).await.unwrap();
         machine.publish(&b, 0..20).await;
@@ -263,7 +270,9 @@ async fn a_frozen_process_loses_its_messages_and_its_group() {
 #[tokio::test(start_paused = true)]
 async fn a_dispatcher_that_was_replaced_unawares_starts_no_delivery() {
     let machine = Machine::new();
-    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let a = machine.start("a");
+    let b = machine.start("b");
+    let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     machine.freeze("a");
@@ -277,7 +286,9 @@ async fn a_dispatcher_that_was_replaced_unawares_starts_no_delivery() {
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_process_was_paused_leaves_its_connection() {
     let machine = Machine::new();
-    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let a = machine.start("a");
+    let b = machine.start("b");
+    let log = Log::new(&machine);
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     for connections in [1, 2] {
@@ -290,7 +301,9 @@ async fn a_member_whose_process_was_paused_leaves_its_connection() {
 #[tokio::test(start_paused = true)]
 async fn a_dispatcher_that_only_the_store_reaches_keeps_its_group_while_it_can_deliver() {
     let machine = Machine::new();
-    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let a = machine.start("a");
+    let b = machine.start("b");
+    let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     machine.isolate("a");
     let refused = b.subscribe(options(), acks("b", &log)).await.unwrap_err();
@@ -305,7 +318,9 @@ async fn a_challenged_dispatcher_that_resumes_delivers_only_if_it_keeps_its_grou
     // It resumes while the challenge is open, and just after it has lost.
     for (resumes_ms, keeps) in [(1_000, true), (3_000, false)] {
         let machine = Machine::new();
-        let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+        let a = machine.start("a");
+        let b = machine.start("b");
+        let log = Log::new(&machine);
         let hangs = |name| reader(name, &log, |_| Box::pin(std::future::pending()));
         let one = a.subscribe(options(), hangs("a")).await.unwrap();
         one.pause();
@@ -325,7 +340,9 @@ async fn a_challenged_dispatcher_that_resumes_delivers_only_if_it_keeps_its_grou
 async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
     for away_seconds in 11..16 {
         let machine = Machine::new();
-        let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+        let a = machine.start("a");
+        let b = machine.start("b");
+        let log = Log::new(&machine);
         let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
         machine.set_refused("a", true);
         machine.publish(&b, 0..1).await;
@@ -340,7 +357,9 @@ async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
 #[tokio::test(start_paused = true)]
 async fn after_an_outage_that_one_read_has_outlasted_a_member_has_time_to_return() {
     let machine = Machine::new();
-    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let a = machine.start("a");
+    let b = machine.start("b");
+    let log = Log::new(&machine);
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let hangs = reader("b", &log, |_| Box::pin(std::future::pending()));
     let _two = b.subscribe(options(), hangs).await.unwrap();
@@ -357,7 +376,9 @@ async fn after_an_outage_that_one_read_has_outlasted_a_member_has_time_to_return
 #[tokio::test(start_paused = true)]
 async fn handled_messages_stay_while_any_app_keeps_them() {
     let machine = Machine::new();
-    let (a, b, log) = (machine.start("a"), machine.start("b"), Log::new(&machine));
+    let a = machine.start("a");
+    let b = machine.start("b");
+    let log = Log::new(&machine);
     let keep = |time, messages| crate::KeepHandled { time, messages, ..Default::default() };
     let hours = |count: u64| Duration::from_secs(count * 3_600);
     a.keep_handled_for("shop", keep(hours(3), None));

@@ -66,7 +66,8 @@ impl Unsettled {
 
     /// Runs the deliveries, whose dispatcher has ended, until the next one answers the offer.
     pub(super) fn carry_on(&self) {
-        let (mut state, answered) = (self.state(), CancellationToken::new());
+        let mut state = self.state();
+        let answered = CancellationToken::new();
         let all = join_all(state.attempts.values().map(|attempt| attempt.verdicts.clone()));
         state.carrying = Some(answered.clone().drop_guard());
         let carrying = answered.run_until_cancelled_owned(all).map(drop);
@@ -81,9 +82,11 @@ impl Unsettled {
 
 impl Consumer for Unsettled {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        let (consumer, world) = (Arc::clone(&self.consumer), Arc::clone(&self.world));
+        let consumer = Arc::clone(&self.consumer);
+        let world = Arc::clone(&self.world);
         let attempts: Vec<_> = batch.iter().map(|one| (one.stamp, one.attempt)).collect();
-        let (timeout, count) = (self.timeout, batch.len());
+        let timeout = self.timeout;
+        let count = batch.len();
         let work = async move {
             let Some(deadline) = batch.first().map(|one| one.deadline) else {
                 return Arc::default();
@@ -137,7 +140,8 @@ impl Survivor for Unsettled {
             let Some(attempt) = offered.attempts.remove(&stamp) else {
                 return std::future::ready(Verdict::Release).boxed();
             };
-            let (verdicts, index) = (attempt.verdicts.clone(), attempt.index);
+            let verdicts = attempt.verdicts.clone();
+            let index = attempt.index;
             state.attempts.insert(stamp, attempt);
             verdicts.map(move |all| all[index].clone()).boxed()
         };

@@ -228,7 +228,8 @@ impl Join {
         };
         let number = |index: usize| self.backoff_numbers.get(index).copied().unwrap_or_default();
         let delay = |index| Duration::try_from_secs_f64(number(index)).unwrap_or(Duration::MAX);
-        let (base, max) = (delay(0), delay(1));
+        let base = delay(0);
+        let max = delay(1);
         let backoff = match self.backoff {
             0 => Backoff::Constant { delay: base },
             2 => Backoff::FullJitter { base, max },
@@ -279,7 +280,8 @@ impl Deliver {
     pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> Vec<Delivery> {
         let deadline = Deadline::after(world, Duration::from_nanos(self.timeout_ns));
         let delivery = |one: Attempt| {
-            let (stamp, due_at) = (one.stamp.into(), Wall(one.due_at_ms));
+            let stamp = one.stamp.into();
+            let due_at = Wall(one.due_at_ms);
             Delivery::of(one.message, topic, stamp, one.attempt, due_at, deadline)
         };
         self.messages.into_iter().map(delivery).collect()

@@ -82,10 +82,12 @@ async fn queues(
     broker: &Broker,
     (app, topic): (&str, &str),
 ) -> Result<BTreeMap<String, String>, StoreError> {
-    let (space, name) = (&broker.shared.space, broker.name().to_owned());
+    let space = &broker.shared.space;
+    let name = broker.name().to_owned();
     let register = async |tx: Tx| {
         let all = RELAY_QUEUES.range(&(name.clone(),));
-        let (mut queues, mut is_first) = (BTreeMap::new(), true);
+        let mut queues = BTreeMap::new();
+        let mut is_first = true;
         for entry in tx.scan(&all, QUEUES_MAX, Direction::Forward).await?.entries {
             let (_, known, owner) = RELAY_QUEUES.decode_key(&entry.key)?;
             is_first &= known != topic;
@@ -110,7 +112,8 @@ async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
     let mut options = SubscribeOptions::new(queue, GROUP);
     options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
     options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
-    let (world, forwarder) = (&**broker.shared.space.world(), Arc::new(forwarder));
+    let world = &**broker.shared.space.world();
+    let forwarder = Arc::new(forwarder);
     let subscribe = || async {
         match broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
             Err(SubscribeError::Closed) if broker.is_closed() => Ok(None),
@@ -161,7 +164,9 @@ impl Relay {
     ) -> Result<Self, IllegalName> {
         check_name("topic", topic)?;
         let keys = cipher.clone();
-        let (here, app, own) = (Arc::clone(&broker), app.to_owned(), topic.to_owned());
+        let here = Arc::clone(&broker);
+        let app = app.to_owned();
+        let own = topic.to_owned();
         let owner = app.clone();
         let (known, queue) = watch::channel(None);
         let relaying = async move {
@@ -182,7 +187,8 @@ impl Relay {
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
     /// at the first message that is known to be of the default one.
     pub fn adopt(&mut self, broker: Arc<Broker>, to: AnyBroker) {
-        let (world, topic) = (self.broker.shared.space.world(), self.topic.clone());
+        let world = self.broker.shared.space.world();
+        let topic = self.topic.clone();
         let ended = CancellationToken::new();
         let forwarder = Forwarder::new(to, &topic, Some(ended.clone()));
         let relaying = async move {
@@ -268,7 +274,8 @@ impl Relay {
                 message.metadata.insert(KEY.to_owned(), key);
             }
         }
-        let (world, mut queue) = (&**self.broker.shared.space.world(), self.queue.clone());
+        let world = &**self.broker.shared.space.world();
+        let mut queue = self.queue.clone();
         let known = async { queue.wait_for(Option::is_some).await.ok()?.clone() };
         let queue = within(world, Deadline::after(world, QUEUE_WITHIN), known).await.ok().flatten();
         let unknown = || PublishError::Unavailable("the outbox has not reached it yet".to_owned());

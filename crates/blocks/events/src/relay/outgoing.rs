@@ -104,8 +104,8 @@ impl Outgoing {
         topic: &str,
         keys: BTreeSet<&'a str>,
     ) -> Result<BTreeSet<&'a str>, StoreFault> {
-        let (snapshot, mut queued) =
-            (self.delayed.space.snapshot(Level::Linearizable).await?, BTreeSet::new());
+        let snapshot = self.delayed.space.snapshot(Level::Linearizable).await?;
+        let mut queued = BTreeSet::new();
         let has_rows = async |range| {
             snapshot.scan(&range, 1, Direction::Forward).await.map(|page| !page.entries.is_empty())
         };
@@ -252,7 +252,8 @@ impl Outgoing {
     /// The owner's task: publishes every topic that has queued messages.
     async fn own(self: Arc<Self>, slot: Slot) {
         let mut changes = self.delayed.space.watch(self.queues());
-        let (mut busy, mut topics) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut busy = BTreeSet::new();
+        let mut topics = FuturesUnordered::new();
         while !slot.draining.is_cancelled() {
             let mut left = self.queues();
             while let Some(topic) =
@@ -299,7 +300,8 @@ impl Outgoing {
 
     /// Publishes the queued messages of `topic`, and passes over those that are refused.
     async fn pass(&self, topic: &str, slot: &Slot) -> Result<(), PublishError> {
-        let (mut left, mut outcome) = (self.queues_of(topic), Ok(()));
+        let mut left = self.queues_of(topic);
+        let mut outcome = Ok(());
         let send = |batch, due| self.send(topic, batch, due);
         loop {
             let _in_flight = self.batches.acquire().await;

@@ -66,7 +66,8 @@ async fn a_batch_larger_than_the_window_still_fills() {
 async fn single_and_batched_consumers_can_share_a_group() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let (single, many) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let single = Recorder::acks(&setup);
+    let many = Recorder::acks(&setup);
     let _single = subscribe(&broker, options("t", "g"), &single).await;
     let _many = subscribe(&broker, batched(10, LONG), &many).await;
     let texts = numbers(1_000);

@@ -8,7 +8,8 @@ use std::{sync::Arc, time::Duration};
 async fn publish(setup: &Setup, broker: &Broker, texts: &str) {
     let keyed = |text: &str| {
         let (key, number) = text.split_at(1);
-        let (key, removes) = (if key == "-" { "" } else { key }.to_owned(), number == "-");
+        let key = if key == "-" { "" } else { key }.to_owned();
+        let removes = number == "-";
         NewMessage { key, removes, ..message(text) }
     };
     let messages = texts.split(' ').map(keyed).collect();

@@ -31,7 +31,8 @@ pub(super) struct Remote {
 
 impl Remote {
     pub(super) fn new(setup: &Setup, latency: Duration) -> Arc<Self> {
-        let (world, failing) = (Arc::clone(&setup.world), Mutex::new("nothing"));
+        let world = Arc::clone(&setup.world);
+        let failing = Mutex::new("nothing");
         Arc::new(Self { world, latency, failing, got: Mutex::default() })
     }
 
@@ -60,8 +61,8 @@ impl ExternalBroker for Remote {
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
             let text = |one: &NewMessage| String::from_utf8(one.data.to_vec()).unwrap();
-            let (texts, failing): (Vec<_>, _) =
-                (messages.iter().map(text).collect(), *self.failing.lock().unwrap());
+            let texts: Vec<_> = messages.iter().map(text).collect();
+            let failing = *self.failing.lock().unwrap();
             if topic == "hangs" {
                 std::future::pending::<()>().await;
             } else if topic == failing {
@@ -96,8 +97,10 @@ async fn publish(setup: &Setup, broker: &External, topic: &str, messages: Vec<Ne
 /// Whether more than a batch of delayed messages, and those published at their time, arrive in publish order.
 async fn keeps_order(way: &str, has_own_time: bool) -> bool {
     let setup = Setup::new();
-    let (broker, remote) = (setup.broker(), Remote::new(&setup, Duration::from_millis(5)));
-    let (recorder, external) = (Recorder::acks(&setup), remote.open(&setup));
+    let broker = setup.broker();
+    let remote = Remote::new(&setup, Duration::from_millis(5));
+    let recorder = Recorder::acks(&setup);
+    let external = remote.open(&setup);
     let _subscription = subscribe(&broker, options("t", "g"), &recorder).await;
     let to = AnyBroker::External(external.clone());
     let outbox = crate::Broker::open(setup.space(), "outbox", setup.settings.clone());
@@ -111,7 +114,8 @@ async fn keeps_order(way: &str, has_own_time: bool) -> bool {
             _ => drop(setup.space().write(relay.plan(messages).await.unwrap()).await),
         }
     };
-    let (texts, due) = (numbers(BATCH.rows + 13), setup.world.wall().plus(SECOND));
+    let texts = numbers(BATCH.rows + 13);
+    let due = setup.world.wall().plus(SECOND);
     let (waiting, late) = texts.split_at(BATCH.rows + 10);
     send(waiting, Some(due)).await;
     setup.pass(SECOND).await;
@@ -142,7 +146,8 @@ async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
     *remote.failing.lock().unwrap() = "down";
-    let (broker, start) = (remote.open(&setup), setup.world.wall());
+    let broker = remote.open(&setup);
+    let start = setup.world.wall();
     let after = |seconds| Some(start.plus(seconds * SECOND));
     publish(&setup, &broker, "hangs", vec![keyed("k", "never", after(1))]).await;
     let waiting = vec![keyed("k", "0", after(1)), keyed("k", "1", after(20))];
@@ -182,7 +187,8 @@ async fn a_refused_message_delays_only_its_key() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
     *remote.failing.lock().unwrap() = "bad";
-    let (broker, due) = (remote.open(&setup), Some(setup.world.wall().plus(SECOND)));
+    let broker = remote.open(&setup);
+    let due = Some(setup.world.wall().plus(SECOND));
     let all = [("k", "bad"), ("k", "behind"), ("", "bad"), ("", "a"), ("j", "b"), ("l", "c")];
     publish(&setup, &broker, "t", all.map(|(key, text)| keyed(key, text, due)).to_vec()).await;
     setup.pass(15 * SECOND).await;
@@ -199,7 +205,8 @@ async fn a_slow_broker_gets_each_message_once_while_processes_come_and_go() {
     for seed in 0..5 {
         let setup = Setup::seeded(seed);
         let remote = Remote::new(&setup, 15 * SECOND);
-        let (mut broker, texts) = (remote.open(&setup), numbers(6));
+        let mut broker = remote.open(&setup);
+        let texts = numbers(6);
         for text in &texts {
             let due = Some(setup.world.wall().plus(SECOND));
             publish(&setup, &broker, "t", vec![keyed("k", text, due)]).await;
@@ -217,7 +224,8 @@ async fn a_slow_broker_gets_each_message_once_while_processes_come_and_go() {
 async fn batches_are_bounded_by_bytes_and_waiting_costs_no_commit() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, SECOND);
-    let (broker, start) = (remote.open(&setup), setup.world.wall());
+    let broker = remote.open(&setup);
+    let start = setup.world.wall();
     let large = keyed("", &"x".repeat(BATCH.bytes / 2), Some(start.plus(SECOND)));
     publish(&setup, &broker, "t", vec![large; 8]).await;
     publish(&setup, &broker, "t", vec![keyed("", "last", Some(start.plus(LONG)))]).await;
@@ -240,7 +248,9 @@ async fn a_namespace_publishes_its_own_messages_and_those_stored_without_one() {
         let broker = External::new(Arc::clone(&remote) as _, Arc::clone(&setup.world) as _, "");
         (broker.with_store_in(setup.space(), namespace, "app/b"), remote)
     };
-    let (default, prod, staging) = (open(None), open(Some("prod")), open(Some("staging")));
+    let default = open(None);
+    let prod = open(Some("prod"));
+    let staging = open(Some("staging"));
     let due = setup.world.wall().plus(5 * SECOND);
     for (broker, text) in [(&default.0, "default"), (&prod.0, "prod"), (&staging.0, "staging")] {
         publish(&setup, broker, "t", vec![keyed("", text, Some(due))]).await;

@@ -25,7 +25,8 @@ async fn has_ended(handle: &crate::SubscriptionHandle) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_subscription_reports_that_it_has_ended() {
     let setup = Setup::new();
-    let (one, two) = (setup.broker(), setup.broker());
+    let one = setup.broker();
+    let two = setup.broker();
     let recorder = Recorder::acks(&setup);
     let forgotten = subscribe(&one, options("t", "forgotten"), &recorder).await;
     let taken_over = subscribe(&one, options("t", "taken"), &recorder).await;
@@ -164,7 +165,8 @@ async fn subscribing_while_being_forgotten_keeps_the_group() {
         let slow = Slow(Arc::clone(&setup.engine), Arc::clone(&setup.world));
         let space = Space::new(Arc::new(slow), Arc::clone(&setup.world) as _);
         let broker = crate::Broker::open(space, "b", setup.settings.clone());
-        let (one, other) = (Recorder::acks(&setup), Recorder::acks(&setup));
+        let one = Recorder::acks(&setup);
+        let other = Recorder::acks(&setup);
         let _other = subscribe(&broker, options("t", "other"), &other).await;
         let handle = subscribe(&broker, options("t", "g"), &one).await;
         assert!(handle.stop(LONG).await.settled);

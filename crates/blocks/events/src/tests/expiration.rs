@@ -38,8 +38,10 @@ async fn given_up(setup: &Setup, broker: AnyBroker) -> [Vec<String>; 2] {
     broker.publish("t", events, setup.soon()).await.unwrap();
     inspector.count(3).await;
     setup.pass(Duration::from_secs(1)).await;
-    let (before, mut dead) = (app.texts().len(), inspector.texts());
-    let (delay, pause) = (Duration::ZERO, Duration::ZERO);
+    let before = app.texts().len();
+    let mut dead = inspector.texts();
+    let delay = Duration::ZERO;
+    let pause = Duration::ZERO;
     let redrive = DeadLetterAction::Redrive { delay, pause, data: None };
     broker.settle_dead_letters("dead", &Filter::default(), 10, &redrive).await.unwrap();
     app.count(before + 3).await;

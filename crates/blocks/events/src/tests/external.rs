@@ -151,7 +151,9 @@ impl ExternalBroker for Shared {
             if !self.0.is_up() {
                 return Err(SubscribeError::External("it is down".to_owned()));
             }
-            let (log, topic, member) = (Arc::clone(&self.0), topic.to_owned(), member.to_owned());
+            let log = Arc::clone(&self.0);
+            let topic = topic.to_owned();
+            let member = member.to_owned();
             let hand = Hand { log, topic, member };
             hand.release();
             Ok(Arc::new(hand) as Arc<dyn Reader>)
@@ -283,7 +285,8 @@ async fn every_message_is_handled_and_settled_once() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
     let broker = external(&log);
-    let (one, two) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let one = Recorder::acks(&setup);
+    let two = Recorder::acks(&setup);
     let wide = SubscribeOptions { max_in_flight: 16, ..options("t", "g") };
     let first = subscribe(&broker, wide.clone(), &one).await;
     let second = subscribe(&broker, wide, &two).await;
@@ -386,12 +389,15 @@ async fn a_failing_message_is_retried_then_dead_lettered() {
 async fn only_the_message_that_crashes_the_consumer_becomes_a_dead_letter() {
     for lanes in [0, 3] {
         let setup = Setup::new();
-        let (log, world) = (Log::new(&setup, lanes), Arc::clone(&setup.world));
-        let (broker, crashes) = (external(&log), watch::Sender::new(()));
+        let log = Log::new(&setup, lanes);
+        let world = Arc::clone(&setup.world);
+        let broker = external(&log);
+        let crashes = watch::Sender::new(());
         let recorder = Recorder::slow(&setup, move |seen| {
             let poison = (seen.text == "bad").then(|| crashes.clone());
             let time = Duration::from_millis(if poison.is_some() { 200 } else { 500 });
-            let (mut crashed, work) = (crashes.subscribe(), world.sleep(time));
+            let mut crashed = crashes.subscribe();
+            let work = world.sleep(time);
             async move {
                 let is_done =
                     tokio::select! { biased; () = work => true, _ = crashed.changed() => false };
@@ -545,7 +551,8 @@ async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
     let broker = external(&log);
-    let (down, first) = (Arc::clone(&log), AtomicBool::new(true));
+    let down = Arc::clone(&log);
+    let first = AtomicBool::new(true);
     let recorder = Recorder::new(&setup, move |_| {
         if first.swap(false, Ordering::Relaxed) {
             down.set_up(false);
@@ -608,7 +615,8 @@ async fn delayed_messages_wait_in_our_store() {
         AnyBroker::External(external) => external.with_store(setup.space(), "app/b"),
         AnyBroker::Embedded(_) => unreachable!(),
     };
-    let (one, two) = (open(), AnyBroker::External(open()));
+    let one = open();
+    let two = AnyBroker::External(open());
     let start = setup.world.wall();
     let later = |text: &str, seconds| NewMessage {
         not_before: Some(start.plus(Duration::from_secs(seconds))),
@@ -690,7 +698,8 @@ async fn an_external_broker_does_not_wait_for_our_store() {
 
         link.interrupt(None);
         setup.pass(3 * SECOND).await;
-        let (copies, all) = (broker.dead_letter_store().unwrap(), crate::Filter::default());
+        let copies = broker.dead_letter_store().unwrap();
+        let all = crate::Filter::default();
         assert_eq!(copies.dead_letters("dead", &all, 10).await.unwrap().letters.len(), 5);
     }
 }

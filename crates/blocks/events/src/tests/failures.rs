@@ -191,10 +191,13 @@ async fn only_the_poison_message_is_dead_lettered() {
     let setup = Setup::new();
     let broker = setup.broker();
     let deaths = Arc::new(tokio::sync::watch::Sender::new(0));
-    let (died, world) = (Arc::clone(&deaths), Arc::clone(&setup.world));
+    let died = Arc::clone(&deaths);
+    let world = Arc::clone(&setup.world);
     let consumer = Recorder::slow(&setup, move |seen| {
-        let (died, kills) = (Arc::clone(&died), seen.text == "3");
-        let (mut death, works) = (died.subscribe(), world.sleep(Duration::from_millis(5)));
+        let died = Arc::clone(&died);
+        let kills = seen.text == "3";
+        let mut death = died.subscribe();
+        let works = world.sleep(Duration::from_millis(5));
         async move {
             let reason = "gone".to_owned();
             if kills {

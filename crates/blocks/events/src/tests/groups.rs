@@ -10,7 +10,8 @@ async fn every_group_gets_every_message() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a"]).await;
-    let (one, two) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let one = Recorder::acks(&setup);
+    let two = Recorder::acks(&setup);
     let _one = subscribe(&broker, options("t", "g1"), &one).await;
     setup.publish(&broker, "t", &["b"]).await;
     // A group that registers later still gets the stored messages.
@@ -36,7 +37,9 @@ async fn consumers_of_a_group_share_its_messages_fairly() {
             }
         })
     };
-    let (one, two, slow) = (pace(10), pace(10), pace(100));
+    let one = pace(10);
+    let two = pace(10);
+    let slow = pace(100);
     let mut handles = Vec::new();
     for recorder in [&one, &two, &slow] {
         handles.push(subscribe(&broker, options("t", "g"), recorder).await);
@@ -56,7 +59,8 @@ async fn consumers_of_a_group_share_its_messages_fairly() {
 async fn other_consumers_get_the_messages_of_a_paused_one() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let (one, two) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let one = Recorder::acks(&setup);
+    let two = Recorder::acks(&setup);
     let first = subscribe(&broker, options("t", "g"), &one).await;
     first.pause();
     setup.publish(&broker, "t", &["a"]).await;
@@ -131,7 +135,8 @@ async fn failures_of_an_app_that_is_going_down_do_not_count() {
     let permits = Arc::new(Semaphore::new(0));
     let inner = Arc::clone(&permits);
     let failing = Recorder::slow(&setup, move |seen| {
-        let (permits, drop) = (Arc::clone(&inner), seen.text == "b");
+        let permits = Arc::clone(&inner);
+        let drop = seen.text == "b";
         async move {
             permits.acquire().await.unwrap().forget();
             if drop { Verdict::drop("unwanted") } else { Verdict::retry("going down") }
@@ -144,7 +149,8 @@ async fn failures_of_an_app_that_is_going_down_do_not_count() {
     failing.count(2).await;
     let (left, ()) = tokio::join!(handle.stop(LONG), async { permits.add_permits(2) });
     assert_eq!(left, Left { abandoned: 1, settled: true });
-    let (next, dead) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let next = Recorder::acks(&setup);
+    let dead = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &next).await;
     let _dead = subscribe(&broker, options("dead", "g"), &dead).await;
     setup.pass(LONG).await;
@@ -168,8 +174,8 @@ async fn a_dropped_handle_leaves_by_itself() {
 async fn closing_ends_all_subscriptions_and_takes_no_new_ones() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let (good, stuck) =
-        (Recorder::acks(&setup), Recorder::slow(&setup, |_| std::future::pending()));
+    let good = Recorder::acks(&setup);
+    let stuck = Recorder::slow(&setup, |_| std::future::pending());
     let first = subscribe(&broker, options("t", "g"), &good).await;
     let _second = subscribe(&broker, options("t", "h"), &stuck).await;
     setup.publish(&broker, "t", &["a"]).await;
@@ -189,8 +195,10 @@ async fn closing_ends_all_subscriptions_and_takes_no_new_ones() {
 #[tokio::test(start_paused = true)]
 async fn a_second_broker_of_the_name_takes_over() {
     let setup = Setup::new();
-    let (one, two) = (setup.broker(), setup.broker());
-    let (first, second) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let one = setup.broker();
+    let two = setup.broker();
+    let first = Recorder::acks(&setup);
+    let second = Recorder::acks(&setup);
     let old = subscribe(&one, options("t", "g"), &first).await;
     setup.publish(&one, "t", &["a"]).await;
     first.count(1).await;

@@ -45,7 +45,8 @@ impl Machine {
         engine: Arc<dyn KeySpace>,
         settings: BrokerSettings,
     ) -> Arc<Self> {
-        let (processes, frozen) = (Mutex::default(), watch::Sender::default());
+        let processes = Mutex::default();
+        let frozen = watch::Sender::default();
         Arc::new_cyclic(|me| Self { world, engine, settings, processes, frozen, me: me.clone() })
     }
 
@@ -55,7 +56,8 @@ impl Machine {
         let space = Space::new(Arc::clone(&engine) as _, Arc::clone(&self.world) as _);
         let peers = MachinePeers { own: name.to_owned(), machine: self.me.clone() };
         let broker = Broker::open_among(space, "b", self.settings.clone(), Arc::new(peers));
-        let (connections, wires) = (Vec::new(), Vec::new());
+        let connections = Vec::new();
+        let wires = Vec::new();
         let process = Process { broker: Arc::clone(&broker), engine, connections, wires };
         self.processes.lock().unwrap().insert(name.to_owned(), process);
         broker
@@ -139,8 +141,8 @@ impl Peers for MachinePeers {
             let process = processes.get_mut(name).ok_or(io::ErrorKind::ConnectionRefused)?;
             let (near, mut near_wire) = tokio::io::duplex(64 * 1024);
             let (mut far_wire, far) = tokio::io::duplex(64 * 1024);
-            let (mut frozen, ends) =
-                (machine.frozen.subscribe(), [name, &self.own].map(str::to_owned));
+            let mut frozen = machine.frozen.subscribe();
+            let ends = [name, &self.own].map(str::to_owned);
             let wire = async move {
                 tokio::select! {
                     biased;

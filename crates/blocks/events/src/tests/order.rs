@@ -119,11 +119,13 @@ impl FlakyConsumer {
     /// Applies a message's effect, unless that was done before.
     async fn act(&self, delivery: &Delivery) -> Result<(), TransactError<ReadError>> {
         let seen = Bytes::from(format!("{SEEN}{}", delivery.id));
-        let (prefix, value) = (Bytes::from_static(DONE), delivery.data.clone());
+        let prefix = Bytes::from_static(DONE);
+        let value = delivery.data.clone();
         let act = Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None };
         let note = Write::Put { key: seen.clone(), value: Bytes::new(), expires_at: None };
         let body = |tx: Tx| {
-            let (seen, act) = (seen.clone(), act.clone());
+            let seen = seen.clone();
+            let act = act.clone();
             let note = Some(note.clone()).filter(|_| !self.forgets);
             async move {
                 if tx.get_raw(&seen).await?.is_none() {
@@ -160,10 +162,12 @@ impl Consumer for FlakyConsumer {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
             let names: Vec<Name> = batch.iter().map(|delivery| name(&delivery.data)).collect();
-            let (history, dispatcher) = (Arc::clone(&self.history), self.dispatcher);
+            let history = Arc::clone(&self.history);
+            let dispatcher = self.dispatcher;
             history.lock().unwrap().begin(dispatcher, &names);
             let _running = Running { history, dispatcher, keys: keys(&names) };
-            let (mut verdicts, mut left) = (Vec::new(), BTreeSet::new());
+            let mut verdicts = Vec::new();
+            let mut left = BTreeSet::new();
             for (name, delivery) in names.into_iter().zip(batch) {
                 let verdict = if left.contains(&name.0) {
                     Verdict::retry("behind another")
@@ -212,10 +216,15 @@ impl Simulation {
         setup.settings.window_bytes = 64;
         setup.settings.held_max = 12;
         let faulty = FaultyEngine::over(&setup);
-        let (world, engine) = (Arc::clone(&setup.world), Arc::clone(&faulty) as _);
+        let world = Arc::clone(&setup.world);
+        let engine = Arc::clone(&faulty) as _;
         let machine = Machine::over(world, engine, setup.settings.clone());
-        let (history, published, processes) = (Arc::default(), BTreeMap::new(), Vec::new());
-        let (started, dispatcher, forgets) = (0, 0, false);
+        let history = Arc::default();
+        let published = BTreeMap::new();
+        let processes = Vec::new();
+        let started = 0;
+        let dispatcher = 0;
+        let forgets = false;
         Self { setup, faulty, machine, processes, started, dispatcher, history, published, forgets }
     }
 
@@ -245,8 +254,10 @@ impl Simulation {
     }
 
     async fn subscribe(&mut self, process: usize, asked: SubscribeOptions) {
-        let (world, history) = (Arc::clone(&self.setup.world), Arc::clone(&self.history));
-        let (space, dispatcher) = (self.faulty.space(&self.setup), self.dispatcher);
+        let world = Arc::clone(&self.setup.world);
+        let history = Arc::clone(&self.history);
+        let space = self.faulty.space(&self.setup);
+        let dispatcher = self.dispatcher;
         let consumer = FlakyConsumer { world, space, history, dispatcher, forgets: self.forgets };
         let process = &mut self.processes[process];
         let handle = process.broker.subscribe(asked.clone(), Arc::new(consumer)).await.unwrap();
@@ -269,7 +280,8 @@ impl Simulation {
 
     /// A publisher in one of the processes. It resends unanswered publishes, and sometimes answered ones.
     async fn publish(&mut self) {
-        let (mut messages, mut published) = (Vec::new(), self.published.clone());
+        let mut messages = Vec::new();
+        let mut published = self.published.clone();
         for _ in 0..=self.random(12) {
             let key = KEYS[self.random(KEYS.len())];
             let number = published.entry(key.to_owned()).or_default();
@@ -295,7 +307,8 @@ impl Simulation {
         match self.random(14) {
             0..4 => self.publish().await,
             4..6 => {
-                let (max, batch) = (self.random(5), self.random(3) == 0);
+                let max = self.random(5);
+                let batch = self.random(3) == 0;
                 self.join(max, batch).await;
             }
             6 => {
@@ -360,7 +373,8 @@ impl Simulation {
     /// The effects of the consumers, in order.
     async fn done(&self) -> Vec<Name> {
         let snapshot = self.faulty.space(&self.setup).snapshot(Level::Local).await.unwrap();
-        let (mut range, mut done) = (KeyRange::prefix(DONE), Vec::new());
+        let mut range = KeyRange::prefix(DONE);
+        let mut done = Vec::new();
         loop {
             let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await.unwrap();
             done.extend(page.entries.iter().map(|entry| name(&entry.value.bytes)));

@@ -101,7 +101,8 @@ async fn delayed_messages_arrive_on_time_and_once() {
 #[tokio::test(start_paused = true)]
 async fn a_delayed_message_survives_restarts_and_retention() {
     let setup = Setup::new();
-    let (retention, start) = (setup.settings.retention, setup.world.wall());
+    let retention = setup.settings.retention;
+    let start = setup.world.wall();
     let broker = setup.broker();
     broker.publish("t", vec![later("x", start.plus(retention * 2))], setup.soon()).await.unwrap();
     drop(broker);

@@ -67,7 +67,8 @@ struct History {
 /// A consumer whose verdicts depend on the message's number, the attempt and a seed: some messages are never accepted,
 /// some need several attempts, some take long, some make it panic.
 fn flaky(setup: &Setup, history: &Arc<Mutex<History>>, group: usize, seed: u64) -> Arc<Recorder> {
-    let (history, world) = (Arc::clone(history), Arc::clone(&setup.world));
+    let history = Arc::clone(history);
+    let world = Arc::clone(&setup.world);
     Recorder::slow(setup, move |seen| {
         let key = (group, seen.text.clone());
         {
@@ -118,7 +119,8 @@ async fn play(steps: Vec<Step>, seed: u64) {
     let mut published = 0;
     let faulty = FaultyEngine::over(&setup);
     // With one seed in eight, messages of two digits and more travel by reference.
-    let (blobs, threshold) = (Arc::<Blobs>::default(), if seed.is_multiple_of(8) { 1 } else { 9 });
+    let blobs = Arc::<Blobs>::default();
+    let threshold = if seed.is_multiple_of(8) { 1 } else { 9 };
     let open =
         || blobs.serve(Broker::open(faulty.space(&setup), "b", setup.settings.clone()), threshold);
     let mut broker = open();

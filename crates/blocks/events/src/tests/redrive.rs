@@ -43,7 +43,8 @@ async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
 
     let found = broker.dead_letters("dead", &Filter::default(), 10).await.unwrap();
     assert_eq!((found.letters.len(), &found.next), (2, &None));
-    let (first, notes) = (&found.letters[0], &found.letters[0].notes);
+    let first = &found.letters[0];
+    let notes = &found.letters[0].notes;
     assert_eq!((&*notes.first_reason, &*notes.reason), ("attempt 1", "attempt 4"));
     assert_eq!((&*notes.cause, notes.attempts, &*notes.group), ("exhausted", 4, "g"));
     assert!(first.metadata.is_empty() && notes.first_at.unwrap() < notes.at);

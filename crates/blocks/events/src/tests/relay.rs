@@ -51,7 +51,8 @@ impl ExternalBroker for Slow {
 async fn relayed_messages_arrive_in_order_with_their_keys() {
     for seed in 0..20 {
         let setup = Setup::seeded(seed);
-        let (world, broker) = (Arc::clone(&setup.world), setup.broker());
+        let world = Arc::clone(&setup.world);
+        let broker = setup.broker();
         let to = Arc::new(Slow { world, got: Mutex::default() });
         let mut relays = Vec::new();
         // As two runtimes that share a store have them.
@@ -92,7 +93,9 @@ async fn another_process_takes_over_when_the_relaying_one_dies() {
         let messages = texts.iter().map(|text| message(text)).collect();
         space.write(relay.plan(messages).await.unwrap()).await.unwrap();
     };
-    let (first, second, texts) = (start("a").await, start("b").await, numbers(20));
+    let first = start("a").await;
+    let second = start("b").await;
+    let texts = numbers(20);
     commit(&second, &texts[..10]).await;
     world().sleep(Duration::from_secs(60)).await;
     machine.kill("a");
@@ -110,7 +113,9 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
     let slow = || Arc::new(Slow { world: Arc::clone(&setup.world), got: Mutex::default() });
     let to =
         |slow: &Arc<Slow>| AnyBroker::External(External::new(Arc::clone(slow) as _, world(), ""));
-    let (unscoped, of_prod, of_default) = (setup.broker(), slow(), slow());
+    let unscoped = setup.broker();
+    let of_prod = slow();
+    let of_default = slow();
     unscoped.publish("t", vec![message("unscoped")], setup.soon()).await.unwrap();
     let scoped = crate::Broker::open(setup.space(), "prod", setup.settings.clone());
     let mut prod = Relay::start(scoped, ("app", "t"), to(&of_prod)).unwrap();
@@ -161,12 +166,14 @@ async fn a_refused_message_holds_back_only_its_key() {
 #[tokio::test(start_paused = true)]
 async fn messages_reach_the_broker_of_their_app_also_after_its_topic_has_changed() {
     let setup = Setup::new();
-    let (broker, remotes) = (setup.broker(), [(); 2].map(|()| Remote::new(&setup, Duration::ZERO)));
+    let broker = setup.broker();
+    let remotes = [(); 2].map(|()| Remote::new(&setup, Duration::ZERO));
     let start = async |app: usize, topic| {
         let to = AnyBroker::External(remotes[app].open(&setup));
         Relay::start(Arc::clone(&broker), (&app.to_string(), topic), to).unwrap()
     };
-    let (first, second) = (start(0, "t").await, start(1, "t").await);
+    let first = start(0, "t").await;
+    let second = start(1, "t").await;
     *remotes[1].failing.lock().unwrap() = "t";
     for (relay, text) in [(&first, "0"), (&second, "1")].repeat(3) {
         setup.space().write(relay.plan(vec![message(text)]).await.unwrap()).await.unwrap();

@@ -10,7 +10,8 @@ async fn a_group_continues_at_the_replay_position() {
     let setup = Setup::new();
     let broker = setup.broker();
     broker.keep_handled(KeepHandled { time: LONG * 10, ..KeepHandled::default() });
-    let (consumer, other) = (Recorder::acks(&setup), Recorder::acks(&setup));
+    let consumer = Recorder::acks(&setup);
+    let other = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     let _other = subscribe(&broker, options("t", "other"), &other).await;
     let mut stamps = setup.publish(&broker, "t", &["a", "b"]).await;
@@ -144,7 +145,8 @@ async fn of_a_pause_and_a_resume_in_quick_succession_the_last_holds() {
     for pauses in [&[true, false][..], &[false, true, false], &[true, false, true]] {
         for apart_ms in 0..12 {
             let setup = Setup::new();
-            let (broker, consumer) = (setup.broker(), Recorder::acks(&setup));
+            let broker = setup.broker();
+            let consumer = Recorder::acks(&setup);
             let _handle = subscribe(&broker, options("t", "g"), &consumer).await;
             for paused in pauses {
                 broker.set_paused("t", "g", *paused).await.unwrap();

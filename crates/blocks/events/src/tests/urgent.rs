@@ -70,7 +70,8 @@ async fn any_number_of_messages_may_be_urgent() {
     let mut setup = Setup::new();
     setup.settings.window_messages = 100;
     let broker = setup.broker();
-    let (first, then) = (numbers(2_000), numbers(3_000));
+    let first = numbers(2_000);
+    let then = numbers(3_000);
     setup.publish(&broker, "t", &first.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let messages = then.iter().map(|text| urgent(&format!("u{text}"))).collect();
     broker.publish("t", messages, setup.soon()).await.unwrap();

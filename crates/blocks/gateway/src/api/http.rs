@@ -38,8 +38,8 @@ routes! {
 }
 
 fn shown(name: String, stored: StoredKey, key: Option<String>) -> ApiKey {
-    let (created_at, expires_at) =
-        (rfc3339(Wall(stored.created_ms)), stored.expires_ms.map(|at| rfc3339(Wall(at))));
+    let created_at = rfc3339(Wall(stored.created_ms));
+    let expires_at = stored.expires_ms.map(|at| rfc3339(Wall(at)));
     ApiKey { name, subject: stored.subject, roles: stored.roles, created_at, expires_at, key }
 }
 
@@ -57,8 +57,10 @@ async fn create(
     x: &Exchange<'_>,
     request: Request<'_, CreateApiKey>,
 ) -> Result<Json<ApiKey>, Fault> {
-    let ([name], new) = (request.path()?, request.json().await?);
-    let (subject, now) = (new.subject.unwrap_or_else(|| name.to_string()), x.host.world.wall());
+    let [name] = request.path()?;
+    let new = request.json().await?;
+    let subject = new.subject.unwrap_or_else(|| name.to_string());
+    let now = x.host.world.wall();
     new.roles.iter().map(String::as_str).chain([&*name, &subject]).try_for_each(check)?;
     if new.roles.len() > ROLES_MAX {
         return Err(malformed("a key has at most 64 roles"));

@@ -27,7 +27,8 @@ async fn read(
     selection: Selection<'_>,
     mut visit: impl FnMut(u64, &str, &Edge) + Send,
 ) -> Result<Option<u64>, StoreFault> {
-    let (snapshot, mut first_ms) = (space.snapshot(Level::Linearizable).await?, None::<u64>);
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut first_ms = None::<u64>;
     let selected = |start_ms, app: &str, edge: &Edge| {
         first_ms = Some(first_ms.unwrap_or(u64::MAX).min(edge.counts.first_ms));
         if edge.counts.total() > 0 && selection.has_edge(app, edge) {
@@ -75,8 +76,8 @@ pub(super) async fn list(
     selection: Selection<'_>,
     by_operation: bool,
 ) -> Result<EdgeList, StoreFault> {
-    let (mut sums, mut served) =
-        (Sums::default(), BTreeMap::<String, (Counts, BTreeMap<u64, u64>)>::new());
+    let mut sums = Sums::default();
+    let mut served = BTreeMap::<String, (Counts, BTreeMap<u64, u64>)>::new();
     let add = |start_ms, app: &str, edge: &Edge| {
         sums.add(app, edge, if by_operation { &edge.operation } else { "" });
         for server in servers(app, edge) {
@@ -94,7 +95,8 @@ pub(super) async fn list(
     let from_ms = first_ms.clamp(range.from_ms, range.to_ms);
     let end_ms = range.to_ms.min(recorder.space.now().0.saturating_sub(DELAY_MS));
     let length_ms = end_ms.saturating_sub(from_ms);
-    let (start_ms, step_ms) = (range.step.start_of(from_ms), range.step.step_ms());
+    let start_ms = range.step.start_of(from_ms);
+    let step_ms = range.step.step_ms();
     let part_ms =
         end_ms.saturating_sub(start_ms).div_ceil(PARTS_MAX).next_multiple_of(step_ms).max(step_ms);
     let apps = served.into_iter().map(|(app, (counts, totals))| {
@@ -135,7 +137,8 @@ pub(super) async fn series(
         sums.entry(start_ms).or_default().merge(&edge.counts)
     })
     .await?;
-    let (step_ms, end_ms) = (range.step.step_ms(), space.now().0.saturating_sub(DELAY_MS));
+    let step_ms = range.step.step_ms();
+    let end_ms = space.now().0.saturating_sub(DELAY_MS);
     // An interval that has just begun is too short to tell a rate.
     let starts = (0..)
         .map(|index| range.from_ms + index * step_ms)

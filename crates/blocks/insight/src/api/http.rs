@@ -74,7 +74,8 @@ async fn list_edges(
     x: &Exchange<'_>,
     request: Request<'_, ListEdges>,
 ) -> Result<Json<EdgeList>, Fault> {
-    let (recorder, query) = (&Insight::of(x.host)?.recorder, request.query());
+    let recorder = &Insight::of(x.host)?.recorder;
+    let query = request.query();
     let range = Range::parse(x.host, &query.since, &query.until)?;
     let by_operation = query.by_operation.get() == Some("true");
     let slo = slos::named(x, query.slo.get()).await?;
@@ -86,7 +87,8 @@ async fn get_series(
     x: &Exchange<'_>,
     request: Request<'_, GetSeries>,
 ) -> Result<Json<Series>, Fault> {
-    let (space, query) = (&Insight::of(x.host)?.recorder.space, request.query());
+    let space = &Insight::of(x.host)?.recorder.space;
+    let query = request.query();
     let range = Range::parse(x.host, &query.since, &query.until)?;
     let slo = slos::named(x, query.slo.get()).await?;
     with_store(x, edges::series(space, range, query.selection(slo.as_ref())?)).await.map(Json)
@@ -154,8 +156,8 @@ async fn observed(
     x: &Exchange<'_>,
     query: RangeQuery,
 ) -> Result<(Vec<(String, Edge)>, Vec<Trace>, Vec<String>), Fault> {
-    let (recorder, range) =
-        (&Insight::of(x.host)?.recorder, Range::parse(x.host, &query.since, &query.until)?);
+    let recorder = &Insight::of(x.host)?.recorder;
+    let range = Range::parse(x.host, &query.since, &query.until)?;
     let operations = with_store(x, edges::operations(&recorder.space, range)).await?;
     let sample = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
     let (mut found, missing) = traces::find(x.host, recorder, &sample).await?;

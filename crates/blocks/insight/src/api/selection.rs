@@ -79,7 +79,8 @@ pub(super) struct Range {
 impl Range {
     /// The range from `since` to `until`, as far as counts are kept.
     pub(super) fn parse(host: &Host, since: &Parameter, until: &Parameter) -> Result<Self, Fault> {
-        let (world, Wall(now_ms)) = (&*host.world, host.world.wall());
+        let world = &*host.world;
+        let Wall(now_ms) = host.world.wall();
         let Wall(from_ms) = past(world, since.get().unwrap_or("15m"))?;
         let Wall(to_ms) = until.get().map_or(Ok(Wall(now_ms)), |until| past(world, until))?;
         if from_ms > to_ms {

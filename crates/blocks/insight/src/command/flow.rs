@@ -35,10 +35,8 @@ enum Format {
 }
 
 pub(super) async fn run(args: FlowArgs, context: Context) -> Outcome {
-    let (client, query) = (
-        args.runtime.client(&context)?,
-        RangeQuery { since: Some(args.since.clone()).into(), ..RangeQuery::default() },
-    );
+    let client = args.runtime.client(&context)?;
+    let query = RangeQuery { since: Some(args.since.clone()).into(), ..RangeQuery::default() };
     let flow = GetFlow::call(&client, []).query(&query).send("flow").await?;
     match args.output {
         Format::Text if flow.events.is_empty() => {
@@ -74,7 +72,8 @@ fn text(flow: &EventFlow) -> Vec<String> {
 
 /// A Mermaid flowchart: apps are boxes, events are rounded, and a dotted arrow leads from an event to one that it causes.
 pub(crate) fn mermaid(events: &[EventFlow]) -> Vec<String> {
-    let (mut lines, mut ids) = (vec!["flowchart LR".to_owned()], BTreeMap::new());
+    let mut lines = vec!["flowchart LR".to_owned()];
+    let mut ids = BTreeMap::new();
     let mut node = |is_event: bool, label: String| {
         let next = ids.len();
         let is_plain = |c: char| c.is_alphanumeric() || " -_./".contains(c);

@@ -42,8 +42,8 @@ fn allowed(text: &str) -> Result<(String, Option<String>), String> {
 }
 
 pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
-    let (client, format) =
-        (args.client_args.runtime.client(&context)?, args.client_args.output.format());
+    let client = args.client_args.runtime.client(&context)?;
+    let format = args.client_args.output.format();
     // The last requests of a test run must be in it.
     outrigger_kernel::World::sleep(&*context.world, COUNTS_DELAY).await;
     let query = RangeQuery { since: Some(args.since.clone()).into(), ..RangeQuery::default() };
@@ -75,8 +75,9 @@ pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
             output::text(&format!("    {}", same_rule[0].remedy));
             output::line("");
         }
-        let (findings, operations, traces) =
-            (review.findings.len(), review.operations, review.traces);
+        let findings = review.findings.len();
+        let operations = review.operations;
+        let traces = review.traces;
         output::line(&format!(
             "Findings: {findings}, in {operations} operations and {traces} traces."
         ));

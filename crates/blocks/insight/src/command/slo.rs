@@ -135,7 +135,8 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
 pub(super) async fn run(args: SloArgs, context: Context) -> Outcome {
     match args.subcommand {
         SloCommand::Apply { file, client_args } => {
-            let (slos, client) = (read(&file)?, client_args.runtime.client(&context)?);
+            let slos = read(&file)?;
+            let client = client_args.runtime.client(&context)?;
             for (name, spec) in slos {
                 let what = format!("SLO {name}");
                 SetSlo::call(&client, [&name]).json(&spec).send(&what).await?;

@@ -32,8 +32,8 @@ pub(crate) struct TraceArgs {
 }
 
 pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
-    let (client, format) =
-        (args.client_args.runtime.client(&context)?, args.client_args.output.format());
+    let client = args.client_args.runtime.client(&context)?;
+    let format = args.client_args.output.format();
     let mut not_a_trace = None;
     if let Some(id) = &args.id {
         match GetTrace::call(&client, [id]).send("trace").await {
@@ -96,7 +96,8 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
         (a.depth, a.outcome, &a.cause, a.title()) == (b.depth, b.outcome, &b.cause, b.title())
     };
     for same in trace.spans.chunk_by(is_same) {
-        let (span, indent) = (&same[0], "  ".repeat(same[0].depth.min(15) as usize));
+        let span = &same[0];
+        let indent = "  ".repeat(same[0].depth.min(15) as usize);
         let repeats = match (same.len(), span.kind, span.attempts) {
             (2.., ..) => format!(" ({} times)", same.len()),
             (_, EdgeKind::Call, 2..) => format!(" ({} attempts)", span.attempts),

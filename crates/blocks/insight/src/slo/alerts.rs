@@ -33,7 +33,8 @@ pub(crate) type Post<'a> =
 
 /// Evaluates the SLOs for ever. `host` gives that of any app of the process.
 pub(crate) async fn run(slos: &Slos, host: impl Fn() -> Option<Arc<Host>>) {
-    let (world, mut changes) = (&**slos.space.world(), slos.space.watch(SLOS.range(&())));
+    let world = &**slos.space.world();
+    let mut changes = slos.space.watch(SLOS.range(&()));
     let holder = world.random();
     loop {
         let round = async {
@@ -67,7 +68,8 @@ pub(crate) async fn run(slos: &Slos, host: impl Fn() -> Option<Arc<Host>>) {
 pub(crate) async fn lease(slos: &Slos, holder: u64) -> Result<bool, StoreFault> {
     let space = &slos.space;
     let taking = space.transact(Deadline::after(&**space.world(), TIMEOUT), |tx| async move {
-        let (now, held) = (space.now(), tx.get(&LEASE, &()).await?);
+        let now = space.now();
+        let held = tx.get(&LEASE, &()).await?;
         let is_free =
             held.is_none_or(|(lease, _)| lease.holder == holder || lease.until_ms <= now.0);
         if is_free {
@@ -93,8 +95,8 @@ pub(crate) async fn notify(slos: &Slos, evaluated: Vec<Evaluated>, post: Post<'_
 
 async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), StoreFault> {
     let Evaluated { objective, status, stored } = slo;
-    let (severity, now) =
-        (status.alert.as_ref().map_or("", |alert| &alert.severity), slos.space.now());
+    let severity = status.alert.as_ref().map_or("", |alert| &alert.severity);
+    let now = slos.space.now();
     let mut state = stored.clone();
     let has_moved = status.alert.is_some()
         && !state.severity.is_empty()
@@ -162,7 +164,9 @@ async fn replace(
     state: &mut AlertState,
     changed: AlertState,
 ) -> Result<(), StoreFault> {
-    let (key, expected, new) = (&(name.to_owned(),), &*state, &changed);
+    let key = &(name.to_owned(),);
+    let expected = &*state;
+    let new = &changed;
     let replacing =
         slos.space.transact(Deadline::after(&**slos.space.world(), TIMEOUT), |tx| async move {
             let stored = tx.get(&ALERTS, key).await?.map(|(stored, _)| stored).unwrap_or_default();
@@ -185,7 +189,8 @@ fn message(
     now: Wall,
 ) -> (String, String) {
     let has_ended = alert.is_none() && !stored.app.is_empty();
-    let (name, app) = (&status.name, if has_ended { &stored.app } else { &status.app });
+    let name = &status.name;
+    let app = if has_ended { &stored.app } else { &status.app };
     let text = match alert {
         Some(alert) => {
             format!("The SLO {name} of {app} alerts ({}): {}", alert.severity, alert.reason)

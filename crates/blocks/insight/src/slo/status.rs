@@ -64,8 +64,8 @@ impl Slos {
         spec: &SloSpec,
         deadline: Deadline,
     ) -> Result<bool, StoreFault> {
-        let (key, record) =
-            (&(name.to_owned(),), &StoredSlo { spec: serde_json::json!(spec).to_string() });
+        let key = &(name.to_owned(),);
+        let record = &StoredSlo { spec: serde_json::json!(spec).to_string() };
         let putting = self.space.transact(deadline, |tx| async move {
             let old = tx.get(&SLOS, key).await?;
             let webhook = |json: &str| serde_json::from_str::<SloSpec>(json).ok()?.webhook;
@@ -125,7 +125,8 @@ impl Slos {
             rows.into_iter().map(|row| (row.key.0, row.value)).collect();
         let mut cache = self.cache.lock().await;
         cache.refresh(&*snapshot, objectives).await?;
-        let (now_ms, mut all) = (self.space.now().0, Vec::new());
+        let now_ms = self.space.now().0;
+        let mut all = Vec::new();
         for (index, objective) in cache.objectives.iter().enumerate() {
             let stored = alerts.remove(&objective.name).unwrap_or_default();
             let last_failure = cache.failures[index].clone().map(|(_, failure)| failure);
@@ -225,11 +226,14 @@ impl Cache {
 }
 
 fn status(objective: &Objective, tallies: &Tallies, stored: &AlertState, now_ms: u64) -> SloStatus {
-    let (percent, month) = (objective.percent, tallies.last(BUDGET_MINUTES, now_ms));
+    let percent = objective.percent;
+    let month = tallies.last(BUDGET_MINUTES, now_ms);
     let rate = |minutes| tallies.last(minutes, now_ms).burn_rate(percent);
     let alert = tallies.firing(percent, now_ms).map(|rule| {
-        let ((long, minutes), (short, _)) = (rule.long, rule.short);
-        let (Tally { total, bad }, rate) = (tallies.last(minutes, now_ms), rate(minutes).unwrap_or_default());
+        let (long, minutes) = rule.long;
+        let (short, _) = rule.short;
+        let Tally { total, bad } = tallies.last(minutes, now_ms);
+        let rate = rate(minutes).unwrap_or_default();
         let reason = format!("the error budget burns {rate:.1} times too fast over {long} and still does over {short}: {bad} of {total} are bad");
         Alert { severity: rule.severity.to_owned(), reason, since: None }
     });

@@ -30,7 +30,8 @@ fn call<'a>(target: &'a str, path: &'a str) -> Observation<'a> {
 }
 
 async fn stored(space: &Space, step: Resolution) -> Vec<Edge> {
-    let (snapshot, mut edges) = (space.snapshot(Level::Local).await.unwrap(), Vec::new());
+    let snapshot = space.snapshot(Level::Local).await.unwrap();
+    let mut edges = Vec::new();
     history::read(&*snapshot, step, (0, u64::MAX), |_, _, edge| edges.push(edge.clone()))
         .await
         .unwrap();
@@ -44,7 +45,8 @@ async fn total(space: &Space, step: Resolution) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn instances_add_up_and_a_crash_loses_only_the_last_interval() {
     let space = space();
-    let ((_, first, crashing), (_, second, _task)) = (process(&space), process(&space));
+    let (_, first, crashing) = process(&space);
+    let (_, second, _task) = process(&space);
     for _ in 0..1_000 {
         first.observe(&call("till", "/orders/7"));
         second.observe(&call("till", "orders/1234567890123456789"));
@@ -70,7 +72,8 @@ async fn instances_add_up_and_a_crash_loses_only_the_last_interval() {
 async fn a_pattern_does_not_hide_the_path_of_an_slo() {
     let space = space();
     let spec = json!({ "calls": { "app": "till", "operation": "/orders/pay" }, "target": "99%" });
-    let (spec, due) = (serde_json::from_value(spec).unwrap(), Duration::from_secs(1));
+    let spec = serde_json::from_value(spec).unwrap();
+    let due = Duration::from_secs(1);
     Slos::new(space.clone())
         .put("pay", &spec, Deadline::after(&**space.world(), due))
         .await
@@ -228,7 +231,8 @@ async fn calls_that_find_no_app_count_for_the_one_that_their_id_named_last() {
 
 #[tokio::test(start_paused = true)]
 async fn the_name_of_a_grpc_method_is_no_id() {
-    let (space, name) = (space(), "/shop.Orders/ParseIso8583");
+    let space = space();
+    let name = "/shop.Orders/ParseIso8583";
     let (recorder, observer, _task) = process(&space);
     observer.observe(&Observation { method: "", ..call("till", name) });
     recorder.flush().await;

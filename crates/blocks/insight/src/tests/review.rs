@@ -188,7 +188,8 @@ fn shared_stores() {
 fn unsafe_retries_missing_timeouts_and_missing_trace_context() {
     let clean = edge(Call, "c", "POST /pay", 5, 0);
     let system = |change: fn(&mut Edge)| {
-        let (mut entry, mut inner) = (edge(Call, "b", "GET /", 5, 0), clean.clone());
+        let mut entry = edge(Call, "b", "GET /", 5, 0);
+        let mut inner = clean.clone();
         entry.counts.untraced = 5;
         change(&mut inner);
         found(&[("a", entry), ("b", inner)], &[])

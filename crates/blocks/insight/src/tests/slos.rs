@@ -19,8 +19,8 @@ fn spec(more: Value) -> SloSpec {
 }
 
 async fn slos(space: &Space) -> Slos {
-    let (slos, deadline) =
-        (Slos::new(space.clone()), Deadline::after(&**space.world(), Duration::from_secs(5)));
+    let slos = Slos::new(space.clone());
+    let deadline = Deadline::after(&**space.world(), Duration::from_secs(5));
     assert!(
         slos.put("pay", &spec(json!({ "webhook": "http://hooks.test/secret" })), deadline)
             .await
@@ -82,7 +82,8 @@ async fn no_traffic_is_no_data_and_few_failures_do_not_alert() {
 #[tokio::test(start_paused = true)]
 async fn each_change_reaches_a_webhook_that_was_away_once_and_in_order() {
     let space = space();
-    let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
+    let slos = slos(&space).await;
+    let posted = Mutex::new(Vec::new());
     let round = async |is_up: bool| {
         let post = |_, json: String| -> outrigger_kernel::BoxFuture<'static, _> {
             let body: Value = serde_json::from_str(&json).unwrap();
@@ -106,7 +107,8 @@ async fn each_change_reaches_a_webhook_that_was_away_once_and_in_order() {
 #[tokio::test(start_paused = true)]
 async fn an_alert_ends_for_the_app_for_which_it_began() {
     let space = space();
-    let (slos, apps) = (slos(&space).await, Mutex::new(Vec::new()));
+    let slos = slos(&space).await;
+    let apps = Mutex::new(Vec::new());
     let post: alerts::Post<'_> = &|_, json| {
         let json: Value = serde_json::from_str(&json).unwrap();
         apps.lock().unwrap().push(format!("{} {}", json["app"], json["status"]).replace('"', ""));
@@ -201,7 +203,8 @@ fn mistakes_name_their_field_and_the_remedy() {
 #[tokio::test(start_paused = true)]
 async fn deleting_an_slo_resolves_the_alert_that_was_posted() {
     let space = space();
-    let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
+    let slos = slos(&space).await;
+    let posted = Mutex::new(Vec::new());
     let post: alerts::Post<'_> = &|_, json| {
         posted.lock().unwrap().push(serde_json::from_str::<Value>(&json).unwrap()["status"].take());
         Box::pin(async { Ok(()) })
@@ -217,7 +220,8 @@ async fn deleting_an_slo_resolves_the_alert_that_was_posted() {
 #[tokio::test(start_paused = true)]
 async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
     let space = space();
-    let (slos, posted) = (slos(&space).await, Mutex::new(Vec::new()));
+    let slos = slos(&space).await;
+    let posted = Mutex::new(Vec::new());
     let post: alerts::Post<'_> = &|url, _| {
         let url = url.to_string();
         if url.contains("broken") {

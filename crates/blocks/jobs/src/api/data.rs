@@ -63,7 +63,8 @@ pub(super) fn any(job: &Job) -> Any {
 /// Valid JSON without the white space between its tokens.
 #[must_use]
 pub fn compact(json: &str) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let is_kept = |c: &char| {
         is_in_string ^= *c == '"' && !is_escaped;
         is_escaped = *c == '\\' && !is_escaped;

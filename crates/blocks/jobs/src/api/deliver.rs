@@ -68,16 +68,19 @@ impl Handler for AppJobHandler {
         confirm: Confirm<'a>,
     ) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
-            let (world, leaving) = (&*self.host.world, &self.presence.leaving);
+            let world = &*self.host.world;
+            let leaving = &self.presence.leaving;
             let settings = &self.host.settings;
             let deadline = || Deadline::after(world, settings.call_timeout);
             let turn = self.presence.turn(&self.channel, deadline()).await;
             let _turn = turn.map_err(|Away(why)| CallFailure::Away(why))?;
             confirm.await?;
-            let (started, due) = (Started::now(world), deadline());
+            let started = Started::now(world);
+            let due = deadline();
             let trace = Trace::root(world, settings.sampling_rate.get());
             // Only the deadline applies here. Retries are the job's own, and wait in the store.
-            let (policy, state) = (&Policy::default(), &PolicyState::default());
+            let policy = &Policy::default();
+            let state = &PolicyState::default();
             let attempt = |due| self.send(name, job, &trace, due);
             let caller = Caller { world, policy, state, leaving };
             let work = self.host.metrics.begin_work(WorkKind::Jobs, &self.host.world);

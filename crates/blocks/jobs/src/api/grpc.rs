@@ -74,7 +74,8 @@ fn to_proto(name: String, job: Job) -> pb::Job {
             max_retries: failure_policy.retries,
         })
     };
-    let (WrittenTimes { due, ends }, data) = (written_times(&job), data::any(&job));
+    let WrittenTimes { due, ends } = written_times(&job);
+    let data = data::any(&job);
     pb::Job {
         name,
         schedule: Some(job.schedule).filter(|text| !text.is_empty()),

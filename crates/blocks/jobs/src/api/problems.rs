@@ -24,14 +24,17 @@ pub(crate) async fn problems(
     apps: &Apps,
     running: &BTreeSet<String>,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
-    let (snapshot, now) = (space.snapshot(Level::Linearizable).await?, space.world().wall());
-    let (snapshot, mut problems) = (&*snapshot, Vec::new());
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let now = space.world().wall();
+    let snapshot = &*snapshot;
+    let mut problems = Vec::new();
     for app in stored_apps(snapshot, &JOBS, |key| key.0).await? {
         // A cron binding has a job store of its own, and skips the times that it misses.
         if !apps.contains(&app) || app.contains("/bindings/") {
             continue;
         }
-        let (runs, late_ms) = (running.contains(&app), now.0.saturating_sub(OVERDUE_AFTER_MS));
+        let runs = running.contains(&app);
+        let late_ms = now.0.saturating_sub(OVERDUE_AFTER_MS);
         let mut found = Vec::new();
         let mut jobs = Scan::new(snapshot, &JOBS, JOBS.range(&(app.clone(),))).limit(INSPECTED_MAX);
         while let Some(Row { key: (_, name), value, .. }) = jobs.next().await? {

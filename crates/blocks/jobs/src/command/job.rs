@@ -158,7 +158,8 @@ const JOBS: [Column; 4] = [
 
 /// All jobs whose names begin with `prefix`, read page by page.
 pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<ShownJob>, Failure> {
-    let (mut jobs, mut after) = (Vec::new(), None);
+    let mut jobs = Vec::new();
+    let mut after = None;
     loop {
         let query = JobSelection { prefix: Some(prefix.to_owned()).into(), after: after.into() };
         let page = ListJobs::call(client, []).query(&query).send("jobs").await?;
@@ -210,7 +211,8 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
             );
         }
         JobCommand::Show { name, client_args } => {
-            let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
+            let client = client_args.runtime.client(&context)?;
+            let what = format!("job {name}");
             let job = GetJob::call(&client, [&name]).send(&what).await?;
             let mut shown = Json::of(&job);
             // A runtime of 0.4 lacks the route.
@@ -242,13 +244,15 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
                 missed: Some(missed),
                 ..JobBody::default()
             };
-            let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
+            let client = client_args.runtime.client(&context)?;
+            let what = format!("job {name}");
             ScheduleJob::call(&client, [&name]).json(&job).send(&what).await?;
             let message = format!("{name} was added");
             output::done(client_args.output.format(), &message, "name", &json!({ "name": name }));
         }
         JobCommand::Delete { name, client_args } => {
-            let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
+            let client = client_args.runtime.client(&context)?;
+            let what = format!("job {name}");
             DeleteJob::call(&client, [&name]).send(&what).await?;
             let message = format!("{name} is gone");
             output::done(client_args.output.format(), &message, "name", &json!({ "name": name }));

@@ -98,7 +98,8 @@ pub(super) async fn run(args: SchedulerArgs, context: Context) -> Outcome {
         SchedulerCommand::Get { jobs, output } => {
             let mut found = Vec::new();
             for (app, name) in jobs {
-                let (client, what) = (client(&app, &context)?, format!("job {name}"));
+                let client = client(&app, &context)?;
+                let what = format!("job {name}");
                 found.push(named(&app, GetJob::call(&client, [&name]).send(&what).await?));
             }
             job::print(output.format(), &found, &[]);
@@ -149,7 +150,8 @@ async fn all(owner: Owner, context: &Context) -> Result<Vec<(String, ShownJob)>,
 }
 
 async fn delete(app: &str, name: &str, context: &Context) -> Result<(), Failure> {
-    let (client, what) = (client(app, context)?, format!("job {name}"));
+    let client = client(app, context)?;
+    let what = format!("job {name}");
     DeleteJob::call(&client, [name]).send(&what).await?;
     output::line(&format!("app/{app}/{name} is gone"));
     Ok(())

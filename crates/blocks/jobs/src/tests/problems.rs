@@ -10,7 +10,8 @@ use outrigger_server::problems::Apps;
 #[tokio::test(start_paused = true)]
 async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
     let setup = Setup::new();
-    let (space, running) = (&setup.jobs.space, ["shop".to_owned()].into());
+    let space = &setup.jobs.space;
+    let running = ["shop".to_owned()].into();
     let found = async || problems(space, &Apps::default(), &running).await.unwrap();
     setup.add("future", setup.at(9_999)).await;
     let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 1_000 });
@@ -42,7 +43,8 @@ async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
 #[tokio::test(start_paused = true)]
 async fn a_job_that_ends_with_a_failure_is_named_for_a_day() {
     let setup = Setup::new();
-    let (space, running) = (&setup.jobs.space, ["shop".to_owned()].into());
+    let space = &setup.jobs.space;
+    let running = ["shop".to_owned()].into();
     let found = async || problems(space, &Apps::default(), &running).await.unwrap();
     for name in ["deleted", "left", "scheduled"] {
         setup.add(name, setup.at(1)).await;

@@ -95,7 +95,8 @@ async fn jobs_move_to_another_instance_while_a_long_call_goes_on() {
     for trouble in ["away", "unhealthy", "stopping"] {
         let setup = Setup::new();
         setup.app.takes.store(100, Relaxed);
-        let (first, other) = (setup.process(), App::new(&setup.app.world));
+        let first = setup.process();
+        let other = App::new(&setup.app.world);
         setup.add("long", setup.at(1)).await;
         setup.add("later", setup.at(10)).await;
         setup.pass(2).await;

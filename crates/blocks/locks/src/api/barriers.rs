@@ -63,10 +63,11 @@ async fn arrive(
     let [store] = request.path()?;
     let store = LockStore::find(x.host, &store)?;
     let request = request.json_with(LockBody::parse).await?;
-    let (barrier, party) =
-        (required(&request.barrier_id, "barrierId")?, required(&request.party, "party")?);
+    let barrier = required(&request.barrier_id, "barrierId")?;
+    let party = required(&request.party, "party")?;
     let parties = request.parties.ok_or_else(|| malformed("parties is missing"))?;
-    let (wait, barrier) = (request.wait()?, store.physical(barrier)?);
+    let wait = request.wait()?;
+    let barrier = store.physical(barrier)?;
     let until = Deadline::after(&*x.host.world, wait.unwrap_or(Duration::MAX));
     let until = x.deadline_after(wait).earliest(until);
     let locks = store.embedded("barriers")?;
@@ -85,6 +86,7 @@ async fn barrier(
     let physical = store.physical(barrier)?;
     let reading = store.embedded("barriers")?.barrier(&physical);
     let status = run(&store, "barrier", &codes::BARRIER, Box::pin(reading)).await?;
-    let (parties, arrived) = (status.parties, status.arrived);
+    let parties = status.parties;
+    let arrived = status.arrived;
     Ok(Json(BarrierStatus { barrier_id: barrier.to_string(), parties, arrived }))
 }

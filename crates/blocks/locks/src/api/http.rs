@@ -86,7 +86,8 @@ async fn acquire(
     let request = request.json_with(LockBody::parse).await?;
     let (resource, owner) = request.names()?;
     let (ttl, session) = request.lease()?;
-    let (wait, mode) = (request.wait()?, request.mode()?);
+    let wait = request.wait()?;
+    let mode = request.mode()?;
     let lock_request = LockRequest {
         resource: store.physical(resource)?,
         owner: owner.to_owned(),
@@ -108,7 +109,8 @@ async fn renew(
     let store = LockStore::find(x.host, &store)?;
     let request = request.json_with(LockBody::parse).await?;
     let (resource, owner) = request.names()?;
-    let (resource, ttl) = (store.physical(resource)?, request.ttl()?);
+    let resource = store.physical(resource)?;
+    let ttl = request.ttl()?;
     let locks = &store.component.locks;
     let renewing = locks.renew((&resource, owner), request.fencing_token, ttl, x.deadline);
     let held = run(&store, "renew", &codes::LOCK_TAKE, Box::pin(renewing)).await?;
@@ -122,7 +124,8 @@ async fn release(
     let [store] = request.path()?;
     let store = LockStore::find(x.host, &store)?;
     let request = request.json_with(LockBody::parse).await?;
-    let (lock, token) = (request.names()?, request.fencing_token);
+    let lock = request.names()?;
+    let token = request.fencing_token;
     let (status, depth) = match operation::release(&store, lock, token, x.deadline).await? {
         Released::Free => (0, None),
         Released::Still { depth } => (0, Some(depth)),
@@ -138,7 +141,8 @@ async fn status(
 ) -> Result<Json<LockStatus>, Fault> {
     let [store, resource] = &request.path()?;
     let store = LockStore::find(x.host, store)?;
-    let (locks, physical) = (store.embedded("status")?, store.physical(resource)?);
+    let locks = store.embedded("status")?;
+    let physical = store.physical(resource)?;
     let (seen, wait) = request.query().parse()?;
     let wait = wait.unwrap_or_default();
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));

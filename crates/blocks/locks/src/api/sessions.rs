@@ -81,7 +81,8 @@ pub struct ClosedSession {
 
 impl LockSession {
     fn of(session: &str, alive: &Alive) -> Self {
-        let (fencing_token, expires_at) = (alive.token, clock::rfc3339(alive.expires_at));
+        let fencing_token = alive.token;
+        let expires_at = clock::rfc3339(alive.expires_at);
         Self { session: session.to_owned(), name: None, fencing_token, since: None, expires_at }
     }
 }

@@ -75,8 +75,10 @@ pub(super) async fn run(args: GroupArgs, context: Context) -> Outcome {
     let (GroupCommand::Status { group, .. }
     | GroupCommand::Members { group }
     | GroupCommand::Resize { group, .. }) = &args.subcommand;
-    let (client, what) = (group.runtime.client(&context)?, format!("group {}", group.name));
-    let (path, mut query) = ([&*group.store, &*group.name], GroupQuery::default());
+    let client = group.runtime.client(&context)?;
+    let what = format!("group {}", group.name);
+    let path = [&*group.store, &*group.name];
+    let mut query = GroupQuery::default();
     match &args.subcommand {
         GroupCommand::Resize { slots, .. } => {
             let body = GroupBody { slots: Some(*slots), ..GroupBody::default() };

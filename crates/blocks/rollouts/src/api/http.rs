@@ -193,7 +193,8 @@ async fn change(
 ) -> Result<Json<RolloutStatus>, Fault> {
     let rollouts = Rollouts::of(x.host)?;
     loop {
-        let (found, now) = (rollouts.read(app).await.map_err(fault)?, rollouts.0.now());
+        let found = rollouts.read(app).await.map_err(fault)?;
+        let now = rollouts.0.now();
         let new = change(found.as_ref(), now)?;
         match &found {
             Some((old, seen)) if *old == new => return Ok(Json(shown(app, old, seen, now))),
@@ -210,8 +211,8 @@ async fn change(
 }
 
 fn plan(new: NewRollout) -> Result<Rollout, Fault> {
-    let (version, outcomes_min) =
-        (new.version.trim().to_owned(), new.outcomes.unwrap_or(200).into());
+    let version = new.version.trim().to_owned();
+    let outcomes_min = new.outcomes.unwrap_or(200).into();
     if !(1..=64).contains(&version.len()) || version.contains(char::is_control) {
         return Err(malformed("a version has 1 to 64 bytes"));
     } else if outcomes_min < OUTCOMES_MIN {
@@ -252,7 +253,8 @@ pub(super) async fn start(
     let skips_workflow_check = request.query().skip_workflow_check.get() == Some("true");
     let plan = Rollout { skips_workflow_check, ..plan(request.json().await?)? };
     let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
-    let (mut old, mut ready) = (versions(x, &app, false), versions(x, &app, true));
+    let mut old = versions(x, &app, false);
+    let mut ready = versions(x, &app, true);
     old.remove(&plan.version);
     let is_deployed = ready.remove(&plan.version);
     let mut page = None;
@@ -312,7 +314,8 @@ async fn get(
 }
 
 async fn list(x: &Exchange<'_>, _: Request<'_, ListRollouts>) -> Result<Json<RolloutList>, Fault> {
-    let (rollouts, mut all) = (Rollouts::of(x.host)?, Vec::new());
+    let rollouts = Rollouts::of(x.host)?;
+    let mut all = Vec::new();
     for (app, _) in rollouts.all().await.map_err(fault)?.0 {
         all.extend(
             rollouts
@@ -385,7 +388,8 @@ async fn abort(
 }
 
 async fn forget(x: &Exchange<'_>, request: Request<'_, ForgetRollout>) -> Result<Empty, Fault> {
-    let (app, rollouts) = (named(x, &request.path()?[0])?, Rollouts::of(x.host)?);
+    let app = named(x, &request.path()?[0])?;
+    let rollouts = Rollouts::of(x.host)?;
     let (found, _) = rollouts.read(&app).await.map_err(fault)?.ok_or_else(|| not_found(&app))?;
     let is_deleted =
         !found.is_running() && rollouts.replace(&app, Some(&found), None).await.map_err(fault)?;

@@ -33,8 +33,8 @@ pub(super) struct HostActions(pub(super) Weak<Host>);
 
 /// A span below the stored span `parent`.
 pub(super) fn trace_below(host: &Host, parent: Option<&TraceContext>) -> Trace {
-    let (state, parent) =
-        (parent.and_then(|it| it.trace_state.as_deref()), parent.map(|it| &*it.trace_parent));
+    let state = parent.and_then(|it| it.trace_state.as_deref());
+    let parent = parent.map(|it| &*it.trace_parent);
     Trace::from_event(&*host.world, parent, state, host.settings.sampling_rate.get())
 }
 
@@ -136,16 +136,16 @@ async fn publish(
     let id_of = |key: &str| {
         if key.is_empty() { String::new() } else { format!("{key}@{}", attempt.instance) }
     };
-    let (id, undone) =
-        (id_of(attempt.key), id_of(attempt.task.compensates.as_deref().unwrap_or_default()));
+    let id = id_of(attempt.key);
+    let undone = id_of(attempt.task.compensates.as_deref().unwrap_or_default());
     let found = engine(host)?.get(attempt.instance, Until::Now, false).await;
     let found = found.map_err(|error| Failure(Kind::Unavailable, error.to_string()))?;
     let instance = found.map(|it| it.instance).unwrap_or_default();
     let [correlation, cause] = lineage(attempt.instance, &instance);
     let attributes =
         [("type", event_type.unwrap_or_default()), (COMPENSATES, &undone), correlation, cause];
-    let (mut event, trace) =
-        (event(data, (&id, attempt.run), &attributes), trace_below(host, attempt.trace));
+    let mut event = event(data, (&id, attempt.run), &attributes);
+    let trace = trace_below(host, attempt.trace);
     if let Some(version) = schema_version(host, name, &event.data, &instance).await? {
         event.metadata.insert(names::SCHEMA_VERSION.to_owned(), version.to_string());
     }
@@ -199,7 +199,8 @@ async fn lock(
     );
     let (keys, mark) = marks.map_err(|it| Failure(Kind::Invalid, it.message().to_owned()))?;
     let unavailable = |why| Failure(Kind::Unavailable, why);
-    let (engine, world) = (engine(host)?, &*host.world);
+    let engine = engine(host)?;
+    let world = &*host.world;
     // The clock of a test does not jump during an attempt, so there the pauses between attempts do the waiting.
     let longest = if world.sandbox().is_some() { Duration::ZERO } else { LOCK_ATTEMPT };
     // It ends before its deadline, so that it can say who has the key.

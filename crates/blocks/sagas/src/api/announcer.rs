@@ -27,7 +27,8 @@ type Stored = Row<(String, Stamp), Announcement>;
 
 /// Takes part from the first announcement on, until `stop`.
 pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) {
-    let (app, all) = (host.storage_name(), ANNOUNCEMENTS.range(&(host.storage_name(),)));
+    let app = host.storage_name();
+    let all = ANNOUNCEMENTS.range(&(host.storage_name(),));
     let first = async {
         let mut changes = space.watch(all.clone());
         while page(&space, &all).await.is_empty() {
@@ -68,10 +69,12 @@ async fn page(space: &Space, range: &KeyRange) -> Vec<Stored> {
 }
 
 async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
-    let (mut changes, mut problem) = (space.watch(all.clone()), None);
+    let mut changes = space.watch(all.clone());
+    let mut problem = None;
     loop {
         // Why each instance is held up in this pass. The others go on.
-        let (mut left, mut failed) = (all.clone(), BTreeMap::new());
+        let mut left = all.clone();
+        let mut failed = BTreeMap::new();
         while let [rows @ .., last] = &page(&space, &left).await[..] {
             left = all.after(&last.stored_key);
             let mut by_instance = BTreeMap::<_, Vec<_>>::new();
@@ -150,10 +153,8 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
     let event_type = format!("outrigger.workflow.{stage}");
     let [correlation, cause] = lineage(id, instance);
     let attributes = [("type", &*event_type), ("subject", id), correlation, cause];
-    let (event, to) = (
-        event(&data, (&event_id, &instance.first_run), &attributes),
-        instance.destination.clone().unwrap_or_default(),
-    );
+    let event = event(&data, (&event_id, &instance.first_run), &attributes);
+    let to = instance.destination.clone().unwrap_or_default();
     let trace = trace_below(host, instance.trace.as_ref());
     let pubsub =
         super::renames::pubsub(host, &to.pubsub, &to.topic).unwrap_or_else(|_| to.pubsub.clone());

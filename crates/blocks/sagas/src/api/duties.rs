@@ -101,7 +101,8 @@ impl Duties {
         if is_first {
             duties.begin(host);
         }
-        let (world, mut topics) = (&*host.world, duties.sagas.reply_topics());
+        let world = &*host.world;
+        let mut topics = duties.sagas.reply_topics();
         let settled = async {
             drop(topics.wait_for(Option::is_some).await);
             join_all(ready.iter().map(CancellationToken::cancelled)).await;
@@ -113,7 +114,8 @@ impl Duties {
     }
 
     fn begin(&self, host: &Arc<Host>) {
-        let (own, mut topics) = (Arc::clone(host), self.sagas.reply_topics());
+        let own = Arc::clone(host);
+        let mut topics = self.sagas.reply_topics();
         self.sagas.spawn(async move {
             while let (Ok(()), Some(duties)) = (topics.changed().await, Self::of(&own)) {
                 duties.reconcile(&own);
@@ -168,7 +170,8 @@ impl Duties {
 
     /// Starts the tasks that are missing. Returns the tokens that tell when those are ready.
     fn reconcile(&self, host: &Arc<Host>) -> Vec<CancellationToken> {
-        let (mut running, mut ready) = (self.running(), Vec::new());
+        let mut running = self.running();
+        let mut ready = Vec::new();
         let since = host.world.wall();
         for duty in self.wanted(host) {
             // While a reload is under way, the saga of a new trigger may not be defined yet.
@@ -186,7 +189,8 @@ impl Duties {
             let stages = Stages { stop: self.stopping.child_token(), since, ..Stages::default() };
             running.push((duty.clone(), stages.clone()));
             ready.push(stages.ready.clone());
-            let (host, space) = (Arc::clone(host), self.sagas.space().clone());
+            let host = Arc::clone(host);
+            let space = self.sagas.space().clone();
             self.sagas.spawn(async move {
                 stages.stop.run_until_cancelled(space.while_held()).await;
                 match &duty {
@@ -223,8 +227,8 @@ impl Duties {
         let mut ended: Vec<_> =
             self.running().iter().map(|(_, stages)| stages.ended.clone()).collect();
         ended.push(self.announcer_ended.clone());
-        let (world, ending) =
-            (&*host.world, join_all(ended.iter().map(CancellationToken::cancelled)));
+        let world = &*host.world;
+        let ending = join_all(ended.iter().map(CancellationToken::cancelled));
         drop(within(world, Deadline::after(world, PATIENCE), ending).await);
     }
 }

@@ -125,13 +125,15 @@ async fn start(
     x: &Exchange<'_>,
     request: Request<'_, StartSaga>,
 ) -> Result<Json<SagaInstance, 202>, Fault> {
-    let ([name], query, workflows) = (request.path()?, request.query(), api::find(x.host, None)?);
+    let [name] = request.path()?;
+    let query = request.query();
+    let workflows = api::find(x.host, None)?;
     let seconds = |text: &str| text.parse().ok().filter(|it| (0.0..=WAIT_MAX).contains(it));
     let wait = query.wait.get().map(|text| {
         seconds(text).ok_or_else(|| malformed("waitInSeconds must be a number from 0 to 3600"))
     });
-    let (wait, content) =
-        (wait.transpose()?.map(Duration::from_secs_f64), without_bom(request.bytes().await?));
+    let wait = wait.transpose()?.map(Duration::from_secs_f64);
+    let content = without_bom(request.bytes().await?);
     let input = std::str::from_utf8(content)
         .map_err(|error| malformed(&why_unread(content, &error)))?
         .trim();
@@ -144,10 +146,8 @@ async fn start(
             format!("the app {} has no saga {name}", x.host.app_id),
         ));
     }
-    let (id, input) = (
-        query.id.get().unwrap_or_default().to_owned(),
-        (!input.is_empty()).then(|| input.to_owned()),
-    );
+    let id = query.id.get().unwrap_or_default().to_owned();
+    let input = (!input.is_empty()).then(|| input.to_owned());
     let start = Start { id, name: name.into_owned(), input, ..Start::default() };
     let id = api::start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
     let mut answer =

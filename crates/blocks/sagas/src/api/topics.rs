@@ -268,7 +268,8 @@ impl Reader {
             if dead_letter_topic.is_some() { Verdict::drop(why) } else { Verdict::retry(why) }
         };
         let text = |name: &str| event[name].clone().into_text();
-        let (host, scope) = (&self.host, Json::from(json!({})).with("event", event.clone()));
+        let host = &self.host;
+        let scope = Json::from(json!({})).with("event", event.clone());
         // The deletion of a stream starts an instance only if `when` asks for it.
         match when
             .as_ref()

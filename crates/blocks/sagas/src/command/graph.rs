@@ -39,7 +39,8 @@ impl Graph {
             text.chars().map(escape).collect::<String>()
         };
         self.nodes += 1;
-        let (own, label) = (self.nodes, texts.iter().map(escaped).collect::<Vec<_>>().join("<br>"));
+        let own = self.nodes;
+        let label = texts.iter().map(escaped).collect::<Vec<_>>().join("<br>");
         self.lines.push(format!("n{own}{open}\"{label}\"{close}"));
         self.lines.extend(from.iter().map(|from| format!("n{from} --> n{own}")));
         own

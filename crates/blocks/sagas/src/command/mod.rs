@@ -144,7 +144,9 @@ impl Commands for Command {
 impl Instance {
     async fn give(&self, order: Order, context: &Context) -> Outcome {
         let Self { id, client_args: args } = self;
-        let (client, path, what) = (args.runtime.client(context)?, [&**id], format!("saga {id}"));
+        let client = args.runtime.client(context)?;
+        let path = [&**id];
+        let what = format!("saga {id}");
         let (given, verb) = match order {
             Order::Retry => (RetrySaga::call(&client, path).send(&what).await?, "retries"),
             Order::Skip => (SkipSaga::call(&client, path).send(&what).await?, "skips"),

@@ -42,7 +42,8 @@ pub(super) async fn subjects(
     x: &Exchange<'_>,
     request: Request<'_, ListSchemaSubjects>,
 ) -> Result<OrRefusal<Vec<String>>, Fault> {
-    let (registry, query) = (find_registry(x.host)?, request.query());
+    let registry = find_registry(x.host)?;
+    let query = request.query();
     let only_deleted = is_set(&query.deleted_only);
     let names = async {
         let all = listed(registry, &query.prefix, only_deleted || is_set(&query.deleted)).await?;
@@ -61,8 +62,10 @@ pub(super) async fn versions(
     x: &Exchange<'_>,
     request: Request<'_, ListSchemaVersions>,
 ) -> Result<OrRefusal<Vec<u32>>, Fault> {
-    let ([subject], query) = (request.path()?, request.query());
-    let (registry, only_deleted) = (find_registry(x.host)?, is_set(&query.deleted_only));
+    let [subject] = request.path()?;
+    let query = request.query();
+    let registry = find_registry(x.host)?;
+    let only_deleted = is_set(&query.deleted_only);
     let numbers = async {
         if !only_deleted && !is_set(&query.deleted) {
             return registry.versions(&subject).await;
@@ -84,14 +87,16 @@ pub(super) async fn schemas(
     x: &Exchange<'_>,
     request: Request<'_, ListSchemas>,
 ) -> Result<OrRefusal<Vec<SchemaVersion>>, Fault> {
-    let (registry, query) = (find_registry(x.host)?, request.query());
+    let registry = find_registry(x.host)?;
+    let query = request.query();
     let found = async {
         let mut all = listed(registry, &query.prefix, is_set(&query.deleted)).await?;
         if is_set(&query.latest_only) {
             let subjects = all.chunk_by(|one, other| one.0 == other.0);
             all = subjects.filter_map(<[_]>::last).cloned().collect();
         }
-        let (wanted, mut found) = (page(all, &query.offset, &query.limit), Vec::new());
+        let wanted = page(all, &query.offset, &query.limit);
+        let mut found = Vec::new();
         for (subject, version, _) in wanted.into_iter().take(SCHEMAS_MAX) {
             found.push(registry.version_even_deleted(&subject, &version.to_string()).await?.into());
         }

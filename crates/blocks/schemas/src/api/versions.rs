@@ -24,7 +24,8 @@ pub(super) async fn find(
     x: &Exchange<'_>,
     request: Request<'_, FindSchema>,
 ) -> Result<OrRefusal<SchemaVersion>, Fault> {
-    let ([subject], query) = (request.path()?, request.query());
+    let [subject] = request.path()?;
+    let query = request.query();
     let registry = find_registry(x.host)?;
     let wanted = new_schema(request.bytes().await?)?;
     let found = async {
@@ -51,7 +52,8 @@ pub(super) async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetSchemaVersion>,
 ) -> Result<OrRefusal<SchemaVersion>, Fault> {
-    let (path, query) = (request.path()?, request.query());
+    let path = request.path()?;
+    let query = request.query();
     answer(named(find_registry(x.host)?, path, query).await.map(SchemaVersion::from))
 }
 
@@ -59,7 +61,8 @@ pub(super) async fn text(
     x: &Exchange<'_>,
     request: Request<'_, GetSchemaText>,
 ) -> Result<OrRefusal<SchemaText>, Fault> {
-    let (path, query) = (request.path()?, request.query());
+    let path = request.path()?;
+    let query = request.query();
     answer(named(find_registry(x.host)?, path, query).await.map(|found| found.schema.into()))
 }
 
@@ -67,7 +70,9 @@ pub(super) async fn referrers(
     x: &Exchange<'_>,
     request: Request<'_, ListSchemaReferrers>,
 ) -> Result<OrRefusal<Vec<u32>>, Fault> {
-    let (registry, path, query) = (find_registry(x.host)?, request.path()?, request.query());
+    let registry = find_registry(x.host)?;
+    let path = request.path()?;
+    let query = request.query();
     let ids = async {
         let Registered { subject, version, .. } = named(registry, path, query).await?;
         let all = registry.referrers(&subject, &[version], false).await?;
@@ -80,7 +85,8 @@ pub(super) async fn delete_all(
     x: &Exchange<'_>,
     request: Request<'_, DeleteSchemaSubject>,
 ) -> Result<OrRefusal<Vec<u32>>, Fault> {
-    let ([subject], query) = (request.path()?, request.query());
+    let [subject] = request.path()?;
+    let query = request.query();
     answer(delete(find_registry(x.host)?, &subject, None, query).await)
 }
 
@@ -88,7 +94,8 @@ pub(super) async fn delete_one(
     x: &Exchange<'_>,
     request: Request<'_, DeleteSchemaVersion>,
 ) -> Result<OrRefusal<Option<u32>>, Fault> {
-    let ([subject, version], query) = (request.path()?, request.query());
+    let [subject, version] = request.path()?;
+    let query = request.query();
     let gone = delete(find_registry(x.host)?, &subject, Some(&version), query).await;
     answer(gone.map(|gone| gone.first().copied()))
 }
@@ -97,7 +104,8 @@ pub(super) async fn by_id(
     x: &Exchange<'_>,
     request: Request<'_, GetSchema>,
 ) -> Result<OrRefusal<SchemaDefinition>, Fault> {
-    let ([id], query) = (request.path()?, request.query());
+    let [id] = request.path()?;
+    let query = request.query();
     let registry = find_registry(x.host)?;
     let found = async {
         let schema = registry.schema(parse_id(&id)?).await?;
@@ -110,7 +118,8 @@ pub(super) async fn part_by_id(
     x: &Exchange<'_>,
     request: Request<'_, GetSchemaUse>,
 ) -> Result<OrRefusal<SchemaUse>, Fault> {
-    let ([id, part], query) = (request.path()?, request.query());
+    let [id, part] = request.path()?;
+    let query = request.query();
     let registry = find_registry(x.host)?;
     let found = async {
         let id = parse_id(&id)?;

@@ -144,7 +144,8 @@ pub(super) async fn run(args: SchemaArgs, context: Context) -> Outcome {
 }
 
 async fn check(file: &FileArgs, client: &Client, format: OutputFormat) -> Result<(), Failure> {
-    let (subject, request) = (file.subject()?, file.request(client).await?);
+    let subject = file.subject()?;
+    let request = file.request(client).await?;
     let response = TestSchema::call(client, [&subject, ""]).json(&request).response().await?;
     // A runtime of 0.2 answers so for a new subject.
     if !is_unknown_subject(&response) {
@@ -166,7 +167,8 @@ async fn check(file: &FileArgs, client: &Client, format: OutputFormat) -> Result
 }
 
 async fn list(client: &Client) -> Result<Vec<Value>, Failure> {
-    let (query, mut rows) = (LevelQuery { default_to_global: Some(true).into() }, Vec::new());
+    let query = LevelQuery { default_to_global: Some(true).into() };
+    let mut rows = Vec::new();
     for subject in send(ListSchemaSubjects::call(client, []), "schemas").await? {
         let SchemaVersion { version, id, definition, .. } =
             find(client, &subject, "latest").await?;
@@ -245,7 +247,8 @@ impl FileArgs {
             let pinned = place.rsplit_once('@').filter(|_| given.contains('='));
             let (subject, version) = pinned.unwrap_or((place, "latest"));
             let version = find(client, subject, version).await?.version;
-            let (name, subject) = (name.to_owned(), subject.to_owned());
+            let name = name.to_owned();
+            let subject = subject.to_owned();
             references.push(SchemaReference { name, subject, version });
         }
         Ok(SchemaBody {

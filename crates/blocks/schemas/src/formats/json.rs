@@ -40,7 +40,8 @@ impl Json {
     }
 
     pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
-        let (this, written) = (self.values.as_ref()?, written.values.as_ref()?);
+        let this = self.values.as_ref()?;
+        let written = written.values.as_ref()?;
         let mut verdict = this.covers(written).map_err(|error| error.to_string())?;
         if matches!(verdict, Containment::Unknown(_)) && covers_by_member(this, written) {
             verdict = Containment::Yes;
@@ -75,7 +76,8 @@ fn with_draft(mut schema: Value) -> Value {
 /// Whether `reader` covers `written`, once both name the same members. The library does not compare a named member with
 /// `additionalProperties`.
 fn covers_by_member(reader: &CanonicalSchema, written: &CanonicalSchema) -> bool {
-    let (mut reader, mut written) = (reader.to_json_schema(), written.to_json_schema());
+    let mut reader = reader.to_json_schema();
+    let mut written = written.to_json_schema();
     name_same_members(&mut reader, &mut written);
     let [reader, written] = [reader, written].map(|it| canonical::options().canonicalize(&it).ok());
     reader

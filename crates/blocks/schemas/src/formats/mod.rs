@@ -31,7 +31,8 @@ impl Parsed {
         };
         parsed.map_err(|why| match Kind::of(text).filter(|apparent| *apparent != kind) {
             Some(apparent) => {
-                let (kind, apparent) = (kind.name(), apparent.name());
+                let kind = kind.name();
+                let apparent = apparent.name();
                 format!("it was read as {kind}, but looks like the schemaType {apparent} ({why})")
             }
             None => why,
@@ -137,7 +138,8 @@ fn json_of(text: &str) -> Result<Value, String> {
 /// The normalized text by which equal schemas are recognised: JSON without whitespace, other text trimmed.
 pub(crate) fn comparable(kind: Kind, text: &str) -> String {
     let read = || {
-        let (rounded, exact) = (json_of(text).ok()?, serde_json::from_str::<Json>(text).ok()?);
+        let rounded = json_of(text).ok()?;
+        let exact = serde_json::from_str::<Json>(text).ok()?;
         let mut loses_digits = false;
         exact.to_value(&mut |number| {
             let rounded = json_of(number.get()).unwrap_or_default();

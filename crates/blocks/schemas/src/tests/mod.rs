@@ -149,7 +149,8 @@ async fn schemas_refer_to_others() {
         let mut new = schema(other.kind, text);
         assert!(matches!(registry.register("t-value", &new).await, Err(SchemaError::Invalid(_))));
         registry.register("order", &other).await.unwrap();
-        let (name, subject) = (name.to_owned(), "order".to_owned());
+        let name = name.to_owned();
+        let subject = "order".to_owned();
         new.references = vec![Reference { name, subject, version: 1 }];
         registry.register("t-value", &new).await.unwrap();
         let checker = Checker::new(registry);

@@ -39,7 +39,8 @@ fn serialized(source: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_descriptor_is_stored_as_source_and_loses_nothing() {
     for source in [PROTO3, PROTO2, GROUP] {
-        let (registry, descriptor) = (registry(), serialized(source));
+        let registry = registry();
+        let descriptor = serialized(source);
         let id = registry.register("s", &schema(Kind::Protobuf, &descriptor)).await.unwrap();
         let stored = registry.schema(id).await.unwrap();
         assert_eq!(stored.text.contains("message Order {"), source != GROUP, "{}", stored.text);
@@ -188,7 +189,8 @@ fn messages_may_change_places_and_the_first_validates() {
         let text = format!("syntax = 'proto3'; {}", messages.concat());
         Parsed::parse(Kind::Protobuf, &text, &[]).unwrap()
     };
-    let (a, b) = ("message A { int32 a = 1; }", "message B { string b = 1; }");
+    let a = "message A { int32 a = 1; }";
+    let b = "message B { string b = 1; }";
     assert_eq!(file([b, a]).reads(&file([a, b])), Ok(()));
     let event = serde_json::json!({ "a": 1 });
     assert!(file([a, b]).check(&event).is_ok() && file([b, a]).check(&event).is_err());

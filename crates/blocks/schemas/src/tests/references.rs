@@ -53,7 +53,8 @@ async fn a_version_stays_while_another_refers_to_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reference_to_the_latest_version_is_stored_with_its_number() {
-    let (registry, mut latest) = (registry(), orders());
+    let registry = registry();
+    let mut latest = orders();
     latest.references[0].version = Reference::LATEST;
     registry.register("t-value", &latest).await.unwrap_err();
     registry.register("order", &avro("")).await.unwrap();

@@ -57,7 +57,8 @@ async fn status(
     x: &Exchange<'_>,
     request: Request<'_, GetShards>,
 ) -> Result<Json<ShardStatus>, Fault> {
-    let ([name], query) = (request.path()?, request.query());
+    let [name] = request.path()?;
+    let query = request.query();
     let status = Box::pin(find(x.host, &name)?.status(query.key.get())).await;
     status.map(Json).map_err(|error| fault(&format!("read the map of {name}"), &error))
 }
@@ -66,14 +67,16 @@ async fn change(
     x: &Exchange<'_>,
     request: Request<'_, ChangeShards>,
 ) -> Result<Json<ShardPlan>, Fault> {
-    let ([name], query) = (request.path()?, request.query());
+    let [name] = request.path()?;
+    let query = request.query();
     // A dry run that is misspelt must not be taken for the real thing.
     let is_dry_run = match (x.raw_query(), query.dry_run.get()) {
         ("", _) | (_, Some("false")) => false,
         (_, Some("true")) => true,
         _ => return Err(malformed("the only query is dryRun=true")),
     };
-    let (store, change) = (find(x.host, &name)?, request.json().await?);
+    let store = find(x.host, &name)?;
+    let change = request.json().await?;
     let plan = Box::pin(store.change(&change, is_dry_run))
         .await
         .map_err(|error| fault(&format!("change the shards of {name}"), &error))?;

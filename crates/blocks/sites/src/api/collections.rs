@@ -108,7 +108,8 @@ async fn remove(x: &Exchange<'_>, request: Request<'_, RemoveFromSet>) -> Done {
 }
 
 async fn set_field(x: &Exchange<'_>, request: Request<'_, SetField>) -> Done {
-    let (path, body) = (request.path()?, request.bytes().await?);
+    let path = request.path()?;
+    let body = request.bytes().await?;
     let value = body.slice_ref(without_bom(body));
     serde_json::from_slice::<Value>(&value)
         .map_err(|why| malformed(&format!("the value of a field is JSON: {why}")))?;

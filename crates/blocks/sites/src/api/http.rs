@@ -133,7 +133,8 @@ async fn conflicts(
             .key(&site.and(stamp.ok_or_else(|| malformed("after is the next of a page"))?));
         range = KeyRange::new(range.start, end);
     }
-    let (mut conflicts, mut next) = (Vec::new(), None);
+    let mut conflicts = Vec::new();
+    let mut next = None;
     for (at, conflict) in
         site.conflicts(&range, CONFLICTS_MAX.0, Direction::Backward).await.map_err(fault)?
     {
@@ -165,8 +166,8 @@ async fn promote(
 ) -> Result<Json<Promoted>, Fault> {
     let site = &find(x.host, &request.path()?[0])?.site;
     let Promotion { force } = request.json().await?;
-    let (previous, writer) =
-        (Box::pin(site.promote(force)).await.map_err(fault)?, site.settings.site.clone());
+    let previous = Box::pin(site.promote(force)).await.map_err(fault)?;
+    let writer = site.settings.site.clone();
     tracing::info!(
         store = site.settings.store,
         previous,

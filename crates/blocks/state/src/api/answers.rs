@@ -169,7 +169,8 @@ enum EmbeddedValue<'a> {
 
 impl<'a> BulkItem<'a> {
     fn new(key: &'a str, found: Result<Option<&'a Item>, &Fault>, has_value: bool) -> Self {
-        let (error, item) = (found.err().map(item_error), found.ok().flatten());
+        let error = found.err().map(item_error);
+        let item = found.ok().flatten();
         let metadata = item.map(response_metadata).unwrap_or_default();
         let data = item.filter(|_| has_value).map(|item| EmbeddedValue::new(&item.data));
         Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata, error }

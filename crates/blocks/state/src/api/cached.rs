@@ -63,7 +63,8 @@ impl CachedComponent {
     ) -> &(Arc<Cache>, CacheMetrics) {
         self.running.get_or_init(|| {
             let metrics = CacheMetrics::of(&host.metrics, &self.settings.owner.1);
-            let (loads, settings) = (metrics.loads.clone(), self.settings.clone());
+            let loads = metrics.loads.clone();
+            let settings = self.settings.clone();
             (
                 Cache::start_with_mark(
                     self.space.clone(),
@@ -131,8 +132,9 @@ pub(crate) async fn backlogs(
     is_meant: impl Fn(&str) -> bool,
 ) -> Result<Vec<Backlog>, StoreFault> {
     let Some(space) = space else { return Ok(Vec::new()) };
-    let (snapshot, now, mut all) =
-        (space.snapshot(Level::Linearizable).await?, space.now(), Vec::new());
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let now = space.now();
+    let mut all = Vec::new();
     for row in Scan::new(&*snapshot, &WRITTEN, WRITTEN.range(&())).rows().await? {
         if !is_meant(&row.key.0) {
             continue;
@@ -163,8 +165,8 @@ pub(crate) async fn backlogs(
 
 impl Backlog {
     pub(crate) fn problem(self) -> Option<ListedProblem> {
-        let (Self { owner: (app, name), writes, .. }, (since, cause)) =
-            (&self, self.trouble.clone()?);
+        let Self { owner: (app, name), writes, .. } = &self;
+        let (since, cause) = self.trouble.clone()?;
         let what = format!("{writes} writes of the cache {name} have not reached its store");
         let problem = ListedProblem::new(Severity::Error, "writes-not-flushed", app, what);
         Some(

@@ -113,8 +113,8 @@ impl StateStore<'_> {
         let Ok(mut all) = self.host().part().get_or_init(Heat::default).0.try_lock() else {
             return;
         };
-        let (hot, now) =
-            (all.entry(Arc::clone(&self.component.name)).or_default(), self.host().world.mono());
+        let hot = all.entry(Arc::clone(&self.component.name)).or_default();
+        let now = self.host().world.mono();
         keys.for_each(|key| hot.count(key, is_write, now));
     }
 }
@@ -125,7 +125,8 @@ async fn add(
 ) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
     let [store, key] = x.name_and_key()?;
     let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
-    let (Addition { add, inbox_id }, physical) = (request.json().await?, store.physical(&key)?);
+    let Addition { add, inbox_id } = request.json().await?;
+    let physical = store.physical(&key)?;
     store.count_uses([&*physical].into_iter(), true);
     if store.space().is_none() {
         refuse_fences(x, store.name())?;
@@ -138,7 +139,8 @@ async fn add(
     let id = inbox_id.as_deref().or(super::inbox::entry(&metadata, names::INBOX_ID));
     let id = id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
     let marker = id.map(|id| store.marker(&id, Some(&physical), &metadata)).transpose()?;
-    let (mut answer, store) = (WithHeaders::new(Empty), &store);
+    let mut answer = WithHeaders::new(Empty);
+    let store = &store;
     let duplicate = &mut answer;
     let change = |deadline| async move {
         let (key, marker) = marker.unzip();

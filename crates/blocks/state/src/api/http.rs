@@ -106,7 +106,8 @@ async fn delete(
     x: &Exchange<'_>,
     request: Request<'_, DeleteState>,
 ) -> Result<AtRevision<Empty>, Fault> {
-    let ([store, key], query) = (x.name_and_key()?, request.query());
+    let [store, key] = x.name_and_key()?;
+    let query = request.query();
     let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers);
     let mut tags = x.parts.headers.get_all(header::IF_MATCH).iter();
     let etag = tags.next().map(|value| {
@@ -193,7 +194,8 @@ pub async fn transact_with(
     (store, operations): (&str, &str),
     joined: Joined,
 ) -> Result<u64, Fault> {
-    let (mut store, metadata) = (find(x.host, x.trace, store)?, x.metadata());
+    let mut store = find(x.host, x.trace, store)?;
+    let metadata = x.metadata();
     if !store.space().is_some_and(|own| Arc::ptr_eq(own.engine(), joined.space.engine())) {
         let message = format!(
             "no commit can cover both the events and the state store {}: it must be of the embedded store too",
@@ -233,7 +235,8 @@ fn of_steps<'a>(
             continue;
         }
         let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
-        let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(body));
+        let item = step.request.unwrap_or_default();
+        let body = is_upsert.then_some(body);
         let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());
         changes.add(change(store, item, body, metadata)?, || {
             super::metadata::merged(own.unwrap_or_default(), metadata)

@@ -36,7 +36,8 @@ impl Transaction<'_> {
         trace: &Trace,
         deadline: Deadline,
     ) -> Result<bool, Fault> {
-        let (store, mut is_duplicate) = (self.store, false);
+        let store = self.store;
+        let mut is_duplicate = false;
         let found = &mut is_duplicate;
         let change = |deadline| async move {
             *found = self.commit_once(metadata, fences, trace, deadline).await?;

@@ -255,7 +255,8 @@ impl StateStore<'_> {
         let AnyStore::External(store) = &self.component.store else { return self };
         let context = headers.get(CONTEXT).map_or(&b""[..], |it| it.as_bytes());
         let Some(store) = store.for_session(&String::from_utf8_lossy(context)) else { return self };
-        let (for_request, session) = (Some(AnyStore::External(store)), Some(!context.is_empty()));
+        let for_request = Some(AnyStore::External(store));
+        let session = Some(!context.is_empty());
         Self { for_request, session, ..self }
     }
 
@@ -429,7 +430,8 @@ impl StateStore<'_> {
         };
         let consistency = write_options.consistency;
         let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
-        let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
+        let key = self.physical(key)?;
+        let (etag, concurrency) = write_options.condition();
         Ok(Change::Set(Set {
             key,
             data,
@@ -450,7 +452,8 @@ impl StateStore<'_> {
     ) -> Result<Change, Fault> {
         let consistency = write_options.consistency;
         let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
-        let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
+        let key = self.physical(key)?;
+        let (etag, concurrency) = write_options.condition();
         Ok(Change::Delete(Delete { key, etag, concurrency, consistency, metadata }))
     }
 
@@ -577,7 +580,8 @@ impl StateStore<'_> {
             return physical.strip_prefix(scope).unwrap_or(physical);
         }
         let Self { host, component, .. } = self;
-        let (prefix, name) = (&component.prefix, &component.name);
+        let prefix = &component.prefix;
+        let name = &component.name;
         prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)
     }
 }

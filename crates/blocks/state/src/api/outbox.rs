@@ -253,7 +253,8 @@ impl OutboxEvent {
             None => (data, content_type),
         };
         let mut content_type = content_type.unwrap_or_default();
-        let (mut attributes, mut as_written) = (Metadata::new(), Metadata::new());
+        let mut attributes = Metadata::new();
+        let mut as_written = Metadata::new();
         metadata.retain(|name, _| !OWN_ATTRIBUTES.iter().any(|own| name.eq_ignore_ascii_case(own)));
         metadata.retain(|name, _| !is_fence_name(name));
         for (name, value) in metadata {

@@ -45,7 +45,8 @@ impl Marks {
     pub(crate) fn open(space: &Space) -> Self {
         let marks =
             Self { space: space.clone(), are_used: Arc::default(), closed: Default::default() };
-        let (own, are_used) = (space.clone(), Arc::clone(&marks.are_used));
+        let own = space.clone();
+        let are_used = Arc::clone(&marks.are_used);
         let watching = async move {
             let all = MARKS.range(&());
             let mut changes = own.watch(all.clone());
@@ -184,7 +185,8 @@ impl Pending {
             found.iter().flatten().find(is_foreign).map(|it| self.seen.set(it.saga.clone()));
             return Ok(Default::default());
         }
-        let (world, mut watch) = (&*host.world, None);
+        let world = &*host.world;
+        let mut watch = None;
         loop {
             let found = within(world, deadline, marks.read(&keys)).await;
             let found = found.unwrap_or(Err(StoreFault::Elapsed)).map_err(|fault| {

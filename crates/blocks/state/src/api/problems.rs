@@ -10,7 +10,8 @@ use outrigger_server::{
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let app = host.storage_name();
     let problem = |store: &StateComponent| {
-        let (name, outbox) = (&store.name, store.outbox.as_ref()?);
+        let name = &store.name;
+        let outbox = store.outbox.as_ref()?;
         let (since, cause) = outbox.publisher.as_ref()?.trouble()?;
         let what = format!("events for {} wait in the outbox of {name}", outbox.topic);
         let problem = ListedProblem::new(Severity::Error, "outbox-lags", &app, what)

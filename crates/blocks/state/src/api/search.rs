@@ -124,7 +124,8 @@ impl<'a> Search<'a> {
         let mut search = Search::new(store, prefix.map_or("", |(_, prefix)| prefix), deadline)?;
         let query = Query::parse(text)
             .map_err(|why| malformed(&format!("the query cannot be read: {why}")))?;
-        let (is_partial, limit) = (flag(metadata, "partial")?, query.limit.unwrap_or(usize::MAX));
+        let is_partial = flag(metadata, "partial")?;
+        let limit = query.limit.unwrap_or(usize::MAX);
         if is_partial && query.is_sorted() {
             return Err(malformed("a query with sort cannot be partial"));
         }
@@ -148,7 +149,8 @@ impl<'a> Search<'a> {
             let matches = |(_, item): &Found| {
                 Ok(query.rank(&item.as_ref().map_err(Fault::clone)?.data).is_some())
             };
-            let (offset, wanted) = (offset.unwrap_or(0), limit.saturating_add(offset.unwrap_or(0)));
+            let offset = offset.unwrap_or(0);
+            let wanted = limit.saturating_add(offset);
             let (found, position) = search.walk(position, wanted, &matches).await?;
             if found.len() < wanted && !position.is_end() && (!is_partial || offset > 0) {
                 return Err(search.too_large());
@@ -211,7 +213,9 @@ impl<'a> Search<'a> {
         offset: usize,
         limit: usize,
     ) -> Result<Vec<Found>, Fault> {
-        let (mut best, mut after, wanted) = (Vec::new(), None, offset.saturating_add(limit));
+        let mut best = Vec::new();
+        let mut after = None;
+        let wanted = offset.saturating_add(limit);
         loop {
             let (entries, next) = self.next(after.as_deref(), STEP_MAX).await?;
             if self.spent.entries > QUERY.entries || next.is_some() && self.is_spent() {
@@ -258,9 +262,11 @@ impl<'a> Search<'a> {
         };
         let mut found = matching(self.carried(carried).await?)?;
         let mut seen: BTreeSet<_> = found.iter().map(|(key, _)| key.clone()).collect();
-        let (mut step, mut bytes) = (limit.min(STEP_MAX), 0);
+        let mut step = limit.min(STEP_MAX);
+        let mut bytes = 0;
         while found.len() < limit && !is_end && !self.is_spent() {
-            let (before, room) = (self.spent, limit - found.len());
+            let before = self.spent;
+            let room = limit - found.len();
             let (entries, next) = self.next(after.as_deref(), step).await?;
             let mut entries = matching(entries)?;
             let count = entries.len();
@@ -306,7 +312,8 @@ impl<'a> Search<'a> {
         after: Option<&str>,
         step: usize,
     ) -> Result<(Vec<Found>, Option<String>), Fault> {
-        let (store, start) = (self.store, self.store.key_start());
+        let store = self.store;
+        let start = self.store.key_start();
         let prefix = format!("{start}{}", self.prefix);
         let listing = |_| async { Ok((store.store().list(&prefix, after, step).await?, 0)) };
         let result = store.run("list", None, self.deadline, read_class, listing).await;

@@ -61,7 +61,8 @@ impl Drop for Writing {
         if self.keys.is_empty() {
             return;
         }
-        let (cache, keys) = (Arc::clone(&self.cache), std::mem::take(&mut self.keys));
+        let cache = Arc::clone(&self.cache);
+        let keys = std::mem::take(&mut self.keys);
         let invalidate = move |cache: &Arc<Cache>| {
             cache.evict(&keys);
             cache.log_later(keys.clone());
@@ -162,10 +163,12 @@ impl Cache {
     }
 
     pub(super) async fn follow_log(&self) -> Infallible {
-        let (world, mut read) = (self.world(), None);
+        let world = self.world();
+        let mut read = None;
         let mut changes = self.space.watch(INVALIDATIONS.range(&(self.settings.store.clone(),)));
         loop {
-            let (began, time) = (world.mono(), self.space.now());
+            let began = world.mono();
+            let time = self.space.now();
             let reading = within(world, Deadline(began.plus(KEPT / 4)), self.read_log(read));
             if let Ok(Ok(revision)) = reading.await {
                 read = Some((revision, began, time));

@@ -189,9 +189,12 @@ impl Cache {
         if !self.is_trusted() || keys.len() > KEYS_PER_READ_MAX {
             return None;
         }
-        let (entries, world) = (self.entries(), self.space.world());
-        let (now, mut items, mut age, mut bytes) =
-            (world.mono(), Vec::with_capacity(keys.len()), Duration::ZERO, 0);
+        let entries = self.entries();
+        let world = self.space.world();
+        let now = world.mono();
+        let mut items = Vec::with_capacity(keys.len());
+        let mut age = Duration::ZERO;
+        let mut bytes = 0;
         for key in keys {
             let (item, began) = entries.cached(world, key, || self.loader(key))?.ok()?.value;
             (age, bytes) = (age.max(now.since(began)), bytes + size(item.as_ref()));
@@ -208,8 +211,10 @@ impl Cache {
         if !self.is_trusted() || keys.len() > KEYS_PER_READ_MAX {
             return self.read_fresh(&self.store, keys).await;
         }
-        let (entries, world) = (&self.entries(), self.space.world());
-        let (asked, now) = (world.mono(), world.wall());
+        let entries = &self.entries();
+        let world = self.space.world();
+        let asked = world.mono();
+        let now = world.wall();
         let is_old = move |(item, began): &Entry| {
             asked.since(*began) > self.settings.ttl
                 || item.iter().flat_map(|it| it.expires_at).any(|at| at <= now)
@@ -222,8 +227,9 @@ impl Cache {
                 served => served,
             }
         };
-        let (mut all, mut items, mut bytes) =
-            (stream::iter(0..keys.len()).map(get).buffered(LOADS_AT_ONCE), Vec::new(), 0);
+        let mut all = stream::iter(0..keys.len()).map(get).buffered(LOADS_AT_ONCE);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         while let Some(served) = all.next().await {
             let (item, _) = match served {
                 Ok(served) => served.value,
@@ -272,13 +278,15 @@ impl Cache {
         self: &Arc<Self>,
         key: &str,
     ) -> impl FnOnce() -> BoxFuture<'static, Result<Loaded<Entry>, GetError>> + use<> {
-        let (cache, key) = (Arc::clone(self), key.to_owned());
+        let cache = Arc::clone(self);
+        let key = key.to_owned();
         move || Box::pin(async move { cache.load(key).await })
     }
 
     async fn load(&self, key: String) -> Result<Loaded<Entry>, GetError> {
         (self.on_load)();
-        let (began, bytes) = (self.world().mono(), key.len() + ENTRY_BYTES);
+        let began = self.world().mono();
+        let bytes = key.len() + ENTRY_BYTES;
         let item = self.read_fresh(&self.store, &[key]).await?.pop().flatten();
         // A copy, since the value may be a slice of a larger buffer.
         let item = item.map(|item| Item { data: item.data.to_vec().into(), ..item });

@@ -159,8 +159,8 @@ impl Cache {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
         let keys: Vec<_> = changes.iter().map(|it| it.key().to_owned()).collect();
-        let (CacheSettings { store, pending_max, .. }, backlog) =
-            (&self.settings, *self.backlog.borrow());
+        let CacheSettings { store, pending_max, .. } = &self.settings;
+        let backlog = *self.backlog.borrow();
         // A key that is pending takes no more room, and a new value may be what gets it through.
         if backlog >= Some(*pending_max) && self.pending(&keys).await?.iter().any(Option::is_none) {
             let why =
@@ -213,7 +213,8 @@ impl Cache {
         let Some(queue) = self.closing.run_until_cancelled(is_needed).await else { return };
         let busy = Arc::new(tokio::sync::Mutex::new(()));
         let task = |slot: Slot| {
-            let (cache, busy) = (Arc::clone(self), Arc::clone(&busy));
+            let cache = Arc::clone(self);
+            let busy = Arc::clone(&busy);
             async move {
                 let busy = busy.lock_owned().await;
                 cache.flush_as_owner(&slot).await;
@@ -239,7 +240,8 @@ impl Cache {
         if until_done(world, "cache flushes", read).await.is_some() {
             world.sleep(TIMEOUT).await;
         }
-        let (mut backlog, mut has_failed) = (self.backlog.subscribe(), false);
+        let mut backlog = self.backlog.subscribe();
+        let mut has_failed = false;
         let mut failed = BTreeSet::new();
         while !slot.draining.is_cancelled() {
             let is_last = self.closing.is_cancelled();
@@ -287,8 +289,8 @@ impl Cache {
     ) -> Result<String, StoreFault> {
         let owner = self.queue().await?;
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let ((count, before), mut range) =
-            (backlog(&*snapshot, owner).await?, PENDING.range(owner));
+        let (count, before) = backlog(&*snapshot, owner).await?;
+        let mut range = PENDING.range(owner);
         if count == 0 {
             return Ok(String::new());
         }
@@ -296,8 +298,11 @@ impl Cache {
         let last = snapshot.scan(&range, 1, Direction::Backward).await?.entries.pop();
         range.end = Some(last.map_or(range.start.clone(), |last| range.after(&last.key).start));
         drop(snapshot);
-        let (mut left, mut cause, mut is_away) = (0, String::new(), false);
-        let (suspects, mut postponed) = (std::mem::take(failed), Vec::new());
+        let mut left = 0;
+        let mut cause = String::new();
+        let mut is_away = false;
+        let suspects = std::mem::take(failed);
+        let mut postponed = Vec::new();
         while !range.is_empty() || !postponed.is_empty() {
             let mut keys = self.next_pending(&mut range).await?;
             if keys.is_empty() {
@@ -360,7 +365,9 @@ impl Cache {
             keys.clear();
             return Ok(None);
         };
-        let (mut failed, mut in_a_row, count) = (Vec::new(), 0, keys.len());
+        let mut failed = Vec::new();
+        let mut in_a_row = 0;
+        let count = keys.len();
         // From another key each time, so that keys which always fail hold none up.
         keys.rotate_left(usize::try_from(self.world().random() % count as u64).unwrap_or(0));
         let mut cause = format!("{:.100}: {error}", keys[0]);
@@ -394,16 +401,16 @@ impl Cache {
                 Ok(Err(error)) => return Ok(Err(error.before_write())),
                 Err(_) => return Ok(Err(ApplyError::TooLate)),
             };
-        let (deadline, rows) = (
-            Deadline::after(world, TIMEOUT),
-            &keys.iter().map(|key| pending_key(queue, key)).collect::<Vec<_>>(),
-        );
+        let deadline = Deadline::after(world, TIMEOUT);
+        let rows = &keys.iter().map(|key| pending_key(queue, key)).collect::<Vec<_>>();
         let claim = |tx: Tx| async move {
             tx.put(&FLUSHING, queue, &Flushing {}, None);
             Ok(futures_util::future::try_join_all(rows.iter().map(|row| tx.peek_raw(row))).await?)
         };
-        let (found, now) = (self.fenced(fence, claim).await?, self.space.now());
-        let (mut changes, mut flushed) = (Vec::new(), Vec::new());
+        let found = self.fenced(fence, claim).await?;
+        let now = self.space.now();
+        let mut changes = Vec::new();
+        let mut flushed = Vec::new();
         for (((key, stored), row), found) in keys.iter().zip(stored).zip(rows).zip(found) {
             let Some(found) = found else { continue };
             let write = PENDING.decode(found.bytes)?;
@@ -523,8 +530,9 @@ impl PendingWrite {
 
     /// `None` for a delete, and once the value has expired.
     fn item(self, now: Wall) -> Option<Item> {
-        let (data, content_type, expires_at) =
-            (self.data?, self.content_type, self.expires_at_ms.map(Wall));
+        let data = self.data?;
+        let content_type = self.content_type;
+        let expires_at = self.expires_at_ms.map(Wall);
         let item = Item {
             data,
             content_type,

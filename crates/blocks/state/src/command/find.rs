@@ -102,11 +102,9 @@ impl FindCommand {
             }
             Self::Hot(at) => hot(&at, &context).await?,
             Self::Counter { at: StoreArgs { store, args }, key, add, delete } => {
-                let (client, path, what) = (
-                    args.runtime.client(&context)?,
-                    [&*store, &*key],
-                    format!("the counter {key:?} of {store}"),
-                );
+                let client = args.runtime.client(&context)?;
+                let path = [&*store, &*key];
+                let what = format!("the counter {key:?} of {store}");
                 if let Some(add) = add {
                     let call =
                         AddToCounter::call(&client, path).header("content-type", names::JSON);
@@ -135,9 +133,11 @@ async fn list(
     (prefix, values): (Option<String>, bool),
     (limit, mut after): (u32, Option<String>),
 ) -> Result<(), Failure> {
-    let (client, mut rows) = (args.runtime.client(context)?, Vec::new());
+    let client = args.runtime.client(context)?;
+    let mut rows = Vec::new();
     while let left @ 1.. = (limit as usize).saturating_sub(rows.len()) {
-        let (limit, values) = (u32::try_from(left.min(1_000)).ok().into(), Some(values).into());
+        let limit = u32::try_from(left.min(1_000)).ok().into();
+        let values = Some(values).into();
         let query = ListQuery {
             prefix: prefix.clone().into(),
             after: after.into(),

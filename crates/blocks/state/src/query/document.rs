@@ -18,7 +18,9 @@ pub(super) fn read(value: &[u8]) -> Json {
 /// Well-formed JSON with U+FFFD for half a surrogate pair, and null for what is nested too deeply.
 fn mend(mut rest: &str) -> String {
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
-    let (mut mended, mut depth, mut is_in_text) = (String::new(), 0, false);
+    let mut mended = String::new();
+    let mut depth = 0;
+    let mut is_in_text = false;
     while let Some(first) = rest.chars().next() {
         let (length, mut instead) = match (first, unit(rest)) {
             (_, Some(0xd800..0xdc00)) if matches!(unit(&rest[6..]), Some(0xdc00..0xe000)) => {

@@ -45,7 +45,8 @@ fn external(primary: Option<EncryptionKey>, secondary: Option<EncryptionKey>) ->
 #[test]
 fn the_format_is_the_shared_one() {
     for (digits, theirs, plain) in VECTORS {
-        let (encryption, plain) = (external(key("key-1", digits), None), item(plain, None));
+        let encryption = external(key("key-1", digits), None);
+        let plain = item(plain, None);
         assert_eq!(encryption.decrypt(item(theirs, None)).as_ref(), Ok(&plain));
         let ours = stored(&encryption, &plain).unwrap();
         assert!(ours.data.len() == theirs.len() && ours.data.ends_with(b"||key-1"), "{ours:?}");
@@ -95,7 +96,8 @@ fn a_value_is_read_with_either_key_and_without_its_key_is_an_error() {
 
 #[test]
 fn a_damaged_value_is_an_error() {
-    let (encryption, (_, whole, _)) = (external(key("key-1", 32), None), VECTORS[0]);
+    let encryption = external(key("key-1", 32), None);
+    let (_, whole, _) = VECTORS[0];
     for start in 1..whole.len() - "||key-1".len() {
         assert!(encryption.decrypt(item(&whole[start..], None)).is_err(), "{start}");
     }

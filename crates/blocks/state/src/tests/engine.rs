@@ -150,7 +150,8 @@ async fn read_errors_keep_their_meaning() {
     ];
     for (error, fault) in cases {
         let (_engine, store) = store_with(Behaviour::FailsReads(error));
-        let (read, applied) = (GetError::from(fault.clone()), ApplyError::from(fault));
+        let read = GetError::from(fault.clone());
+        let applied = ApplyError::from(fault);
         assert_eq!(store.get("k").await, Err(read.clone()));
         assert_eq!(store.get_many(&["k".to_owned()]).await, Err(read.clone()));
         assert_eq!(store.list("", None, 1).await, Err(read));

@@ -12,7 +12,8 @@ async fn a_change_under_a_lock_happens_only_while_it_is_held() {
     let world: Arc<SimWorld> = SimWorld::new(3);
     let space = || Space::new(Memory::new(Arc::clone(&world) as _), Arc::clone(&world) as _);
     let shared = space();
-    let (store, locks) = (Store::new(shared.clone(), "s"), Locks::new(shared, "l"));
+    let store = Store::new(shared.clone(), "s");
+    let locks = Locks::new(shared, "l");
     let deadline = || Deadline::after(&*world, Duration::from_secs(1));
     let set = |value: &'static str| vec![Change::Set(Set::new("k", value))];
 

@@ -128,7 +128,8 @@ impl Model {
                         _ => None,
                     };
                     let etag = revision.to_string();
-                    let (data, content_type) = (set.data, set.content_type);
+                    let data = set.data;
+                    let content_type = set.content_type;
                     let stamp = HybridStamp::default();
                     let item = Item { data, content_type, etag, expires_at, stamp };
                     self.items.insert(set.key, item);

@@ -77,7 +77,8 @@ async fn first_write_has_one_winner() {
 async fn transfer(store: &Store, from: &str, to: &str) {
     let keys = [from.to_owned(), to.to_owned()];
     let read = store.get_many(&keys).await.unwrap();
-    let (source, target) = (read[0].as_ref(), read[1].as_ref());
+    let source = read[0].as_ref();
+    let target = read[1].as_ref();
     if number(source) == 0 {
         return;
     }
@@ -97,11 +98,13 @@ async fn money_moves_but_is_never_made_or_lost() {
     store.apply(filled, soon(&store)).await.unwrap();
     let mut tasks = JoinSet::new();
     for _ in 0..16 {
-        let (store, world) = (store.clone(), world.clone());
+        let store = store.clone();
+        let world = world.clone();
         tasks.spawn(async move {
             for _ in 0..50 {
                 let pick = world.random() as usize;
-                let (from, to) = (pick % 4, (pick / 4 % 3 + pick + 1) % 4);
+                let from = pick % 4;
+                let to = (pick / 4 % 3 + pick + 1) % 4;
                 if from != to {
                     transfer(&store, ACCOUNTS[from], ACCOUNTS[to]).await;
                 }

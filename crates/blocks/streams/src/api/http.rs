@@ -124,9 +124,10 @@ fn writable<'a>(
     host: &'a Host,
     [pubsub, topic, name]: &[impl AsRef<str>; 3],
 ) -> Result<(Stream, Topic<'a>), Fault> {
-    let (pubsub, topic) = (pubsub.as_ref(), topic.as_ref());
-    let (embedded, found) =
-        (EmbeddedBroker::find(host, pubsub)?, Topic::of_streams(host, pubsub, topic)?);
+    let pubsub = pubsub.as_ref();
+    let topic = topic.as_ref();
+    let embedded = EmbeddedBroker::find(host, pubsub)?;
+    let found = Topic::of_streams(host, pubsub, topic)?;
     Ok((
         Stream::new(&embedded.broker, topic, name.as_ref())
             .map_err(|error| fault("find the stream", error))?,
@@ -174,7 +175,8 @@ async fn append(
         data,
         metadata: metadata.unwrap_or_default(),
     });
-    let (events, world) = (events.collect::<Vec<_>>(), &*x.host.world);
+    let events = events.collect::<Vec<_>>();
+    let world = &*x.host.world;
     let failed = |error| match error {
         StreamError::Publish(error) => topic.not_published(&error),
         other => fault(&format!("append to the stream {}", path[2]), other),
@@ -192,7 +194,8 @@ async fn append(
                     Prepared::Repeat(appended) => return Ok(appended),
                     Prepared::New(append) => append,
                 };
-            let (types, started) = (EventTypes::of(&append.messages), world.mono());
+            let types = EventTypes::of(&append.messages);
+            let started = world.mono();
             append.messages = topic.messages(std::mem::take(&mut append.messages), x.trace).await?;
             let committed = match &state {
                 None => append.commit(x.deadline).await.map_err(failed),
@@ -219,7 +222,8 @@ async fn with_state(
     state: &StateChanges<'_>,
     failed: &(dyn Fn(StreamError) -> Fault + Sync),
 ) -> Result<Option<Appended>, Fault> {
-    let (space, unchanged) = (stream.broker.space().clone(), append.unchanged.clone());
+    let space = stream.broker.space().clone();
+    let unchanged = append.unchanged.clone();
     let joined = Joined { space, unchanged, writes: append.writes().map_err(failed)? };
     match transact_with(x, (&state.store, state.operations.get()), joined).await {
         Ok(revision) => Ok(Some(append.at(revision))),
@@ -237,7 +241,8 @@ async fn read(
     x: &Exchange<'_>,
     request: Request<'_, ReadStream>,
 ) -> Result<Json<StreamPage>, Fault> {
-    let ([pubsub, topic, name], query) = (request.path()?, request.query());
+    let [pubsub, topic, name] = request.path()?;
+    let query = request.query();
     let wanted = Wanted {
         from: number(&query.from, "from")?,
         to: number(&query.to, "to")?,
@@ -280,17 +285,19 @@ async fn delete(
     x: &Exchange<'_>,
     request: Request<'_, DeleteStream>,
 ) -> Result<Option<Json<StreamPosition>>, Fault> {
-    let (path, expected) =
-        (request.path()?, number(&request.query().expected_version, "expectedVersion")?);
+    let path = request.path()?;
+    let expected = number(&request.query().expected_version, "expectedVersion")?;
     // A condition in the wrong place must not be taken for none.
     let query = x.raw_query();
     let is_query_known = query.is_empty() || expected.is_some() && !query.contains('&');
     if !is_query_known || !request.bytes().await?.is_empty() {
         return Err(malformed("a deletion has no body, and no other query than expectedVersion=N"));
     }
-    let ((stream, _), world) = (writable(x.host, &path)?, &*x.host.world);
-    let (source, deadline, (answer, result)) =
-        (x.host.app_id.clone(), x.deadline, tokio::sync::oneshot::channel());
+    let (stream, _) = writable(x.host, &path)?;
+    let world = &*x.host.world;
+    let source = x.host.app_id.clone();
+    let deadline = x.deadline;
+    let (answer, result) = tokio::sync::oneshot::channel();
     // The erasure goes on if the client leaves.
     let deleting = async move {
         let Some(last) = stream.end(&source, expected, deadline).await? else { return Ok(None) };
@@ -343,7 +350,8 @@ async fn list(
     x: &Exchange<'_>,
     request: Request<'_, ListStreams>,
 ) -> Result<Json<StreamList>, Fault> {
-    let ([pubsub, topic], query) = (request.path()?, request.query());
+    let [pubsub, topic] = request.path()?;
+    let query = request.query();
     let [prefix, after] = [&query.prefix, &query.after].map(|it| it.get().unwrap_or_default());
     if prefix.len().max(after.len()) > crate::stream::NAME_BYTES_MAX {
         return Err(malformed("prefix and after have at most 255 bytes"));

@@ -47,7 +47,8 @@ routes! {
 }
 
 async fn wait(x: &Exchange<'_>, request: Request<'_, AwaitProjection>) -> Result<Empty, Fault> {
-    let ([pubsub, topic, group], WaitQuery { reached, wait }) = (request.path()?, request.query());
+    let [pubsub, topic, group] = request.path()?;
+    let WaitQuery { reached, wait } = request.query();
     let position =
         reached.get().and_then(parse_message_id).filter(|_| group.len() <= NAME_BYTES_MAX);
     let position = position.ok_or_else(|| {

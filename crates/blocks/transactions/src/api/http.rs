@@ -203,7 +203,9 @@ async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetTransaction>,
 ) -> Result<Json<ShownTransaction>, Fault> {
-    let ([id], query, coordinator) = (request.path()?, request.query(), coordinator(x.host)?);
+    let [id] = request.path()?;
+    let query = request.query();
+    let coordinator = coordinator(x.host)?;
     let named = query.app_id.get().filter(|it| !it.is_empty());
     let app = query.app(x.host)?;
     let app = named

@@ -101,7 +101,8 @@ impl From<Transaction> for ShownTransaction {
             branch: record.branch(at),
             error: it.error.clone(),
         });
-        let (in_doubt, began_at) = (in_doubt.collect(), rfc3339(Wall(record.began_ms)));
+        let in_doubt = in_doubt.collect();
+        let began_at = rfc3339(Wall(record.began_ms));
         let Transaction { id, reason, is_forgotten: forgotten, .. } = record;
         Self { id, status: status.to_owned(), began_at, reason, in_doubt, forgotten }
     }

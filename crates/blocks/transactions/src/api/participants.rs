@@ -41,8 +41,8 @@ impl HostParticipants {
         (path, verb): (&str, &'static str),
         data: Option<&Json>,
     ) -> Result<(), No> {
-        let (host, Branch { name, transaction, party, deadline }) =
-            (self.host().map_err(No::Refused)?, branch);
+        let host = self.host().map_err(No::Refused)?;
+        let Branch { name, transaction, party, deadline } = branch;
         let coordinator = host
             .name()
             .address_from(AppName::from_address(&party.name, &host.namespace).namespace());
@@ -62,10 +62,8 @@ impl HostParticipants {
         headers.insert(names::PHASE, HeaderValue::from_static(verb));
         // For an app that requires keys by itself. Each request has its own, since it has to reach the app.
         headers.insert(names::IDEMPOTENCY_KEY, host.world.random().into());
-        let (call, path) = (
-            HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline)),
-            format!("{path}/{verb}"),
-        );
+        let call = HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline));
+        let path = format!("{path}/{verb}");
         // A policy's timeout or circuit breaker would keep a participant in doubt.
         let call = if verb == "prepare" { call } else { call.without_policy() };
         let (head, answer) =

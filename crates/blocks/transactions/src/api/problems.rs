@@ -13,7 +13,8 @@ const UNATTENDED_AFTER_MS: u64 = 3_000;
 
 pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let Some(coordinator) = host.part::<Coordinator>().get() else { return Ok(Vec::new()) };
-    let (space, mut problems) = (&coordinator.0.space, Vec::new());
+    let space = &coordinator.0.space;
+    let mut problems = Vec::new();
     let stored =
         stored_apps(&*space.snapshot(Level::Linearizable).await?, &TIMERS, |key| key.0).await?;
     for app in stored.iter().filter(|app| apps.contains(app)) {

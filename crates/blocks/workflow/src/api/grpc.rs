@@ -61,7 +61,8 @@ async fn start(
     x: Call,
     request: Request<pb::StartWorkflowRequest>,
 ) -> Answer<pb::StartWorkflowResponse> {
-    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
+    let key = RequestKey::of_grpc(&x, &request)?;
+    let request = request.into_inner();
     let at = request.options.get(START_TIME).map(|time| {
         let why = |_| {
             malformed(&format!("{START_TIME} is a time like 2026-01-31T12:00:00Z, not {time:?}"))

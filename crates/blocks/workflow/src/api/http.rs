@@ -131,7 +131,8 @@ pub(super) async fn start(
     x: &Exchange<'_>,
     request: Request<'_, super::start::StartWorkflow>,
 ) -> Result<Json<StartedWorkflow, 202>, Fault> {
-    let ([_, name], query) = (request.path()?, request.query());
+    let [_, name] = request.path()?;
+    let query = request.query();
     let start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
     let workflows = find(x.host, query.app_id.get())?;
     let id = start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
@@ -142,7 +143,8 @@ async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetWorkflow>,
 ) -> Result<Json<WorkflowStatus>, Fault> {
-    let ([_, id], query) = (request.path()?, request.query());
+    let [_, id] = request.path()?;
+    let query = request.query();
     let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let failed = |error| fault(&codes::WORKFLOW_GET, &error);
     let found = workflows.get(&id, Until::Now, true).await.map_err(failed)?;
@@ -180,8 +182,9 @@ async fn stuck(
     x: &Exchange<'_>,
     request: Request<'_, ListStuckWorkflows>,
 ) -> Result<Json<StuckWorkflows>, Fault> {
-    let (workflows, mut stuck, mut is_complete) =
-        (find(x.host, request.query().app_id.get())?, Vec::new(), true);
+    let workflows = find(x.host, request.query().app_id.get())?;
+    let mut stuck = Vec::new();
+    let mut is_complete = true;
     for engine in workflows.engines_in_use() {
         let found = engine.stuck().await.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
         stuck.extend(found.0);
@@ -207,7 +210,8 @@ async fn rerun(
     x: &Exchange<'_>,
     request: Request<'_, RerunWorkflow>,
 ) -> Result<Json<StartedWorkflow, 202>, Fault> {
-    let ([_, id], query) = (request.path()?, request.query());
+    let [_, id] = request.path()?;
+    let query = request.query();
     let parsed = request.json().await?;
     let rerun = Rerun {
         of: id.into_owned(),
@@ -225,7 +229,8 @@ async fn terminate(
     x: &Exchange<'_>,
     request: Request<'_, TerminateWorkflow>,
 ) -> Result<Empty<202>, Fault> {
-    let ([_, id], query) = (request.path()?, request.query());
+    let [_, id] = request.path()?;
+    let query = request.query();
     let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let terminating = workflows.terminate(&id, None, !is_true(&query.non_recursive));
     counted(x.host, &codes::WORKFLOW_TERMINATE, terminating).await?;
@@ -233,7 +238,8 @@ async fn terminate(
 }
 
 async fn pause(x: &Exchange<'_>, request: Request<'_, PauseWorkflow>) -> Result<Empty<202>, Fault> {
-    let ([_, id], query) = (request.path()?, request.query());
+    let [_, id] = request.path()?;
+    let query = request.query();
     let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let pausing = workflows.set_suspended(&id, true, is_true(&query.recursive));
     counted(x.host, &codes::WORKFLOW_PAUSE, pausing).await?;
@@ -244,7 +250,8 @@ async fn resume(
     x: &Exchange<'_>,
     request: Request<'_, ResumeWorkflow>,
 ) -> Result<Empty<202>, Fault> {
-    let ([_, id], query) = (request.path()?, request.query());
+    let [_, id] = request.path()?;
+    let query = request.query();
     let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let resuming = workflows.set_suspended(&id, false, is_true(&query.recursive));
     counted(x.host, &codes::WORKFLOW_RESUME, resuming).await?;
@@ -252,7 +259,8 @@ async fn resume(
 }
 
 async fn purge(x: &Exchange<'_>, request: Request<'_, PurgeWorkflow>) -> Result<Empty<202>, Fault> {
-    let ([_, id], query) = (request.path()?, request.query());
+    let [_, id] = request.path()?;
+    let query = request.query();
     let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
     let purging = workflows.purge(&id, !is_true(&query.non_recursive), is_true(&query.force));
     counted(x.host, &codes::WORKFLOW_PURGE, purging).await?;
@@ -264,7 +272,8 @@ async fn raise(
     request: Request<'_, RaiseEventWorkflow>,
 ) -> Result<Empty<202>, Fault> {
     const BETWEEN: &str = "/raiseEvent/";
-    let ([_, id, event], query) = (request.path()?, request.query());
+    let [_, id, event] = request.path()?;
+    let query = request.query();
     // The decoded path is what counts. For `OTHER_POSTS`, all of it is in `id`.
     let path = if event.is_empty() { id } else { format!("{id}{BETWEEN}{event}").into() };
     let Some((id, event)) = path.split_once(BETWEEN).filter(|(_, name)| !name.is_empty()) else {

@@ -164,7 +164,8 @@ pub(super) fn below(
     parent: TraceContext,
     state: Option<String>,
 ) -> pb::TraceContext {
-    let (own, span_id) = (parent.child(world), format!("{:016x}", parent.span_id));
+    let own = parent.child(world);
+    let span_id = format!("{:016x}", parent.span_id);
     pb::TraceContext { trace_parent: own.to_string(), span_id, trace_state: state }
 }
 
@@ -187,7 +188,8 @@ impl Observer for Telemetry {
     }
 
     fn turn_ended(&self, instance: &Instance, bytes: usize, events: &[pb::HistoryEvent]) {
-        let (workflow, limit) = (&instance.name, self.body_bytes_max);
+        let workflow = &instance.name;
+        let limit = self.body_bytes_max;
         metrics::workflow_payload(&self.metrics, workflow, bytes, limit);
         let turn =
             Observation::new(EdgeKind::Workflow, ("", workflow), Duration::ZERO, Outcome::Ok);

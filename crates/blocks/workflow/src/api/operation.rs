@@ -89,9 +89,12 @@ async fn start_instance(
     (mut start, raised): (Start, Option<EventRaisedEvent>),
     receipt: &OnceLock<Receipt>,
 ) -> Result<String, Fault> {
-    let (began, trace) = (host.world.mono(), start_trace(host, request, start.trace.as_ref()));
+    let began = host.world.mono();
+    let trace = start_trace(host, request, start.trace.as_ref());
     start.trace = Some(below(&*host.world, trace.context, trace.state_text().map(str::to_owned)));
-    let (name, version, id) = (start.name.clone(), start.version.clone(), start.id.clone());
+    let name = start.name.clone();
+    let version = start.version.clone();
+    let id = start.id.clone();
     let receipt = receipt.get().cloned();
     let started = match raised {
         None => counted(host, &codes::WORKFLOW_START, workflows.start_with(start, receipt)).await,

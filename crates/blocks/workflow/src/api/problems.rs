@@ -64,14 +64,17 @@ pub(crate) async fn problems(
     running: &BTreeSet<String>,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
     let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
-    let (snapshot, now_us, mut problems) = (&*snapshot, workflows.0.now_us(), Vec::new());
+    let snapshot = &*snapshot;
+    let now_us = workflows.0.now_us();
+    let mut problems = Vec::new();
     let mut active = stored_apps(snapshot, &MARKS, |key| key.0).await?;
     active.extend(stored_apps(snapshot, &TIMERS, |key| key.0).await?);
     active.retain(|app| apps.contains(owner_of(app)));
     for app in &active {
         let has_workers = !workflows.0.members(app).await?.is_empty();
         let runs = running.contains(owner_of(app));
-        let (search, app) = (Search { snapshot, app, now_us, has_workers, runs }, owner_of(app));
+        let search = Search { snapshot, app, now_us, has_workers, runs };
+        let app = owner_of(app);
         let slots = try_join_all((0..SLOTS).map(|slot| search.slot(slot))).await?;
         if has_workers && slots.iter().any(|(_, is_complete)| !is_complete) {
             let what = "not all workflow instances were checked";
@@ -88,7 +91,8 @@ pub(crate) async fn problems(
 
 /// The problem of an app whose workers in this process have no room left.
 pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
-    let (app, why) = (&workflows.0.app, Obstacle::Blocked(workflows.0.workers.blocked_by()?));
+    let app = &workflows.0.app;
+    let why = Obstacle::Blocked(workflows.0.workers.blocked_by()?);
     let problem =
         ListedProblem::new(Severity::Error, "workers-blocked", app, "no activity can start");
     Some(problem.cause(why.to_string()).next(command_line("workflow list", &[], Some(app))))
@@ -96,7 +100,8 @@ pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
 
 /// The instances whose code has not ended a turn that this process has given to a worker long ago.
 pub(crate) fn hanging_turns(workflows: &Workflows) -> Vec<ListedProblem> {
-    let (app, now) = (&workflows.0.app, workflows.0.world().wall());
+    let app = &workflows.0.app;
+    let now = workflows.0.world().wall();
     most_urgent(workflows.0.turns.select(|(id, since)| {
         (since.plus(HANGS_AFTER) <= now).then(|| {
             let what = format!("the code of the workflow {id} has run for over five minutes");
@@ -156,7 +161,8 @@ impl Search<'_> {
         if instance.has_ended() || instance.is_suspended {
             return Ok(None);
         }
-        let (is_request, app) = (request.is_some(), owner_of(self.app));
+        let is_request = request.is_some();
+        let app = owner_of(self.app);
         let subject = match &request {
             Some((caller, _)) => format!("the workflow {} of {}", caller.instance, caller.app),
             None => format!("the workflow {id} ({})", instance.name),
@@ -321,7 +327,9 @@ fn is_failure(event: &HistoryEvent) -> bool {
 /// The instances of `app` that have work for its workers, or work in flight. A suspended one counts only while an activity runs.
 pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, StoreFault> {
     let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
-    let (snapshot, now_us, mut instances) = (&*snapshot, workflows.0.now_us(), BTreeSet::new());
+    let snapshot = &*snapshot;
+    let now_us = workflows.0.now_us();
+    let mut instances = BTreeSet::new();
     for slot in 0..SLOTS {
         let marked = marked(snapshot, app, slot, OF_SLOT_MAX).await?;
         let inspected = marked.iter().take(INSPECTED_MAX);
@@ -352,7 +360,8 @@ async fn waits_for_other_apps(
     app: &str,
     id: &str,
 ) -> Result<bool, StoreFault> {
-    let (keys, waits) = (Keys::new(app, id), |it: Instance| it.needs_owner() && !it.needs_worker());
+    let keys = Keys::new(app, id);
+    let waits = |it: Instance| it.needs_owner() && !it.needs_worker();
     Ok(current_record(snapshot, &keys).await?.is_some_and(waits)
         && Scan::new(snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?.is_none())
 }

@@ -56,7 +56,8 @@ struct History {
 
 /// The target app of a request, if it names one.
 fn target(router: Option<&pb::TaskRouter>) -> Option<String> {
-    let (app, namespace) = (router?.target_app_id.clone()?, router?.target_app_namespace());
+    let app = router?.target_app_id.clone()?;
+    let namespace = router?.target_app_namespace();
     Some(if app.is_empty() || namespace.is_empty() { app } else { format!("{namespace}/{app}") })
 }
 
@@ -75,7 +76,8 @@ async fn start(
 ) -> Answer<pb::CreateInstanceResponse> {
     // A repeated request has another span.
     let trace = request.get_mut().parent_trace_context.take();
-    let (key, request) = (RequestKey::of_grpc(&x, &request)?, request.into_inner());
+    let key = RequestKey::of_grpc(&x, &request)?;
+    let request = request.into_inner();
     let workflows = find_for(&x, target(request.router.as_ref()).as_deref())?;
     let start = Start {
         id: request.instance_id,
@@ -218,7 +220,8 @@ async fn purge(
                 let states = filter.runtime_status().collect();
                 let from_us = filter.created_time_from.as_ref().map(micros);
                 let to_us = filter.created_time_to.as_ref().map(micros);
-                let (purge, mut all) = (Purge { from_us, to_us, states }, (0, true));
+                let purge = Purge { from_us, to_us, states };
+                let mut all = (0, true);
                 for engine in workflows.engines_in_use() {
                     let (count, is_complete) = engine.purge_all(purge.clone()).await?;
                     all = (all.0 + count, all.1 && is_complete);
@@ -292,7 +295,8 @@ async fn activity_done(
     if let Some(failure) = take_too_large(&x, &mut response.result) {
         response.failure_details = Some(failure);
     }
-    let (instance, task) = (response.instance_id.clone(), response.task_id);
+    let instance = response.instance_id.clone();
+    let task = response.task_id;
     if !find(&x.host, None)?.activity_done(response) {
         return Err(unexpected(format_args!("{instance:.200}/{task}")));
     }

@@ -32,7 +32,8 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
         }
         let router = event.router.filter(|_| number.is_some() && took_ms.is_none());
         let app_id = router.and_then(|router| router.target_app_id);
-        let (at, event) = (rfc3339(Wall(at_us / 1_000)), kind.to_owned());
+        let at = rfc3339(Wall(at_us / 1_000));
+        let event = kind.to_owned();
         out.push(WorkflowEvent { at, event, number, name, app_id, took_ms, data, error });
     }
     out

@@ -329,7 +329,8 @@ impl<'a> Edit<'a> {
         if step.outcome.is_some_and(|at| at < self.plan.cut) && !is_chosen {
             return;
         }
-        let (past, record) = (&self.stored.past, &self.stored.record);
+        let past = &self.stored.past;
+        let record = &self.stored.record;
         let stopped_us = match past.events[..past.stored].get(self.plan.cut) {
             Some(turn) if is_turn_start(turn) => time_of(turn),
             _ => record.halted_us().unwrap_or(self.now_us),

@@ -66,13 +66,15 @@ impl Runner {
         if record.activities.is_empty() {
             return HashSet::new();
         }
-        let (hub, id) = (&self.hub, &self.keys.instance);
+        let hub = &self.hub;
+        let id = &self.keys.instance;
         let new = self.inbox.events.iter().chain(&self.results).filter(|new| new.run == record.run);
         let finished = new.filter_map(|new| activity_of(&new.event));
         let is_known =
             |number: &i32| pending.contains(number) && !Bug::RepeatFinishedActivity.is_planted();
         let mut taken: HashSet<i32> = finished.filter(is_known).collect();
-        let (session, running) = (hub.session(), hub.activities.in_flight(id, &record.run));
+        let session = hub.session();
+        let running = hub.activities.in_flight(id, &record.run);
         for claim in &mut record.claims {
             claim.activities.retain(|number| pending.contains(number));
             let mut lost = Vec::new();
@@ -168,7 +170,9 @@ impl Runner {
     /// Hands claimed activities to workers. Each is given by the index of its event in the history.
     pub(super) fn dispatch(&self, started: Vec<(usize, Ticket)>) -> Result<(), StoreFault> {
         let Some(loaded) = &self.loaded else { return Ok(()) };
-        let (app, id, record) = (&self.keys.app, &self.keys.instance, &loaded.record);
+        let app = &self.keys.app;
+        let id = &self.keys.instance;
+        let record = &loaded.record;
         let past = loaded.events.as_ref().map_or(&[][..], |events| &events.past);
         for (at, ticket) in started {
             let Some(event) = past.get(at).map(decoded).transpose()? else { continue };

@@ -105,7 +105,8 @@ impl Runner {
             return self.tidy().await;
         };
         if Box::pin(self.links_running_workflows(record)).await? {
-            let (mut record, waited) = (record.clone(), now_us.saturating_sub(record.ended_us));
+            let waited = now_us.saturating_sub(record.ended_us);
+            let mut record = record.clone();
             let due_us = now_us + waited.clamp(PURGE_DELAY_US.0, PURGE_DELAY_US.1);
             let timer = PendingTimer { number: PURGE_TIMER, due_us };
             let due = std::mem::replace(&mut record.timers, vec![timer]).into_iter();
@@ -127,7 +128,8 @@ impl Runner {
         if record.parent.is_none() || !record.has_children {
             return Ok(false);
         }
-        let (workflows, root) = (Workflows(Arc::clone(&self.hub)), (&*self.keys.instance, record));
+        let workflows = Workflows(Arc::clone(&self.hub));
+        let root = (&*self.keys.instance, record);
         let has_ended = |_, found: Instance| ready(Ok(found.has_ended()));
         match workflows.visit_descendants(root, Action::Terminate, has_ended).await {
             Err(WorkflowError::Store(fault)) => Err(fault),

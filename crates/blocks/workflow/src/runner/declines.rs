@@ -65,7 +65,8 @@ impl Runner {
     pub(super) async fn decline_activity(&mut self) -> Result<Option<Next>, StoreFault> {
         let unknown = self.results.iter().position(|result| result.is_unknown);
         let (Some(at), Some(record)) = (unknown, self.record()) else { return Ok(None) };
-        let (mut record, result) = (record.clone(), &self.results[at]);
+        let mut record = record.clone();
+        let result = &self.results[at];
         let number = activity_of(&result.event).unwrap_or_default();
         let is_awaited = result.run == record.run && record.activities.contains(&number);
         let mut offer = record.withdraw(number).unwrap_or(Offer { number, ..Offer::default() });

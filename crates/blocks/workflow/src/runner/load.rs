@@ -159,7 +159,8 @@ impl Inbox {
             return Ok(());
         }
         let Message { run, first_run, origin, ancestry, sender, heritage, .. } = message;
-        let (row, rest) = (Some(stored_key), NewEvent::default());
+        let row = Some(stored_key);
+        let rest = NewEvent::default();
         let new = NewEvent {
             event,
             run,
@@ -209,7 +210,8 @@ impl Runner {
             self.invalidate();
             if let Some(value) = record {
                 let record = INSTANCES.decode(value.bytes)?;
-                let (indexed, is_needed) = (Some(record.indexed()), record.needs_owner());
+                let indexed = Some(record.indexed());
+                let is_needed = record.needs_owner();
                 self.revision = value.revision;
                 self.loaded = Some(Loaded { record, indexed, is_needed, events: None });
             }
@@ -226,7 +228,8 @@ impl Runner {
     }
 
     async fn read_inbox(&mut self, snapshot: &dyn Snapshot) -> Result<(), StoreFault> {
-        let (inbox, pair) = (&mut self.inbox, self.keys.pair());
+        let inbox = &mut self.inbox;
+        let pair = self.keys.pair();
         let rows = INBOX_MAX.rows.saturating_sub(inbox.events.len());
         let room = Limit { rows, bytes: INBOX_MAX.bytes.saturating_sub(inbox.bytes()) };
         let mut next =

@@ -47,12 +47,16 @@ impl Runner {
         if !self.results.is_empty() {
             return self.answer(request).await;
         }
-        let (mut commit, deletion) = (request.commit(), self.deletion(&request));
+        let mut commit = request.commit();
+        let deletion = self.deletion(&request);
         let Request { row, mut message, event, .. } = request;
         self.requested_lane = message.lane();
-        let (hub, id) = (std::sync::Arc::clone(&self.hub), self.keys.instance.clone());
-        let (caller, number) = (message.requested_by.clone().unwrap_or_default(), event.event_id);
-        let (slot, session) = (hub.slot(self.keys.slot), hub.session());
+        let hub = std::sync::Arc::clone(&self.hub);
+        let id = self.keys.instance.clone();
+        let caller = message.requested_by.clone().unwrap_or_default();
+        let number = event.event_id;
+        let slot = hub.slot(self.keys.slot);
+        let session = hub.session();
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
         let is_claimed = self.is_claimed(&message, is_running);
         let Some(EventType::TaskScheduled(task)) =
@@ -67,7 +71,8 @@ impl Runner {
         let offer = message.offer.as_ref();
         let may_run = slot.is_some() || offer.is_some_and(|it| hub.takes(it));
         let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
-        let (mut ticket, mut overflows) = (None, false);
+        let mut ticket = None;
+        let mut overflows = false;
         if may_run && !is_running && (!is_declined || self.retries || !self.tickets.is_empty()) {
             if !self.is_wanted(&caller, number).await? {
                 return self.commit(deletion).await.map(|_| Next::Again);

@@ -192,7 +192,8 @@ impl Runner {
         commit: &mut Commit,
     ) -> Result<(), StoreFault> {
         let Some(loaded) = &mut self.loaded else { return Ok(()) };
-        let (keys, run) = (&self.keys, &loaded.record.run);
+        let keys = &self.keys;
+        let run = &loaded.record.run;
         let new = last_events.iter().filter_map(|event| family::requested_by(keys, run, event));
         commit.writes.extend(new.map(|(origin, child)| put(origin.key(), &child)));
         if let (true, Some(events)) = (loaded.record.has_children, &loaded.events) {
@@ -277,7 +278,8 @@ impl Runner {
         commit: &mut Commit,
         keeps_mark: bool,
     ) -> (BTreeMap<u32, Arc<Slot>>, Vec<String>) {
-        let (keys, mut writes) = (&self.keys, Vec::new());
+        let keys = &self.keys;
+        let mut writes = Vec::new();
         if let (Some(record), Some(loaded)) = (&commit.record, &self.loaded) {
             if let Some(Unstored { cleanup, row }) =
                 self.creating.iter().flat_map(|it| it.unstored.clone()).next()
@@ -355,7 +357,8 @@ impl Runner {
                 return Err(TransactError::Refused(Outdated::Fenced(Arc::clone(slot))));
             }
         }
-        let (unmarks, mut has_unread) = (self.inbox.is_marked && !keeps_mark, false);
+        let unmarks = self.inbox.is_marked && !keeps_mark;
+        let mut has_unread = false;
         if unmarks || commit.has_read_inbox {
             let unread = INBOX.range_after(&self.keys.pair(), self.inbox.seen);
             has_unread = !tx.scan(&unread, 1, Direction::Forward).await?.entries.is_empty();

@@ -121,7 +121,8 @@ impl Runner {
         let is_over = |known: &Instance| {
             known.has_ended() && (known.claims.is_empty() || !Bug::RefuseIdAfterEnd.is_planted())
         };
-        let (exists, is_free) = (self.loaded.is_some(), self.record().is_none_or(is_over));
+        let exists = self.loaded.is_some();
+        let is_free = self.record().is_none_or(is_over);
         // Another app may replace only an instance that it could have started.
         let replaced = self.record().filter(|_| is_free).map(|known| known.name.clone());
         if let Some(start) = self.inbox.starts.pop_front() {
@@ -202,10 +203,8 @@ impl Runner {
         cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
         let unstored = Some(Unstored { cleanup, row });
         self.creating = Some(Creating { client, unstored });
-        let (indexed, events) = (
-            known.and_then(|it| it.indexed),
-            Events::beginning_with([event].into_iter().chain(raised).collect()),
-        );
+        let indexed = known.and_then(|it| it.indexed);
+        let events = Events::beginning_with([event].into_iter().chain(raised).collect());
         self.loaded = Some(Loaded { record, indexed, is_needed: false, events: Some(events) });
     }
 

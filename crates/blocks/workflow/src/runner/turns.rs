@@ -67,7 +67,8 @@ impl Runner {
         // A first ticket before the history is read, so that a queued instance reads none.
         let sent = self.tickets.iter().position(|ticket| ticket.class.kind == Kind::Turn);
         let sent = sent.map(|at| self.tickets.swap_remove(at));
-        let (is_served, known) = (sent.is_some(), self.bytes());
+        let is_served = sent.is_some();
+        let known = self.bytes();
         let class = |bytes| Class::new(Kind::Turn, &name, bytes);
         let ticket = sent.filter(|ticket| ticket.class.name == name);
         let Some(mut ticket) = ticket.or_else(|| self.ticket(class(known), known, false)) else {
@@ -126,7 +127,8 @@ impl Runner {
     /// even if there was no worker.
     fn input(&self) -> Option<Input> {
         let loaded = self.loaded.as_ref()?;
-        let (mut record, now_us) = (loaded.record.clone(), self.hub.now_us());
+        let mut record = loaded.record.clone();
+        let now_us = self.hub.now_us();
         let time = |event: &HistoryEvent| event.timestamp.as_ref().map_or(0, micros).min(now_us);
         let mut events = vec![turn_started(now_us)];
         events.extend(loaded.events.as_ref()?.start.iter().cloned());
@@ -267,7 +269,8 @@ impl Runner {
         let mut creation = self.creating.is_some().then(|| world.sleep(CREATE_DELAY));
         let may_have_changed = !record.is_new && !hub.workers.is_connected(record.worker);
         let mut silence = may_have_changed.then(|| world.sleep(SILENCE_MAX));
-        let (mut is_held, mut tickets) = (true, None);
+        let mut is_held = true;
+        let mut tickets = None;
         loop {
             if tickets.is_none() && !self.tickets.is_empty() {
                 tickets = Some(world.sleep(TICKET_TIMEOUT));

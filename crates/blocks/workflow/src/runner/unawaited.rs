@@ -135,7 +135,8 @@ impl Runner {
         }
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         for report in reports {
-            let (run, number) = (report.run.clone(), Some(report.number));
+            let run = report.run.clone();
+            let number = Some(report.number);
             let (app, instance) = self.keys.pair();
             let request =
                 Caller { app, instance, run: report.run.clone() }.request_id(report.number);

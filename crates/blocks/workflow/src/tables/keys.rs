@@ -21,7 +21,8 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn new(app: &str, instance: &str) -> Self {
-        let (app, instance) = (app.to_owned(), instance.to_owned());
+        let app = app.to_owned();
+        let instance = instance.to_owned();
         let record = INSTANCES.key(&(app.clone(), instance.clone()));
         Self { slot: slot_of(&instance), record, app, instance }
     }
@@ -62,7 +63,8 @@ impl Keys {
 
     /// The writes that add the instance to the indexes, move it there, or remove it.
     pub(crate) fn index_writes(&self, before: Option<Indexed>, now: Option<Indexed>) -> Vec<Write> {
-        let (before, now) = (before.as_ref(), now.as_ref());
+        let before = before.as_ref();
+        let now = now.as_ref();
         let none = Terms::default();
         let [old, new] = [before, now].map(|indexed| indexed.map_or(&none, |it| &it.terms));
         let mut writes = old.writes_to(new, self);

@@ -54,7 +54,8 @@ async fn denied_calls_fail_and_never_run_even_if_they_were_sent_before_the_app_f
 #[tokio::test(start_paused = true)]
 async fn each_request_needs_its_own_operation() {
     let setup = Setup::new();
-    let (pay, theirs) = (setup.app("pay"), setup.app("shop").for_app(Some("pay")).unwrap());
+    let pay = setup.app("pay");
+    let theirs = setup.app("shop").for_app(Some("pay")).unwrap();
     setup.scripted(&pay);
     for allowed in OPERATIONS {
         pay.set_access_policies(&policy("refund", &[allowed])).await;
@@ -98,7 +99,8 @@ async fn each_request_needs_its_own_operation() {
 #[tokio::test(start_paused = true)]
 async fn a_child_is_not_reached_through_its_parent_or_by_a_workflows_event() {
     let setup = Setup::new();
-    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    let shop = setup.app("shop");
+    let pay = setup.app("pay");
     pay.set_access_policies(&policy("*", &["schedule"])).await;
     setup.scripted(&shop);
     setup.scripted(&pay);
@@ -129,7 +131,8 @@ async fn a_policy_holds_while_its_app_is_down_and_ends_with_its_last_process() {
         pay.set_access_policies(policies).await;
         pay
     };
-    let (closed, open) = (policy("*", &["get"]), policy("*", &["schedule"]));
+    let closed = policy("*", &["get"]);
+    let open = policy("*", &["schedule"]);
     let first = process(&closed).await;
     first.close().await;
     setup.pass(86_400).await;
@@ -164,7 +167,8 @@ async fn a_policy_holds_while_its_app_is_down_and_ends_with_its_last_process() {
 #[tokio::test(start_paused = true)]
 async fn another_app_replaces_only_an_instance_that_it_could_have_started() {
     let setup = Setup::new();
-    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    let shop = setup.app("shop");
+    let pay = setup.app("pay");
     pay.set_access_policies(&policy("refund", &["schedule"])).await;
     setup.scripted(&shop);
     setup.scripted(&pay);

@@ -39,7 +39,8 @@ async fn next_activity(
                 workflows.turn_done(super::fake_worker::turn(&mut known, request, String::new()));
             }
             Work::Activity(request) => {
-                let (instance_id, task_id) = (id.to_owned(), request.task_id);
+                let instance_id = id.to_owned();
+                let task_id = request.task_id;
                 return pb::ActivityResponse {
                     instance_id,
                     task_id,
@@ -131,7 +132,8 @@ async fn an_activity_that_has_timed_out_keeps_its_place_until_its_worker_is_free
 
 /// Connects a worker that runs turns, and hangs in the only activity that it has room for.
 fn connect_hanging(setup: &Setup, workflows: &Workflows) {
-    let (workflows, mut items) = (workflows.clone(), workflows.connect(&[], [128, 1]));
+    let mut items = workflows.connect(&[], [128, 1]);
+    let workflows = workflows.clone();
     let working = async move {
         loop {
             next_activity(&workflows, &mut items, "").await;
@@ -169,7 +171,8 @@ async fn activities_for_another_app_leave_a_full_process_too() {
     let setup = Setup::new();
     let [shop, full, idle] = ["shop", "pay", "pay"].map(|app| setup.app(app));
     connect_hanging(&setup, &full);
-    let (_, ran) = (setup.scripted(&shop), setup.scripted(&idle));
+    drop(setup.scripted(&shop));
+    let ran = setup.scripted(&idle);
     setup.pass(10).await;
     for id in 0..20 {
         shop.start(start(&id.to_string(), "order", "activity:pay:charge")).await.unwrap();
@@ -291,7 +294,8 @@ async fn an_activity_that_keeps_crashing_its_worker_is_counted_and_listed_as_stu
 #[tokio::test(start_paused = true)]
 async fn a_draining_worker_keeps_its_activity_while_it_is_connected_but_not_for_ever() {
     for closes_after in [20, 1_000] {
-        let (setup, connection) = (Setup::new(), std::sync::Arc::new(()));
+        let setup = Setup::new();
+        let connection = std::sync::Arc::new(());
         let workflows = setup.without_worker(i64::MAX);
         workflows.start(start("a", "sequence", "1")).await.unwrap();
         let open = std::sync::Arc::downgrade(&connection);

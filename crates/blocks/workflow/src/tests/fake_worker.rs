@@ -62,7 +62,8 @@ impl Replay {
 
     /// The result of an activity.
     pub(super) fn activity(&mut self, id: i32, input: &str) -> Option<String> {
-        let (name, input) = ("add".to_owned(), Some(input.to_owned()));
+        let name = "add".to_owned();
+        let input = Some(input.to_owned());
         let task = pb::ScheduleTaskAction { name, input, ..pb::ScheduleTaskAction::default() };
         self.schedule(id, Action::ScheduleTask(task));
         self.found(|event| match event {
@@ -84,7 +85,8 @@ impl Replay {
     }
 
     pub(super) fn child(&mut self, id: i32, name: &str, input: &str) -> Option<String> {
-        let (name, input) = (name.to_owned(), Some(input.to_owned()));
+        let name = name.to_owned();
+        let input = Some(input.to_owned());
         let instance_id = if name == "attempt" { name.clone() } else { String::new() };
         let child =
             pb::CreateChildWorkflowAction { instance_id, name, input, ..Default::default() };
@@ -177,7 +179,9 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
 pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, log: &Arc<ActivityLog>) {
     let capabilities = [pb::WorkerCapability::StatefulHistory as i32];
     let mut items = workflows.connect(&capabilities, crate::WORKER_CONCURRENCY);
-    let (workflows, log, clock) = (workflows.clone(), Arc::clone(log), Arc::clone(world));
+    let workflows = workflows.clone();
+    let log = Arc::clone(log);
+    let clock = Arc::clone(world);
     let working = async move {
         let mut known: HashMap<String, Vec<Bytes>> = HashMap::new();
         while let Some(item) = items.next().await {

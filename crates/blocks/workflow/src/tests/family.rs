@@ -55,7 +55,9 @@ async fn instances_are_listed_by_time_page_by_page() {
         (Order::Newest, running, "ce|a|"),
         (Order::Oldest, running, "ae|c|"),
     ] {
-        let (mut pages, mut after, mut has_more) = (String::new(), None::<String>, true);
+        let mut pages = String::new();
+        let mut after = None::<String>;
+        let mut has_more = true;
         while has_more {
             let page;
             (page, has_more) = workflows.list((order, after.as_deref()), 2, status).await.unwrap();

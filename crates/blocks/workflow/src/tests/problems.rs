@@ -73,7 +73,8 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
 #[tokio::test(start_paused = true)]
 async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
     let setup = Setup::new();
-    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    let shop = setup.app("shop");
+    let pay = setup.app("pay");
     setup.scripted(&shop);
     let running = ["shop", "pay"].map(str::to_owned).into();
     let after = async |seconds| {
@@ -147,7 +148,8 @@ fn fan_out(event: pb::HistoryEvent) -> Vec<(i32, Action)> {
         EventType::ExecutionStarted(_) => (0..BRANCHES).map(pay).collect(),
         EventType::TimerFired(timer) => vec![pay(timer.timer_id + BRANCHES)],
         EventType::TaskFailed(failed) => {
-            let (id, mut fire_at) = (failed.task_scheduled_id + BRANCHES, event.timestamp.unwrap());
+            let id = failed.task_scheduled_id + BRANCHES;
+            let mut fire_at = event.timestamp.unwrap();
             fire_at.seconds += 20 + i64::from(id % BRANCHES);
             let origin = Some(Origin::ActivityRetry(Default::default()));
             vec![(
@@ -170,8 +172,8 @@ fn with_failures(
     fails: Arc<AtomicBool>,
 ) -> Workflows {
     let workflows = setup.without_worker(i64::MAX);
-    let (mut items, worker) =
-        (workflows.connect(&[], crate::WORKER_CONCURRENCY), workflows.clone());
+    let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
+    let worker = workflows.clone();
     let working = async move {
         while let Some(item) = items.next().await {
             let completion_token = item.completion_token;
@@ -226,7 +228,8 @@ async fn an_activity_that_fails_in_each_run_is_a_problem_until_it_succeeds() {
         }
         _ => Vec::new(),
     };
-    let (setup, fails) = (Setup::new(), Arc::new(AtomicBool::new(true)));
+    let setup = Setup::new();
+    let fails = Arc::new(AtomicBool::new(true));
     let workflows = with_failures(&setup, monitor, Arc::clone(&fails));
     let after = async |seconds| {
         setup.pass(seconds).await;

@@ -7,7 +7,8 @@ use outrigger_proto::workflows::history_event::EventType;
 #[tokio::test(start_paused = true)]
 async fn results_name_their_apps() {
     let setup = Setup::new();
-    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    let shop = setup.app("shop");
+    let pay = setup.app("pay");
     setup.scripted(&shop);
     setup.scripted(&pay);
     shop.start(start("a", "order", "activity::x activity:pay:y child:pay:z:")).await.unwrap();
@@ -22,7 +23,8 @@ async fn results_name_their_apps() {
 #[tokio::test(start_paused = true)]
 async fn history_is_passed_on_to_other_apps_and_to_the_next_run() {
     let setup = Setup::new();
-    let (shop, pay) = (setup.app("shop"), setup.app("pay"));
+    let shop = setup.app("shop");
+    let pay = setup.app("pay");
     let ran = setup.scripted(&shop);
     setup.scripted(&pay);
     shop.start(start("a", "order", "child:pay:refund:again:again:again:activity:shop:x"))

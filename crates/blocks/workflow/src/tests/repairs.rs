@@ -155,7 +155,8 @@ async fn after_a_compensation_an_operator_has_to_choose() {
     shop.raise("paid", "yes").await;
     shop.setup.pass(10).await;
     shop.code.fix();
-    let (failed, next) = ("step 1 (bad)".to_owned(), "step 2 (refund)".to_owned());
+    let failed = "step 1 (bad)".to_owned();
+    let next = "step 2 (refund)".to_owned();
     assert_eq!(shop.retry("a").await, Err(RetryError::Handled { failed, next }));
     assert_eq!(shop.retry_from(9).await, Err(RetryError::NoStep(9)));
     shop.retry_from(0).await.unwrap();

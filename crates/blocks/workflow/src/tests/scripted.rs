@@ -26,8 +26,10 @@ impl Setup {
     }
 
     pub(super) fn scripted(&self, workflows: &Workflows) -> Ran {
-        let (mut items, ran) = (workflows.connect(&[], crate::WORKER_CONCURRENCY), Ran::default());
-        let (workflows, log) = (workflows.clone(), Arc::clone(&ran));
+        let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
+        let ran = Ran::default();
+        let workflows = workflows.clone();
+        let log = Arc::clone(&ran);
         let working = async move {
             while let Some(item) = items.next().await {
                 let completion_token = item.completion_token;
@@ -63,7 +65,8 @@ pub(super) fn decoded(events: Vec<bytes::Bytes>) -> Vec<HistoryEvent> {
 
 /// The script of a history, and the results of its steps so far.
 fn replay(events: &[HistoryEvent]) -> (&str, Vec<String>) {
-    let (mut script, mut results) = ("", Vec::new());
+    let mut script = "";
+    let mut results = Vec::new();
     let error = |details: &Option<pb::TaskFailureDetails>| details.clone().unwrap().error_type;
     for event in events {
         match event.event_type.as_ref().unwrap() {
@@ -100,7 +103,8 @@ fn next_action(
     id: i32,
 ) -> Vec<pb::WorkflowAction> {
     let end = |status: OrchestrationStatus, result| {
-        let (workflow_status, result) = (status.into(), Some(result));
+        let workflow_status = status.into();
+        let result = Some(result);
         Action::CompleteWorkflow(pb::CompleteWorkflowAction {
             workflow_status,
             result,
@@ -134,7 +138,8 @@ fn next_action(
             )
         }
         ["child", app, name, script] => {
-            let (name, input) = (name.to_owned(), Some(script.replace('+', " ")));
+            let name = name.to_owned();
+            let input = Some(script.replace('+', " "));
             let child = pb::CreateChildWorkflowAction {
                 name,
                 input,

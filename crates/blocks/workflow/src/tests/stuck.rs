@@ -176,7 +176,8 @@ async fn mismatched_and_stale_responses_are_ignored() {
     let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     let token = items.next().await.unwrap().completion_token;
     let response = |id: &str, token: &str| {
-        let (instance_id, completion_token) = (id.to_owned(), token.to_owned());
+        let instance_id = id.to_owned();
+        let completion_token = token.to_owned();
         workflows.turn_done(pb::WorkflowResponse {
             instance_id,
             completion_token,

@@ -19,7 +19,8 @@ enum Lacks {
 /// A process with a worker of the old version. It knows no activity, and fails those that it is given.
 fn old(setup: &Setup, lacks: Lacks) -> Workflows {
     let process = setup.without_worker(i64::MAX);
-    let (workflows, mut items) = (process.clone(), process.connect(&[], WORKER_CONCURRENCY));
+    let workflows = process.clone();
+    let mut items = process.connect(&[], WORKER_CONCURRENCY);
     let unknown = |name| Some(failure("NotRegistered", format!("there is no {name}")));
     let working = async move {
         while let Some(item) = items.next().await {
@@ -96,8 +97,10 @@ async fn work_goes_to_the_process_that_has_its_code_and_runs_once() {
 #[tokio::test(start_paused = true)]
 async fn a_version_on_standby_runs_what_no_other_has_the_code_for() {
     for lacks in [Lacks::Version, Lacks::Workflow, Lacks::Activity] {
-        let (setup, standby) = (Setup::new(), tokio::sync::watch::Sender::new(true));
-        let (regular, held_back) = (old(&setup, lacks), setup.without_worker(i64::MAX));
+        let setup = Setup::new();
+        let standby = tokio::sync::watch::Sender::new(true);
+        let regular = old(&setup, lacks);
+        let held_back = setup.without_worker(i64::MAX);
         setup.pass(1).await;
         held_back.0.ownership.slots.follow_standby(standby.subscribe());
         setup.add_worker(&held_back);
@@ -147,7 +150,8 @@ async fn what_no_process_knows_fails_also_if_one_leaves_without_having_tried() {
 #[tokio::test(start_paused = true)]
 async fn an_activity_of_another_app_goes_to_the_process_that_knows_it() {
     let setup = Setup::new();
-    let (_old, caller) = ([Lacks::Activity; 2].map(|it| old(&setup, it)), setup.app("blog"));
+    let _old = [Lacks::Activity; 2].map(|it| old(&setup, it));
+    let caller = setup.app("blog");
     setup.scripted(&caller);
     setup.pass(10).await;
     caller.start(start("early", "order", "activity:shop:add")).await.unwrap();
@@ -182,7 +186,8 @@ async fn work_that_has_begun_waits_while_its_code_is_away() {
 #[tokio::test(start_paused = true)]
 async fn an_activity_of_another_app_that_has_begun_waits_while_its_code_is_away() {
     let setup = Setup::new();
-    let (canary, caller) = (setup.app("shop"), setup.app("blog"));
+    let canary = setup.app("shop");
+    let caller = setup.app("blog");
     setup.scripted(&caller);
     let mut items = canary.connect(&[], WORKER_CONCURRENCY);
     caller.start(start("a", "order", "activity:shop:add")).await.unwrap();

@@ -302,7 +302,8 @@ pub(crate) fn child_span(context: &TurnContext<'_>, trace: &pb::TraceContext) ->
     let mut parts: Vec<&str> = trace.trace_parent.split('-').collect();
     let id = (context.new_id)().replace('-', "");
     let [_, _, span, _] = parts[..] else { return trace.clone() };
-    let (span_id, trace_state) = (span.to_owned(), trace.trace_state.clone());
+    let span_id = span.to_owned();
+    let trace_state = trace.trace_state.clone();
     parts[2] = &id[..16];
     pb::TraceContext { trace_parent: parts.join("-"), span_id, trace_state }
 }

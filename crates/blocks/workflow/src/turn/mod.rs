@@ -85,7 +85,8 @@ impl PendingTimer {
 
     /// The event that reports that this timer has fired.
     pub(crate) fn fired(&self, now_us: u64) -> HistoryEvent {
-        let (fire_at, timer_id) = (Some(timestamp(self.due_us)), self.number.cast_signed());
+        let fire_at = Some(timestamp(self.due_us));
+        let timer_id = self.number.cast_signed();
         unnumbered_event(now_us, EventType::TimerFired(pb::TimerFiredEvent { fire_at, timer_id }))
     }
 }
@@ -243,7 +244,8 @@ pub(crate) fn failure(error_type: &str, error_message: String) -> TaskFailureDet
 
 impl Instance {
     fn version_in_force(&self) -> Option<pb::WorkflowVersion> {
-        let (patches, name) = (self.patches.clone(), self.code_version.clone());
+        let patches = self.patches.clone();
+        let name = self.code_version.clone();
         (name.is_some() || !patches.is_empty()).then_some(pb::WorkflowVersion { patches, name })
     }
 }

@@ -125,8 +125,8 @@ mod tests {
             pb::WorkflowAction { workflow_action_type, ..Default::default() }
         };
         let past: Vec<Bytes> = past.iter().map(|id| failed(id).encode_to_vec().into()).collect();
-        let (new, actions): (Vec<_>, Vec<_>) =
-            (new.iter().map(failed).collect(), retried.iter().map(timer).collect());
+        let new: Vec<_> = new.iter().map(failed).collect();
+        let actions: Vec<_> = retried.iter().map(timer).collect();
         let mut record = Instance::default();
         record.link_retries(&past, &new, &actions);
         record.execution_ids.iter().map(|(given, id)| format!("{given}={id}")).collect()

@@ -126,7 +126,8 @@ async fn the_next_server_is_queried_when_one_fails() {
     let failure = silent.client(quick()).addresses("shop").await.unwrap_err();
     assert!(failure.0.contains("timed out"), "{failure}");
     let second = DnsSettings { servers: vec![silent.address, good.address], ..calm() };
-    let (world, asking) = (SimWorld::new(1), silent.client(second));
+    let world = SimWorld::new(1);
+    let asking = silent.client(second);
     let began = world.mono();
     assert_eq!(asking.addresses("shop").await.unwrap().records.len(), 1);
     assert!(world.mono().since(began) < Duration::from_secs(5), "a look has no more");

@@ -55,14 +55,16 @@ pub(crate) fn name_bytes(name: &str) -> Vec<u8> {
 }
 
 fn record(owner: &[u8], kind: u16, ttl: u32, data: &[u8]) -> Vec<u8> {
-    let (kind, ttl) = (kind.to_be_bytes(), ttl.to_be_bytes());
+    let kind = kind.to_be_bytes();
+    let ttl = ttl.to_be_bytes();
     let length = (data.len() as u16).to_be_bytes();
     [owner, &kind, &[0, 1], &ttl, &length, data].concat()
 }
 
 impl Zone {
     fn answer(&self, question: &[u8], by_udp: bool) -> ((String, u16), Vec<u8>) {
-        let (mut at, mut labels) = (12, Vec::new());
+        let mut at = 12;
+        let mut labels = Vec::new();
         while question[at] != 0 {
             let end = at + 1 + usize::from(question[at]);
             labels.push(String::from_utf8(question[at + 1..end].to_vec()).unwrap());
@@ -121,8 +123,10 @@ impl Server {
                 break (socket, address, listener);
             }
         };
-        let (zone, asked) = (Arc::new(Mutex::new(zone)), Arc::<Mutex<HashMap<_, _>>>::default());
-        let (udp_zone, udp_asked) = (Arc::clone(&zone), Arc::clone(&asked));
+        let zone = Arc::new(Mutex::new(zone));
+        let asked = Arc::<Mutex<HashMap<_, _>>>::default();
+        let udp_zone = Arc::clone(&zone);
+        let udp_asked = Arc::clone(&asked);
         let udp = async move {
             let mut bytes = [0; 512];
             loop {

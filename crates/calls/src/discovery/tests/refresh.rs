@@ -64,7 +64,8 @@ fn ports(set: &EndpointSet) -> Vec<u16> {
 type Seen = Arc<Mutex<Vec<Vec<u16>>>>;
 
 fn start(world: &Arc<SimWorld>, source: &Arc<Script>) -> (Discovery, Seen) {
-    let (seen, world) = (Seen::default(), Arc::clone(world));
+    let seen = Seen::default();
+    let world = Arc::clone(world);
     let told = Arc::clone(&seen);
     let changed = move |set: &EndpointSet| told.lock().unwrap().push(ports(set));
     let source = Arc::clone(source);

@@ -33,7 +33,8 @@ async fn reads_until_settled(members: usize) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_members_share_one_read() {
-    let (few, many) = (reads_until_settled(10).await, reads_until_settled(80).await);
+    let few = reads_until_settled(10).await;
+    let many = reads_until_settled(80).await;
     assert!(many <= 2 * few + 10, "{few} reads for 10 members, {many} for 80");
 }
 

@@ -78,7 +78,8 @@ async fn concurrent_arrivals_pass_in_full_generations() {
     let f = fixture();
     let mut arrivals = Vec::new();
     for party in 0..60 {
-        let (locks, deadline) = (f.locks.clone(), f.within(60 * SECOND));
+        let locks = f.locks.clone();
+        let deadline = f.within(60 * SECOND);
         let arriving =
             async move { locks.arrive("b", &format!("p{party}"), 20, deadline).await.unwrap() };
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
@@ -100,7 +101,8 @@ async fn concurrent_arrivals_pass_in_full_generations() {
 async fn a_party_counts_while_it_waits_and_not_once_killed() {
     let f = fixture();
     let arrive = |party: &'static str| {
-        let (locks, deadline) = (f.locks.clone(), f.within(60 * MINUTE));
+        let locks = f.locks.clone();
+        let deadline = f.within(60 * MINUTE);
         async move { locks.arrive("b", party, 3, deadline).await }
     };
     #[expect(clippy::disallowed_methods, reason = "a test's own task")]

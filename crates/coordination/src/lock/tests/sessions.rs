@@ -63,7 +63,8 @@ async fn a_lock_is_held_as_long_as_its_session_lives() {
 #[tokio::test(start_paused = true)]
 async fn closing_a_session_moves_all_its_queues_at_once() {
     let f = fixture();
-    let (session, other) = (f.session().await, f.session().await);
+    let session = f.session().await;
+    let other = f.session().await;
     for resource in ["r1", "r2", "r3"] {
         f.try_acquire(&under(&session, resource, "a")).await.unwrap();
     }

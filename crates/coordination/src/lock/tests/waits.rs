@@ -39,7 +39,8 @@ async fn queue_entry_is_renewed_or_expires_after_a_minute() {
             .is_none()
     );
     pending.disarm();
-    let (locks, deadline) = (f.locks.clone(), hours(3));
+    let locks = f.locks.clone();
+    let deadline = hours(3);
     #[expect(clippy::disallowed_methods, reason = "a test's own task")]
     let still_waiting =
         tokio::spawn(async move { locks.acquire(&request("r", "b"), deadline).await });

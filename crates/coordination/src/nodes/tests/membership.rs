@@ -30,7 +30,8 @@ impl Cluster {
             let all = names.iter().zip(1..).map(|(name, incarnation)| (&**name, incarnation));
             membership.set_nodes(all, Mono(0));
             let check_at = index as u64 * 130;
-            let (inbox, changes) = (Vec::new(), Vec::new());
+            let inbox = Vec::new();
+            let changes = Vec::new();
             Node {
                 membership,
                 ahead: *ahead,

@@ -27,8 +27,10 @@ impl Xorshift {
 /// The arrival times of heartbeats, in milliseconds, and the pauses of the node.
 fn trace(seed: u64) -> (Vec<u64>, Vec<(u64, u64)>) {
     let mut random = Xorshift(seed);
-    let (mut arrivals, mut pauses) = (Vec::new(), Vec::new());
-    let (mut now, mut pause_at) = (0, random.below(HOUR));
+    let mut arrivals = Vec::new();
+    let mut pauses = Vec::new();
+    let mut now = 0;
+    let mut pause_at = random.below(HOUR);
     while now < DAYS * DAY {
         now += 1_000;
         if now >= pause_at {
@@ -51,7 +53,10 @@ fn measure(detection: Detection) -> (f64, f64, f64) {
     let at = |millis: u64| Mono(millis * 1_000_000);
     let (arrivals, pauses) = trace(7);
     let mut detector = Detector::new(detection, at(0));
-    let (mut suspicions, mut running, mut detected, mut deaths) = (0, 0, 0, 0);
+    let mut suspicions = 0;
+    let mut running = 0;
+    let mut detected = 0;
+    let mut deaths = 0;
     let mut pauses = pauses.iter().peekable();
     for (index, now) in arrivals.iter().enumerate() {
         // Suspicion is highest just before a heartbeat arrives.

@@ -82,7 +82,8 @@ fn crash_at_every(nth: usize) {
 
 #[test]
 fn the_same_work_writes_the_same_bytes() {
-    let (first, second) = (SimDisk::new(1), SimDisk::new(2));
+    let first = SimDisk::new(1);
+    let second = SimDisk::new(2);
     workload(&first);
     workload(&second);
     assert_eq!(first.fingerprint(), second.fingerprint());

@@ -54,7 +54,8 @@ fn read_all(disk: &SimDisk, map: &Map) -> Result<(), IndexError> {
 fn every_flipped_byte_is_an_error_or_no_difference() {
     let (disk, map) = sample();
     read_all(&disk, &map).unwrap();
-    let (mut found, mut unread) = (0, 0);
+    let mut found = 0;
+    let mut unread = 0;
     for name in on(&disk).list().unwrap() {
         for at in 0..disk.bytes(&name).unwrap().len() as u64 {
             let bit = u8::try_from(at % 8).unwrap();

@@ -91,7 +91,8 @@ impl Cost {
 
     /// How long reading takes, in nanoseconds: a random get, and the first row from a random key on.
     fn read(&self, keys: u64, key: impl Fn(u64) -> Bytes) {
-        let (view, mut random) = (self.index.view(), Random(99));
+        let view = self.index.view();
+        let mut random = Random(99);
         let count = 20_000;
         let began = Instant::now();
         for _ in 0..count {

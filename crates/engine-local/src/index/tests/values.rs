@@ -44,7 +44,9 @@ fn merges_do_not_copy_separated_values() {
 fn repeated_overwrites_keep_the_disk_within_twice_the_live_values() {
     let disk = SimDisk::new(1);
     let index = create_with_large_files(&disk);
-    let (mut map, mut number, mut worst) = (Map::new(), 17_u64, 0.0);
+    let mut map = Map::new();
+    let mut number = 17_u64;
+    let mut worst = 0.0;
     for round in 1..150 {
         let mut changes = Vec::new();
         for _ in 0..10 {
@@ -160,7 +162,8 @@ fn verification_reads_every_byte_of_value_files() {
         apply(&index, &[plan(round, Vec::new(), changes.collect())], round).unwrap();
         maintain(&index);
     }
-    let (verified, figures) = (index.view().verify().unwrap(), figures(&index));
+    let verified = index.view().verify().unwrap();
+    let figures = figures(&index);
     assert_eq!(
         (verified.files, verified.bytes),
         (figures.files as u64, figures.disk_bytes),

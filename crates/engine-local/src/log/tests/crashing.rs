@@ -100,7 +100,8 @@ fn every_crash_leaves_a_prefix_with_all_synced_frames() {
     let mut progress = Progress::default();
     workload(&disk, &options, &mut progress);
     let created = 3;
-    let (mut cuts, mut torn) = (0, 0);
+    let mut cuts = 0;
+    let mut torn = 0;
     for (steps, moment) in disk.recording().moments().enumerate().skip(created) {
         let (least, most) = progress.bounds(steps);
         let mut images: Vec<SimDisk> =
@@ -279,7 +280,8 @@ fn a_frame_torn_at_any_sector_is_cut() {
     let sector = SECTOR_BYTES as u64;
     for boundary in (start / sector..=end / sector).map(|number| number * sector) {
         let part = |from: u64, to: u64| {
-            let (from, to) = (from.max(start), to.min(end));
+            let from = from.max(start);
+            let to = to.min(end);
             let image = disk.kill();
             if from < to && whole[from as usize..to as usize].iter().any(|byte| *byte != 0) {
                 image.overwrite("log-00000000000000000001", from, &vec![0; (to - from) as usize]);

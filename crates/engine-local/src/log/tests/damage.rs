@@ -60,7 +60,8 @@ fn every_flipped_byte_of_a_closed_log_is_found() {
         }
     }
     // Only the closing frame and the zeros after it look like a torn write, which loses nothing.
-    let (first, last) = (noticed.first().unwrap(), noticed.last().unwrap());
+    let first = noticed.first().unwrap();
+    let last = noticed.last().unwrap();
     assert_eq!((*first, *last), ((2, end.offset), (2, 8_191)));
     assert_eq!(noticed.len() as u64, 8_192 - end.offset);
 }
@@ -208,7 +209,8 @@ fn a_turn_cannot_be_lost_with_what_follows_it() {
         let options = small(8_192, 8_192);
         let disk = SimDisk::new(1);
         let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
-        let (mut revision, mut from) = (0, log.end());
+        let mut revision = 0;
+        let mut from = log.end();
         while used_before && log.end().segment < 6 {
             revision += 1;
             from = append_synced(&mut log, &plan(revision, 600));

@@ -254,7 +254,8 @@ fn a_full_disk_is_not_filled_with_a_half_made_segment() {
 fn a_history_without_its_log_touches_nothing() {
     let disk = SimDisk::new(1);
     let (log, _) = filled(&disk, &small(SIZE, SIZE), 20);
-    let (history, end) = (log.history(), log.end());
+    let history = log.history();
+    let end = log.end();
     log.close().unwrap();
     let before = disk.fingerprint();
     history.release(&end, 0);

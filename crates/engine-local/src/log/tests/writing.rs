@@ -39,7 +39,8 @@ fn one_group_is_one_write_and_one_sync() {
         LogOptions { preparation: crate::log::Preparation::Inline, ..LogOptions::default() },
     )
     .unwrap();
-    let (writes, syncs) = (disk.seen(Kind::Write), disk.seen(Kind::Sync));
+    let writes = disk.seen(Kind::Write);
+    let syncs = disk.seen(Kind::Sync);
     let mut frame = Frame::default();
     for round in 0..10 {
         for revision in 1..=100 {
@@ -214,7 +215,8 @@ fn an_error_poisons_the_log_for_good() {
         let failed = log.append(&mut frame).map(|_| ()).and_then(|()| log.sync());
         assert!(failed.is_err() && log.poisoned.is_some(), "{kind:?} {fault:?}");
         assert!(frame.is_empty());
-        let (writes, syncs) = (disk.seen(Kind::Write), disk.seen(Kind::Sync));
+        let writes = disk.seen(Kind::Write);
+        let syncs = disk.seen(Kind::Sync);
         frame.push(&plan(3, 100));
         assert!(log.append(&mut frame).is_err());
         assert!(log.sync().is_err() && log.mark().is_err() && log.close().is_err());
@@ -293,7 +295,8 @@ fn a_mark_is_written_only_after_a_new_sync() {
     append(&mut log, &plan(1, 100));
     assert!(!log.mark().unwrap(), "it is not on disk yet");
     log.sync().unwrap();
-    let (writes, syncs) = (disk.seen(Kind::Write), disk.seen(Kind::Sync));
+    let writes = disk.seen(Kind::Write);
+    let syncs = disk.seen(Kind::Sync);
     assert!(log.mark().unwrap());
     assert!(!log.mark().unwrap(), "it was told");
     assert_eq!((disk.seen(Kind::Write), disk.seen(Kind::Sync)), (writes + 1, syncs));

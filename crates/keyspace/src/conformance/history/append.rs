@@ -418,7 +418,8 @@ mod tests {
             let index = Index::new(&history);
             assert!(index.happened[1] && !index.happened[3]);
             let reads = index.reads();
-            let (mut with, mut without) = (Vec::new(), Vec::new());
+            let mut with = Vec::new();
+            let mut without = Vec::new();
             let sound = index.sound_orders(&reads);
             assert_eq!(sound.len(), usize::from(invalid.is_empty()));
             index.check_reads(&reads, &sound, &mut with);

@@ -135,9 +135,12 @@ impl Graph {
     fn components(&self, allowed: &[Edge]) -> Vec<Vec<usize>> {
         const UNSEEN: usize = usize::MAX;
         let count = self.edges.len();
-        let (mut order, mut low) = (vec![UNSEEN; count], vec![0; count]);
-        let (mut stack, mut on_stack) = (Vec::new(), vec![false; count]);
-        let (mut found, mut next) = (Vec::new(), 0);
+        let mut order = vec![UNSEEN; count];
+        let mut low = vec![0; count];
+        let mut stack = Vec::new();
+        let mut on_stack = vec![false; count];
+        let mut found = Vec::new();
+        let mut next = 0;
         for root in 0..count {
             if order[root] != UNSEEN {
                 continue;

@@ -108,7 +108,8 @@ impl<'a> Recorder<'a> {
         let mut writes = transaction.writes.clone();
         writes.retain(changes_something);
         let (outcome, again) = self.send(transaction).await;
-        let (read_revision, answered) = (snapshot.revision(), self.tick());
+        let read_revision = snapshot.revision();
+        let answered = self.tick();
         (Seen { invoked, answered, read_revision, reads, scans, writes, outcome, again }, ops)
     }
 

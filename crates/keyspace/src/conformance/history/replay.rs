@@ -177,7 +177,8 @@ fn check_real_time(history: &[Seen], faults: &mut Vec<Fault>) {
     answers.sort_unstable();
     let mut by_start: Vec<usize> = (0..history.len()).collect();
     by_start.sort_by_key(|transaction| history[*transaction].invoked);
-    let (mut answers, mut known) = (answers.into_iter().peekable(), 0);
+    let mut answers = answers.into_iter().peekable();
+    let mut known = 0;
     for transaction in by_start {
         let seen = &history[transaction];
         while let Some((_, revision)) = answers.next_if(|(at, _)| *at < seen.invoked) {

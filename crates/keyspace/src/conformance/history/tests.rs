@@ -118,7 +118,8 @@ fn every_bad_history_reports_its_anomaly() {
 fn serial(seed: u64, count: u64) -> (Vec<Transaction>, Vec<Seen>) {
     let world = SimWorld::new(seed);
     let mut lists: Vec<(Vec<u64>, Option<Value>)> = vec![(Vec::new(), None); 4];
-    let (mut appends, mut seen) = (Vec::new(), Vec::new());
+    let mut appends = Vec::new();
+    let mut seen = Vec::new();
     for number in 0..count {
         let key = world.random() % 4;
         let (list, value) = &mut lists[usize::try_from(key).unwrap()];
@@ -149,7 +150,8 @@ fn serial(seed: u64, count: u64) -> (Vec<Transaction>, Vec<Seen>) {
 
 #[tokio::test]
 async fn one_changed_read_is_always_found() {
-    let (mut tried, mut found) = (0, 0);
+    let mut tried = 0;
+    let mut found = 0;
     for seed in 0..400 {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (good, _) = serial(seed, 40);

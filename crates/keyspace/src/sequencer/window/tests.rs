@@ -52,7 +52,8 @@ async fn the_window_agrees_with_a_list_of_all_writes() {
                 let oldest = window.floor();
                 let since = oldest + world.random() % (revision - oldest + 1);
                 let newer = || all.iter().filter(|written| written.revision > since);
-                let (key, read) = (KEYS[below(9)], range(&below));
+                let key = KEYS[below(9)];
+                let read = range(&below);
                 let cleared = |w: &Written| w.clears.iter().any(|clear| clear.contains(key));
                 let changed = newer().any(|w| w.keys.contains(&key) || cleared(w));
                 assert_eq!(

@@ -32,8 +32,12 @@ fn no_watch_misses_the_last_change() {
     let keys: Vec<Bytes> = (0..4).map(|i| Bytes::from(format!("k{i}/x"))).collect();
     thread::scope(|scope| {
         for writer in 0..WRITERS {
-            let (registry, revision, last, writing, keys, start) =
-                (&registry, &revision, &last, &writing, &keys, &start);
+            let registry = &registry;
+            let revision = &revision;
+            let last = &last;
+            let writing = &writing;
+            let keys = &keys;
+            let start = &start;
             scope.spawn(move || {
                 start.wait();
                 for publish in 0..PUBLISHES {
@@ -52,13 +56,17 @@ fn no_watch_misses_the_last_change() {
             });
         }
         for reader in 0..READERS {
-            let (registry, last, writing, start) = (&registry, &last, &writing, &start);
+            let registry = &registry;
+            let last = &last;
+            let writing = &writing;
+            let start = &start;
             scope.spawn(move || {
                 let at = usize::try_from(reader % 4).unwrap();
                 let range = || KeyRange::prefix(format!("k{at}/"));
                 let mut watch = registry.watch(range());
                 start.wait();
-                let (mut reported, mut calls) = (0, 0_u64);
+                let mut reported = 0;
+                let mut calls = 0_u64;
                 loop {
                     calls += 1;
                     // Some watches are replaced, and some waits are cancelled. In this order: a new watch may report an

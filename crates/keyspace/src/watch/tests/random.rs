@@ -70,13 +70,15 @@ pub(crate) fn random_watching(seed: u64, rounds: u64) {
             if below(2) == 0 {
                 lazy.push((range, Lazy { watch, unreported: None }));
             } else {
-                let (watch, reported) = (Mutex::new(watch), Mutex::default());
+                let watch = Mutex::new(watch);
+                let reported = Mutex::default();
                 let reader = Arc::new(Eager { watch, reported });
                 reader.park();
                 eager.push((range, reader));
             }
         }
-        let (mut changed, mut cleared) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut cleared = Vec::new();
         for _ in 0..=below(3) {
             revision += 1;
             changed.extend((0..below(3)).map(|_| (revision, key(KEYS[below(8)]))));

@@ -97,7 +97,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_token_expires_while_no_host_answers() {
-        let (world, life): (Arc<dyn World>, _) = (SimWorld::new(1), Duration::from_secs(60));
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let life = Duration::from_secs(60);
         let secret = Credentials::Secret { current: "secret".to_owned(), previous: None };
         let hosts = StoreHosts::cluster(Vec::new(), &secret, Arc::clone(&world)).unwrap();
         let place = (hosts, cluster_tls(&secret).unwrap(), String::new());

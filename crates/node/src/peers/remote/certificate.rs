@@ -35,7 +35,8 @@ pub(super) async fn obtain(
                 .to_owned()
         });
     };
-    let (tried, hash) = (host.folder.join(TRIED_TOKEN), fingerprint(token.trim().as_bytes()));
+    let tried = host.folder.join(TRIED_TOKEN);
+    let hash = fingerprint(token.trim().as_bytes());
     let kept = stored();
     if let Some(kept) = kept.clone().filter(|_| fs::read(&tried).is_ok_and(|tried| tried == hash)) {
         return Ok(kept);
@@ -67,7 +68,8 @@ async fn join(
     timeout: Duration,
     world: &Arc<dyn World>,
 ) -> Result<Credentials, JoinError> {
-    let (deadline, key) = (Deadline::after(&**world, timeout), KeyRequest::new()?);
+    let deadline = Deadline::after(&**world, timeout);
+    let key = KeyRequest::new()?;
     loop {
         let key = &key;
         let join = |at| async move { joining::join(&at, token, key.clone(), STORE, world).await };
@@ -103,7 +105,8 @@ pub(super) async fn renew(host: StoreHost, workload: Arc<Workload>, world: Arc<d
 
 async fn keep_renewed(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn World>) {
     loop {
-        let (workload, world) = (&workload, &world);
+        let workload = &workload;
+        let world = &world;
         let renew = |at| async move { joining::renew(&at, workload, world).await };
         let renewed = at_any(&host, renew).await;
         let renewed = renewed.and_then(|new| {

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_node_of_another_cluster_is_not_taken_for_the_store() {
-        let (given, folder) = (["a", "b", "c"].map(str::to_owned), tempfile::tempdir().unwrap());
+        let given = ["a", "b", "c"].map(str::to_owned);
+        let folder = tempfile::tempdir().unwrap();
         // Each answer: the cluster, whether it can serve, and a member. Each start follows the one before.
         for (what, answers, expected) in [
             ("a first start with a tie", &[(2, true, "x"), (1, true, "b")][..], None),

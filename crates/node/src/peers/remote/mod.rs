@@ -158,8 +158,9 @@ impl RemoteStore {
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let (attachment, processes, stop) =
-            (ArcSwapOption::empty(), Mutex::default(), CancellationToken::new());
+        let attachment = ArcSwapOption::empty();
+        let processes = Mutex::default();
+        let stop = CancellationToken::new();
         Arc::new(Self {
             hosts,
             direct,
@@ -202,7 +203,8 @@ impl RemoteStore {
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
-        let (given, mut renewing) = (host.addresses.clone(), None);
+        let given = host.addresses.clone();
+        let mut renewing = None;
         let expiry = token::of_cluster(host);
         let (mut hosts, direct) = if let Some(secret) = &host.secret {
             (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
@@ -227,7 +229,8 @@ impl RemoteStore {
             store.spawn("certificate of a pod", &store.stop, renewing);
         }
         let attached = store.attach_at_start(host, own).await?;
-        let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
+        let engine = SocketPath::of_folder(folder).listen()?;
+        let stop = &store.stop;
         store.spawn(
             "store of another host",
             stop,
@@ -253,7 +256,8 @@ impl RemoteStore {
         host: &StoreHost,
         own: &Arc<PeerSockets>,
     ) -> io::Result<Option<(Body, Arc<Attachment>)>> {
-        let (begun, mut reported) = (self.world.mono(), false);
+        let begun = self.world.mono();
+        let mut reported = false;
         loop {
             let error = match self.attach(own).await {
                 Ok(attached) => return Ok(Some(attached)),
@@ -319,7 +323,8 @@ impl RemoteStore {
         self: &Arc<Self>,
         own: &Arc<PeerSockets>,
     ) -> io::Result<(Body, Arc<Attachment>)> {
-        let (host, (outgoing, outgoing_queue)) = (self.hosts.any().await?, mpsc::channel(QUEUE));
+        let host = self.hosts.any().await?;
+        let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
         let path = format!("attach/{}", own.own);
         let response =
             self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
@@ -365,8 +370,8 @@ impl RemoteStore {
                 Some(attached) => attached,
                 None => self.attach_again(&own).await,
             };
-            let (Attachment { host, outgoing, detached, .. }, time) =
-                (&*attachment, (&*self.world, timeout));
+            let Attachment { host, outgoing, detached, .. } = &*attachment;
+            let time = (&*self.world, timeout);
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
@@ -428,7 +433,8 @@ impl RemoteStore {
                     continue;
                 }
             };
-            let (store, process) = (Arc::clone(&self), process.clone());
+            let store = Arc::clone(&self);
+            let process = process.clone();
             self.spawn("connection to another host", &self.stop, async move {
                 let Err(error) = Box::pin(store.tunnel(connection, process.as_deref())).await
                 else {
@@ -497,7 +503,8 @@ impl RemoteStore {
                     continue;
                 }
             };
-            let (socket, world) = (own.http_of(&own.own), Arc::clone(&self.world));
+            let socket = own.http_of(&own.own);
+            let world = Arc::clone(&self.world);
             self.spawn("connection from another host", &self.stop, async move {
                 let joined = async {
                     let (out, into) =

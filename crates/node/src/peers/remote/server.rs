@@ -101,7 +101,8 @@ impl StoreServer {
         world: Arc<dyn World>,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let (sockets, folder) = (PeerSockets::new(folder, String::new()), folder.to_owned());
+        let sockets = PeerSockets::new(folder, String::new());
+        let folder = folder.to_owned();
         Arc::new(Self {
             folder,
             sockets,
@@ -312,7 +313,8 @@ impl StoreServer {
         drop(attached);
         tracing::info!(process, "a runtime of another host uses the data folder");
         let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
-        let (server, process) = (Arc::clone(&self), process.to_owned());
+        let server = Arc::clone(&self);
+        let process = process.to_owned();
         let attending = async move {
             let pass =
                 streams::forward_heartbeats(heartbeats, process.clone(), || Some(outgoing.clone()));

@@ -135,8 +135,10 @@ pub(super) async fn exchange_heartbeats(
     stop: &CancellationToken,
 ) -> Duration {
     let mut heard = world.mono();
-    let (mut records, nothing) = (Records::default(), record(&"0".repeat(NAME_BYTES), b""));
-    let (mut silent, mut due) = (world.sleep(timeout), world.sleep(Duration::ZERO));
+    let mut records = Records::default();
+    let nothing = record(&"0".repeat(NAME_BYTES), b"");
+    let mut silent = world.sleep(timeout);
+    let mut due = world.sleep(Duration::ZERO);
     loop {
         tokio::select! {
             () = stop.cancelled() => break,

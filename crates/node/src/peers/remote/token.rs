@@ -31,7 +31,8 @@ pub(super) async fn warn_of_expiry(credential: Option<HostCredential>, world: Ar
         }
         let left = credential.expires.since(world.wall());
         if left <= WARN_BEFORE {
-            let (name, hours) = (&credential.name, left.as_secs().div_ceil(3_600));
+            let name = &credential.name;
+            let hours = left.as_secs().div_ceil(3_600);
             tracing::warn!(
                 "the token of the host {name} expires within {hours} h; restart this runtime with a new one"
             );

@@ -36,7 +36,8 @@ pub(in crate::cli) struct SurveyedNode {
 
 impl Survey {
     pub(in crate::cli) async fn take(file: &ClusterFile, context: &Context) -> io::Result<Self> {
-        let (client, world) = (file.client(context.world.clone())?, &*context.world);
+        let client = file.client(context.world.clone())?;
+        let world = &*context.world;
         let query = async |address: String| {
             let sent = world.wall().0;
             let response = match status_of(&client, &address, world).await {
@@ -145,7 +146,8 @@ impl Survey {
 
     /// The id of the node with this id or address; `None` unless exactly one node matches.
     pub(super) fn find(&self, name: &str) -> Option<u64> {
-        let (id, address) = (u64::from_str_radix(name.trim(), 16).ok(), address(name));
+        let id = u64::from_str_radix(name.trim(), 16).ok();
+        let address = address(name);
         let members = self.0.iter().map(|node| &node.member);
         let mut named = members
             .filter(|member| id == Some(member.node) || address.as_ref() == Some(&member.address));
@@ -154,7 +156,8 @@ impl Survey {
 
     pub(super) fn rows(&self) -> Vec<Value> {
         let row = |node: &SurveyedNode| {
-            let (Member { address, is_voter, .. }, status) = (&node.member, node.status());
+            let Member { address, is_voter, .. } = &node.member;
+            let status = node.status();
             let leads = status.is_some() && self.leader() == Some(address);
             let is_known = node.member.node != 0;
             json!({
@@ -250,7 +253,8 @@ mod tests {
             };
             change(&mut status);
             let member = Member { node, address: format!("n{node}"), is_voter: true };
-            let (response, unreachable_from) = (Ok((status, 0)), Vec::new());
+            let response = Ok((status, 0));
+            let unreachable_from = Vec::new();
             SurveyedNode { member, response, unreachable_from, lacks: None, is_elsewhere: false }
         };
         let mut survey = Survey::with_links((1..=3).map(node).collect());

@@ -120,7 +120,8 @@ impl Annotations {
 
     /// The sidecar's flags, and the resulting settings. `workload` is the default app id.
     pub(super) fn flags(&mut self, workload: &str) -> Result<(Vec<String>, Layers), Failure> {
-        let (mut flags, mut layers) = (Vec::new(), Layers::default());
+        let mut flags = Vec::new();
+        let mut layers = Layers::default();
         for (name, key) in SETTINGS {
             let value = match (key, self.take(name)) {
                 ("app.id", None) => workload.to_owned(),

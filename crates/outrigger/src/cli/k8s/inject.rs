@@ -53,7 +53,8 @@ pub(super) fn run(args: &InjectArgs) -> Outcome {
         output::note(&format!("warning: {issue}"));
     }
     // Printed at the end: `kubectl apply` must not get half of a file.
-    let (mut text, mut injected) = (String::new(), 0);
+    let mut text = String::new();
+    let mut injected = 0;
     for document in &documents {
         let mut object = document.to_json();
         injected += inject(&mut object, args).map_err(|failure| failure.at(&document.origin))?;

@@ -140,7 +140,8 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             Some(name) => node.embedded_state(app, name).await,
             None => node.state_store(app, name).await,
         };
-        let (source, target) = (find(from).await?, find(to).await?);
+        let source = find(from).await?;
+        let target = find(to).await?;
         warn(&args, &source, &target);
         if let Some(space) = node.space_of_caches(app)? {
             await_caches(&args, &space, &source.store).await?;
@@ -266,7 +267,8 @@ fn warn(args: &CopyArgs, source: &OpenStateStore, target: &OpenStateStore) {
         output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
     }
     if source.prefix != target.prefix && ![from, to].iter().any(|it| it.starts_with(EMBEDDED)) {
-        let (old, new) = (&source.prefix, &target.prefix);
+        let old = &source.prefix;
+        let new = &target.prefix;
         output::note(&format!(
             "Keys keep their prefix, which is {old:?} in {from}, but {to} uses {new:?}. Apps find the copies only with a keyPrefix that gives the same."
         ));

@@ -45,7 +45,8 @@ pub(super) struct ReencryptArgs {
 }
 
 pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
-    let (name, world) = (&args.name, Arc::clone(&context.world));
+    let name = &args.name;
+    let world = Arc::clone(&context.world);
     let counted = with_node(&args.flags, context, async |node, app| {
         let store = node.state_store(app, name).await?;
         store.notices.iter().for_each(|notice| output::note(notice));
@@ -201,7 +202,8 @@ async fn all_pages(
     all: &mut Counts,
     world: &dyn World,
 ) -> Result<(), Failure> {
-    let (mut after, mut last_report) = (None, world.mono());
+    let mut after = None;
+    let mut last_report = world.mono();
     loop {
         let (counts, next) = page(args, store, (keys, after.as_deref()), twins, world).await?;
         all.read += counts.read;

@@ -56,7 +56,8 @@ fn keep(
     status: u16,
     response_headers: &[&str],
 ) -> Result<(), Uncacheable> {
-    let (request_headers, response_headers) = (headers(request_headers), headers(response_headers));
+    let request_headers = headers(request_headers);
+    let response_headers = headers(response_headers);
     let response =
         ResponseHead { status: StatusCode::from_u16(status).unwrap(), headers: &response_headers };
     cache.keep(&get(&request_headers), &response, "body", 4, times(0)).map(drop)
@@ -349,8 +350,8 @@ fn variants_are_kept_apart_and_bounded() {
 #[test]
 fn scopes_do_not_see_each_other() {
     let cache = private();
-    let (request_headers, response_headers) =
-        (headers(&[]), headers(&["cache-control: private, max-age=60"]));
+    let request_headers = headers(&[]);
+    let response_headers = headers(&["cache-control: private, max-age=60"]);
     let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let of = |scope| RequestHead { scope, ..get(&request_headers) };
     cache.keep(&of("alice"), &response, "hers", 4, times(0)).unwrap();
@@ -362,7 +363,8 @@ fn scopes_do_not_see_each_other() {
 
 #[test]
 fn a_successful_write_invalidates_the_uri() {
-    let (cache, request_headers) = (shared(), headers(&[]));
+    let cache = shared();
+    let request_headers = headers(&[]);
     let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
     assert!(matches!(cache.lookup(&post, at(0), 1), Lookup::Bypass));
     for (method, status, found) in [
@@ -379,7 +381,8 @@ fn a_successful_write_invalidates_the_uri() {
 
 #[test]
 fn a_response_requested_before_a_write_is_not_stored() {
-    let (cache, request_headers) = (shared(), headers(&[]));
+    let cache = shared();
+    let request_headers = headers(&[]);
     let before = cache.flight_key(&get(&request_headers));
     let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
     cache.after(&post, StatusCode::NO_CONTENT, at(5));
@@ -396,7 +399,8 @@ fn a_response_requested_before_a_write_is_not_stored() {
 
 #[test]
 fn a_response_requested_before_a_clear_is_not_stored() {
-    let (cache, request_headers) = (shared(), headers(&[]));
+    let cache = shared();
+    let request_headers = headers(&[]);
     keep(&cache, &[], 200, &["cache-control: max-age=60"]).unwrap();
     let before = cache.flight_key(&get(&request_headers));
     cache.clear_at(at(5));
@@ -412,8 +416,8 @@ fn a_response_requested_before_a_clear_is_not_stored() {
 fn bodies_and_bytes_are_bounded() {
     let bounds = StoreBounds { entries_max: 100, bytes_max: 10_000 };
     let cache = cache(CacheSettings { bounds, body_max: 4_000, ..CacheSettings::default() });
-    let (request_headers, response_headers) =
-        (headers(&[]), headers(&["cache-control: max-age=60", "etag: \"1\""]));
+    let request_headers = headers(&[]);
+    let response_headers = headers(&["cache-control: max-age=60", "etag: \"1\""]);
     let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let long = cache.keep(&get(&request_headers), &response, "", 4_001, times(0));
     assert_eq!(long.unwrap_err(), Uncacheable::TooLong);

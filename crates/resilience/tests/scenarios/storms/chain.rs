@@ -89,9 +89,12 @@ async fn leaf_calls(
         requests: 0.into(),
         propagates_pushback,
     };
-    let (chain, tally) = (Arc::new(chain), Tally::default());
+    let chain = Arc::new(chain);
+    let tally = Tally::default();
     let call = |at: Mono| {
-        let (chain, tally, world) = (Arc::clone(&chain), tally.clone(), world.clone());
+        let chain = Arc::clone(&chain);
+        let tally = tally.clone();
+        let world = world.clone();
         async move {
             let deadline = Deadline::after(&*world, Duration::from_secs(10));
             let (answer, attempts) = chain.hop(0, deadline).await;
@@ -169,7 +172,8 @@ async fn a_leaf_that_fails_now_and_then_is_hidden() {
 /// A leaf with an unbounded queue and no deadlines gets 1.5 times its capacity.
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_leaf_keeps_its_goodput() {
-    let (workers, takes) = (10, Duration::from_millis(20));
+    let workers = 10;
+    let takes = Duration::from_millis(20);
     let overloaded = |policy| {
         leaf_calls(policy, true, 750, |world: &Arc<SimWorld>| {
             let server = Server::new(world, workers, takes);

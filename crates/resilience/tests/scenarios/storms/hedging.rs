@@ -61,13 +61,18 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
         world.mono(),
     );
     let state = PolicyState::new(&policy);
-    let (policy, tally) = (Arc::new(policy), Tally::default());
+    let policy = Arc::new(policy);
+    let tally = Tally::default();
     let long = || Percentiles::new(Duration::from_secs(100), 2);
     let took = Arc::new([long(), long()]);
     let slower_from = Duration::from_secs(SLOWER);
     let call = |at: Mono| {
-        let (world, tally, balancer) = (world.clone(), tally.clone(), balancer.clone());
-        let (policy, state, took) = (policy.clone(), state.clone(), took.clone());
+        let world = world.clone();
+        let tally = tally.clone();
+        let balancer = balancer.clone();
+        let policy = policy.clone();
+        let state = state.clone();
+        let took = took.clone();
         async move {
             let deadline = Deadline(at.plus(500 * MS));
             let context = CallContext::until(deadline).idempotent(idempotency);
@@ -96,9 +101,11 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
     let requests: u64 = servers.iter().map(|server| server.requests.load(Relaxed)).sum();
     #[expect(clippy::cast_precision_loss, reason = "small")]
     let requests = requests as f64 / f64::from(all.calls);
-    let (slower, ends) = (usize::try_from(SLOWER).unwrap(), usize::try_from(ENDS).unwrap());
+    let slower = usize::try_from(SLOWER).unwrap();
+    let ends = usize::try_from(ENDS).unwrap();
     let p99 = [0, 1].map(|at: usize| took[at].percentile(0.99, world.mono()).unwrap());
-    let (healthy, slower) = (tally.between(1, slower), tally.between(slower + 2, ends));
+    let healthy = tally.between(1, slower);
+    let slower = tally.between(slower + 2, ends);
     eprintln!(
         "{requests:.4} requests a call; good {:.4}, then {:.4}; p99 {p99:?}",
         healthy.goodput(),
@@ -117,7 +124,8 @@ async fn hedges_add_a_twentieth_and_lose_nothing() {
     let with = run(hedging(), Idempotency::Method, ALL_SLOWER).await;
     assert!(with.requests <= 1.055, "{}", with.requests);
     assert!(with.requests > 1.01, "there are hedges: {}", with.requests);
-    let (with, without) = (with.slower.goodput(), without.slower.goodput());
+    let with = with.slower.goodput();
+    let without = without.slower.goodput();
     assert!(with >= without - 0.005, "{with} where it was {without}");
 }
 

@@ -25,11 +25,15 @@ async fn run(policy: Policy, usual: u64, seed: u64) -> Tally {
     let world = SimWorld::new(seed);
     let server = Server::new(&world, 10, Duration::from_millis(10));
     let state = PolicyState::new(&policy);
-    let (policy, tally) = (Arc::new(policy), Tally::default());
+    let policy = Arc::new(policy);
+    let tally = Tally::default();
     let rate = |second| if (BEGINS..ENDS).contains(&second) { 2 * usual } else { usual };
     let call = |at: Mono| {
-        let (world, server, tally) = (world.clone(), server.clone(), tally.clone());
-        let (policy, state) = (policy.clone(), state.clone());
+        let world = world.clone();
+        let server = server.clone();
+        let tally = tally.clone();
+        let policy = policy.clone();
+        let state = state.clone();
         async move {
             let deadline = Deadline(at.plus(Duration::from_secs(5)));
             let context = CallContext::until(deadline).idempotent(Idempotency::Method);
@@ -92,7 +96,8 @@ async fn the_recommended_policy_is_back_within_seconds() {
         );
         let all = tally.between(0, usize::try_from(WATCHED).unwrap());
         assert!(all.attempts_each() <= 1.12, "{}", all.attempts_each());
-        let (during, after) = (tally.between(10, 40).goodput(), back.unwrap_or(0) - ENDS);
+        let during = tally.between(10, 40).goodput();
+        let after = back.unwrap_or(0) - ENDS;
         let attempts = all.attempts_each();
         eprintln!(
             "{usual}/s: good during the trigger {during:.3}, back after {after} s, {attempts:.3} attempts a call"

@@ -70,7 +70,8 @@ async fn an_incomplete_head_times_out() {
 #[tokio::test(start_paused = true)]
 async fn a_trickling_head_does_not_extend_the_timeout() {
     let mut fixture = fixture();
-    let (world, mut client) = (Arc::clone(&fixture.world), fixture.client);
+    let world = Arc::clone(&fixture.world);
+    let mut client = fixture.client;
     let dripping = async move {
         loop {
             client.write_all(b"x").await.unwrap();
@@ -134,7 +135,9 @@ async fn a_client_that_does_not_read_times_out() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_reads_slowly_is_waited_for() {
     let fixture = fixture();
-    let (world, mut client, mut server) = (fixture.world, fixture.client, fixture.server);
+    let world = fixture.world;
+    let mut client = fixture.client;
+    let mut server = fixture.server;
     let reading = async {
         let mut buffer = [0; 8];
         for _ in 0..8 {

@@ -76,16 +76,19 @@ impl Metrics {
     pub fn new(latency_buckets_ms: Option<&[f64]>, version: &'static str) -> Arc<Self> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(reports::Process { version }));
-        let (store, nodes) = (Source::default(), Source::default());
+        let store = Source::default();
+        let nodes = Source::default();
         registry.register_collector(Box::new(store.clone()));
         registry.register_collector(Box::new(nodes.clone()));
         let outages = Outages::default();
         registry.register_collector(Box::new(outages.clone()));
-        let (next_app, apps) = (AtomicU32::new(0), RwLock::default());
+        let next_app = AtomicU32::new(0);
+        let apps = RwLock::default();
         let mut registrar =
             Registrar::new(registry, latency_buckets_ms.unwrap_or(families::LATENCY_MS));
         let families = Families::register(&mut registrar);
-        let (registrar, of_blocks) = (RwLock::new(registrar), TypeMap::default());
+        let registrar = RwLock::new(registrar);
+        let of_blocks = TypeMap::default();
         Arc::new(Self { registrar, families, of_blocks, store, nodes, outages, next_app, apps })
     }
 
@@ -118,7 +121,8 @@ impl Metrics {
         let app = AppLabels::new(self.next_app.fetch_add(1, Ordering::Release), app_id, namespace);
         apps.insert(app_id.to_owned(), app.clone());
         drop(apps);
-        let (tables, config) = (Arc::default(), Arc::default());
+        let tables = Arc::default();
+        let config = Arc::default();
         AppMetrics { node: Arc::clone(self), app, tables, config, troubled: Arc::default() }
     }
 
@@ -126,7 +130,8 @@ impl Metrics {
     pub fn relayed(&self, call: &outrigger_calls::Relayed<'_>) {
         let apps = self.apps.read().unwrap_or_else(PoisonError::into_inner);
         let Some(callee) = apps.get(call.callee) else { return };
-        let (method, status) = (verb(call.method), call.status.as_u16());
+        let method = verb(call.method);
+        let status = call.status.as_u16();
         let (counters, latency) = self.received(callee, &call.caller.into(), method, status);
         counters.iter().for_each(|counter| counter.add(1));
         latency.observe(call.took);
@@ -322,9 +327,11 @@ impl AppMetrics {
 
     /// Records a request. `raw_path` is its path as received.
     pub(crate) fn http_served(&self, served: &Served<'_>, raw_path: &str) {
-        let (method, status) = (verb(served.method), served.status.as_u16());
+        let method = verb(served.method);
+        let status = served.status.as_u16();
         let make = |method: LabelValue, path: LabelValue| {
-            let (families, app) = (&self.node.families, &self.app);
+            let families = &self.node.families;
+            let app = &self.app;
             let response = || [method.clone(), path.clone(), status.into()];
             handles::HttpHandles {
                 requests: families.http_requests.of(app, response()),
@@ -351,7 +358,8 @@ impl AppMetrics {
 
     /// Records an HTTP call of the app.
     pub fn app_called(&self, served: &Served<'_>) {
-        let (families, app) = (&self.node.families, &self.app);
+        let families = &self.node.families;
+        let app = &self.app;
         let response =
             [verb(served.method).into(), served.path.into(), served.status.as_u16().into()];
         self.timed(&families.client_completed, &families.client_latency, response, served.took);
@@ -425,9 +433,11 @@ impl AppMetrics {
         took: Duration,
     ) {
         let make = || {
-            let ((count, latency), app) = (families(self), &self.app);
+            let (count, latency) = families(self);
+            let app = &self.app;
             let labels = || [name.into(), operation.into(), ok.into()];
-            let (count, latency) = (count.of(app, labels()), latency.of(app, labels()));
+            let count = count.of(app, labels());
+            let latency = latency.of(app, labels());
             handles::OperationHandles { count, latency, _name: Arc::clone(name) }
         };
         let key = (name.as_ptr().addr(), static_str_id(operation), ok);
@@ -457,10 +467,12 @@ impl AppMetrics {
         status: StatusCode,
         took: Duration,
     ) {
-        let (method, status) = (verb(method), status.as_u16());
+        let method = verb(method);
+        let status = status.as_u16();
         let make = || {
-            let (families, app, name) =
-                (&self.node.families, &self.app, LabelValue::shared(target));
+            let families = &self.node.families;
+            let app = &self.app;
+            let name = LabelValue::shared(target);
             let mut counters = vec![
                 families.invoke_sent.of(app, [name.clone(), "unary".into()]),
                 families

@@ -65,7 +65,8 @@ impl PolicyWatch {
             Part::Breaker(phase) => phase,
         };
         for other in [Phase::Closed, Phase::HalfOpen, Phase::Open] {
-            let (level, labels) = (u64::from(other == phase), self.labels(BREAKER, word(other)));
+            let level = u64::from(other == phase);
+            let labels = self.labels(BREAKER, word(other));
             self.metrics.node.families.breaker_state.of(&self.metrics.app, labels).set(level);
         }
         self.labels(BREAKER, word(phase))

@@ -333,7 +333,8 @@ impl Collector for Process {
         gauges(&mut encoder, "process_", &found.collect::<Vec<_>>())?;
         let busy = usage.cpu_seconds.map(|busy| ("cpu_seconds", "User and system CPU time.", busy));
         counters(&mut encoder, "process_", busy.as_slice())?;
-        let (name, help) = ("outrigger_build_info", "The version that runs.");
+        let name = "outrigger_build_info";
+        let help = "The version that runs.";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(1_i64).encode(metric.encode_family(&[("version", self.version)])?)
     }

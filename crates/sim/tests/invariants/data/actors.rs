@@ -102,11 +102,12 @@ impl Machine {
     /// The handler of a method. Like those of the SDKs, it goes on when its connection closes.
     async fn increment(self: Arc<Self>, id: String, counter: Counter) -> Option<()> {
         let value = counter.load(Relaxed) + 1;
-        let (Counters { stage, acknowledged, .. }, (process, actors, space)) =
-            (&*self.counters, self.runtime()?);
+        let Counters { stage, acknowledged, .. } = &*self.counters;
+        let (process, actors, space) = self.runtime()?;
         stage.pause(if stage.is_faulty(100) { 4 * SECOND } else { 20 * MILLI }).await;
         counter.store(value, Relaxed);
-        let (written, findings) = (id.clone(), stage.findings.clone());
+        let written = id.clone();
+        let findings = stage.findings.clone();
         let saving = async move {
             let commit = async |ownership: Ownership| {
                 if matches!(ownership, Ownership::Claim(..)) {
@@ -147,7 +148,8 @@ impl Machine {
     }
 
     fn start(self: &Arc<Self>, process: Arc<Process>, hosts: &Arc<Hosts>, settings: TypeSettings) {
-        let (own, Counters { stage, engine, .. }) = (Arc::downgrade(self), &*self.counters);
+        let own = Arc::downgrade(self);
+        let Counters { stage, engine, .. } = &*self.counters;
         let commit: Commit = Arc::new(move |engine, transaction| {
             match own.upgrade().is_none_or(|it| it.is_cut_off.load(Relaxed)) {
                 true => Err(CommitError::Unknown("it is cut off".to_owned())),
@@ -155,7 +157,8 @@ impl Machine {
             }
         });
         let space = stage.space(engine, &process, commit);
-        let (own, actors) = (Arc::clone(self), hosts.add(&process, space.clone(), LEASE));
+        let own = Arc::clone(self);
+        let actors = hosts.add(&process, space.clone(), LEASE);
         *locked(&self.runtime) =
             Some((Arc::clone(&process), Arc::downgrade(&actors), space.clone()));
         let hosting = async move {
@@ -197,10 +200,8 @@ impl Machine {
     }
 
     async fn call(&self, id: &'static str) -> Option<Reply> {
-        let ((process, actors, _), call) = (
-            self.runtime()?,
-            Call { method: "increment".to_owned(), patience_ms: 60_000, ..Call::default() },
-        );
+        let (process, actors, _) = self.runtime()?;
+        let call = Call { method: "increment".to_owned(), patience_ms: 60_000, ..Call::default() };
         run_in(&process, async move { actors.call(("Counter", id), call).await }).await?.ok()
     }
 }
@@ -255,7 +256,8 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         engine: Memory::new(Arc::clone(&stage.judge) as _),
         acknowledged: Mutex::default(),
     });
-    let (hosts, mut machines) = (Arc::<Hosts>::default(), Vec::new());
+    let hosts = Arc::<Hosts>::default();
+    let mut machines = Vec::new();
     let settings = TypeSettings {
         idle: [SECOND, 600 * SECOND, 600 * SECOND][stage.below(3)],
         drain: [None, Some(2 * SECOND)][stage.below(2)],
@@ -270,9 +272,12 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
             app,
             is_cut_off,
         });
-        let (own, hosts, settings) = (Arc::clone(&machine), Arc::clone(&hosts), settings.clone());
+        let own = Arc::clone(&machine);
+        let hosts = Arc::clone(&hosts);
+        let settings = settings.clone();
         // Faults are apart, so that slots come back.
-        let (slow, late) = (Arc::clone(&stage), stage.pause(20 * SECOND));
+        let slow = Arc::clone(&stage);
+        let late = stage.pause(20 * SECOND);
         stage.spawn(async move {
             own.start(node.process(), &hosts, settings.clone());
             late.await;
@@ -288,7 +293,8 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         machines.push(machine);
     }
     for id in IDS.into_iter().chain(IDS) {
-        let (own, machines) = (Arc::clone(&stage), machines.clone());
+        let own = Arc::clone(&stage);
+        let machines = machines.clone();
         stage.spawn(async move {
             while own.goes_on(SECOND).await {
                 let patience =

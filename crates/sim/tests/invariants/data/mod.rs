@@ -125,8 +125,9 @@ impl KeySpace for Distant {
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        let (stage, engine, commit) =
-            (Arc::clone(&self.stage), Arc::clone(&self.engine), Arc::clone(&self.commit));
+        let stage = Arc::clone(&self.stage);
+        let engine = Arc::clone(&self.engine);
+        let commit = Arc::clone(&self.commit);
         let (sender, answer) = oneshot::channel();
         self.stage.spawn(async move {
             stage.travel().await;
@@ -168,7 +169,8 @@ fn run<F: Future<Output = ()> + Send + 'static>(
     play: fn(Arc<Stage>, Vec<Node>) -> F,
 ) -> Outcome {
     let run = Simulation::new(seed);
-    let (judge, random) = (run.node("judge").process(), Mutex::new(run.stream("stage")));
+    let judge = run.node("judge").process();
+    let random = Mutex::new(run.stream("stage"));
     let stage = Arc::new(Stage {
         judge,
         random,
@@ -176,10 +178,9 @@ fn run<F: Future<Output = ()> + Send + 'static>(
         calm: CancellationToken::new(),
     });
     Outcome::of(&run, with_lines, || {
-        let (playing, done) = (
-            play(Arc::clone(&stage), ["a", "b", "c", "d"].map(|name| run.node(name)).into()),
-            CancellationToken::new(),
-        );
+        let playing =
+            play(Arc::clone(&stage), ["a", "b", "c", "d"].map(|name| run.node(name)).into());
+        let done = CancellationToken::new();
         let ending = done.clone();
         stage.spawn(async move {
             playing.await;

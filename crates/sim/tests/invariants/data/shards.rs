@@ -122,7 +122,8 @@ impl Play {
     }
 
     async fn read(&self, store: &Sharded, at: usize) -> Option<(Value, Option<String>)> {
-        let (began, item) = (self.now(), store.get_many(&[key(at)]).await.ok()?.pop()?);
+        let began = self.now();
+        let item = store.get_many(&[key(at)]).await.ok()?.pop()?;
         let value = item.as_ref().map(|it| String::from_utf8_lossy(&it.data).parse().unwrap());
         locked(&self.histories)[at].push(Some(Operation {
             finds: Some(value),
@@ -136,13 +137,14 @@ impl Play {
     async fn client(self: Arc<Self>, store: Arc<Sharded>) {
         let stage = &self.stage;
         while stage.goes_on(600 * MILLI).await {
-            let (at, kind) = (stage.below(KEYS.0), stage.below(8));
+            let at = stage.below(KEYS.0);
+            let kind = stage.below(8);
             if locked(&self.histories)[at].len() > OPERATIONS_MAX - 10 {
                 continue;
             }
             let found = if kind < 5 { self.read(&store, at).await } else { None };
-            let (leaves, found) =
-                ((kind < 7).then(|| self.now()), found.filter(|(value, _)| value.is_some()));
+            let leaves = (kind < 7).then(|| self.now());
+            let found = found.filter(|(value, _)| value.is_some());
             let (finds, etag) = found.map_or((None, None), |(value, etag)| (Some(value), etag));
             if kind < 3 {
                 continue;
@@ -150,10 +152,9 @@ impl Play {
             let change = leaves.map_or(Change::Delete(Delete::new(key(at))), |it| {
                 Change::Set(Set { etag, ..Set::new(key(at), it.to_string()) })
             });
-            let (operation, index) = (
-                Operation { finds, leaves: Some(leaves), began: self.now(), ended: None },
-                locked(&self.histories)[at].len(),
-            );
+            let operation =
+                Operation { finds, leaves: Some(leaves), began: self.now(), ended: None };
+            let index = locked(&self.histories)[at].len();
             locked(&self.histories)[at].push(Some(operation));
             let result =
                 store.apply(vec![change], Deadline::after(&*stage.judge, 30 * SECOND)).await;
@@ -179,7 +180,8 @@ impl Play {
     }
 
     async fn list(&self, store: &Sharded) -> Result<Vec<String>, GetError> {
-        let (mut keys, mut after) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut after = None;
         loop {
             let page = store.list("shop||", after.as_deref(), 3).await?;
             keys.extend(page.entries.into_iter().map(|it| it.key));
@@ -200,10 +202,8 @@ impl Play {
     async fn operator(self: Arc<Self>, store: Arc<Sharded>) {
         let stage = &self.stage;
         while stage.goes_on(SECOND).await {
-            let ([shard, other], pattern) = (
-                [(); 2].map(|()| stage.below(self.engines.len()).to_string()),
-                format!("k{}", stage.below(KEYS.0)),
-            );
+            let [shard, other] = [(); 2].map(|()| stage.below(self.engines.len()).to_string());
+            let pattern = format!("k{}", stage.below(KEYS.0));
             let change = match stage.below(7) {
                 0 | 1 => {
                     MapChange::Add { shard, weight: Some(1 + 3 * u32::from(stage.below(2) == 0)) }
@@ -232,11 +232,10 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>) {
         histories: Mutex::default(),
     });
     // Half of the runs take over a store that has the keys.
-    let (own, is_adopted) = (play.open(&stage.judge), stage.below(2) == 0);
-    let (changes, soon) = (
-        || (KEYS.0..KEYS.1).map(|at| Change::Set(Set::new(key(at), "0"))).collect(),
-        || Deadline::after(&*stage.judge, 30 * SECOND),
-    );
+    let own = play.open(&stage.judge);
+    let is_adopted = stage.below(2) == 0;
+    let changes = || (KEYS.0..KEYS.1).map(|at| Change::Set(Set::new(key(at), "0"))).collect();
+    let soon = || Deadline::after(&*stage.judge, 30 * SECOND);
     while !(is_adopted && play.store(0, &stage.judge).apply(changes(), soon()).await.is_ok()
         || own.apply_bulk(changes(), soon()).await.is_ok())
     {}
@@ -286,16 +285,20 @@ async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
         strategy: Strategy::Hash,
         histories: Mutex::default(),
     };
-    let (judge, keys) = (&stage.judge, (0..KEYS.1).map(key).collect::<Vec<_>>());
-    let (own, target, soon) =
-        (play.open(judge), play.store(1, judge), || Deadline::after(&**judge, 30 * SECOND));
+    let judge = &stage.judge;
+    let keys = (0..KEYS.1).map(key).collect::<Vec<_>>();
+    let own = play.open(judge);
+    let target = play.store(1, judge);
+    let soon = || Deadline::after(&**judge, 30 * SECOND);
     let values = || keys.iter().map(|key| Change::Set(Set::new(key, "0"))).collect();
     while play.store(0, judge).apply(values(), soon()).await.is_err() {}
     let pin = MapChange::Pin { pattern: "k*".to_owned(), shard: "1".to_owned() };
     while !own.change(&pin, false).await.is_ok_and(|plan| plan.changes)
         && !own.status(None).await.is_ok_and(|it| !it.pins.is_empty())
     {}
-    let (mover, mut states, count) = (Arc::clone(&own), Vec::new(), 2 + stage.below(6));
+    let mover = Arc::clone(&own);
+    let mut states = Vec::new();
+    let count = 2 + stage.below(6);
     stage.spawn(async move { match mover.keep_moving().await {} });
     for _ in 0..3_000 {
         let state = target.list("", None, 100).await.unwrap().entries;

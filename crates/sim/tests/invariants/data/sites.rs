@@ -50,19 +50,20 @@ async fn a_context_stays_short_however_often_a_site_starts_empty() {
         Site::new(Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world)), settings)
     };
     let follow = async |follower: &Site, (name, server): (&str, &Site)| {
-        let (there, back) = (mpsc::channel(2), mpsc::channel(2));
-        let (one, other) = (
-            Link { outgoing: there.0, incoming: back.1 },
-            Link { outgoing: back.0, incoming: there.1 },
-        );
+        let there = mpsc::channel(2);
+        let back = mpsc::channel(2);
+        let one = Link { outgoing: there.0, incoming: back.1 };
+        let other = Link { outgoing: back.0, incoming: there.1 };
         let linked = async { tokio::join!(follower.call(one, name, true), server.answer(other)) };
         drop(outrigger_kernel::within(&*world, Deadline::after(&*world, SECOND), linked).await);
     };
-    let (hub, far, keys) = (site("hub", &["edge", "far"]), site("far", &["hub"]), ["a".to_owned()]);
+    let hub = site("hub", &["edge", "far"]);
+    let far = site("far", &["hub"]);
+    let keys = ["a".to_owned()];
     let mut context = String::new();
     for start in 0..100 {
-        let (edge, change) =
-            (site("edge", &["hub"]), Change::Set(Set::new("a", start.to_string())));
+        let edge = site("edge", &["hub"]);
+        let change = Change::Set(Set::new("a", start.to_string()));
         Session::new(Arc::clone(&edge), "")
             .apply(vec![change], Deadline::after(&*world, SECOND))
             .await
@@ -128,8 +129,9 @@ impl Play {
     }
 
     fn site(&self, at: usize, space: Space) -> Arc<Site> {
-        let (store, site, peers) =
-            ("carts".to_owned(), at.to_string(), self.peers(at).map(|it| it.to_string()).collect());
+        let store = "carts".to_owned();
+        let site = at.to_string();
+        let peers = self.peers(at).map(|it| it.to_string()).collect();
         Site::new(
             space,
             SiteSettings {
@@ -158,12 +160,16 @@ impl Play {
     }
 
     async fn client(self: Arc<Self>, at: usize) {
-        let (own, observer, stage) = (Arc::clone(&self), self.observer(at), &self.stage);
+        let own = Arc::clone(&self);
+        let observer = self.observer(at);
+        let stage = &self.stage;
         let commit: Commit = Arc::new(move |engine, transaction| {
-            let (before, seen) = (versions(&observer), at_once(observer.seen()).unwrap());
+            let before = versions(&observer);
+            let seen = at_once(observer.seen()).unwrap();
             let committed = at_once(engine.commit(transaction))?;
             let after = versions(&observer);
-            let (added, replaced): (Versions, Versions) = (&after - &before, &before - &after);
+            let added: Versions = &after - &before;
+            let replaced: Versions = &before - &after;
             let id = seen.as_ref().map(|(id, _)| *id).or(added.first().map(|(_, dot)| dot.0));
             if let Some(id) = id.filter(|_| before != after) {
                 let causes = seen.map(|(_, vector)| vector).unwrap_or_default();
@@ -199,7 +205,8 @@ impl Play {
                 (server, Link { outgoing: other.0, incoming: there.1 }),
             ];
             for (at, link) in ends.into_iter().filter(|(at, _)| self.nodes[*at].is_up()) {
-                let (site, findings) = (self.runtime(at, plainly()), stage.findings.clone());
+                let site = self.runtime(at, plainly());
+                let findings = stage.findings.clone();
                 let using = async move {
                     let why = if at == follower {
                         site.call(link, &server.to_string(), true).await
@@ -239,13 +246,12 @@ impl Play {
 
     /// The vector of a site, unless it merges.
     fn check(&self, at: usize) -> Option<Vector> {
-        let (observer, writes) = (self.observer(at), locked(&self.writes));
+        let observer = self.observer(at);
+        let writes = locked(&self.writes);
         let (_, vector) = at_once(observer.seen()).unwrap()?;
         let covered = || writes.iter().filter(|it| it.dot.1 <= vector.get(it.dot.0));
-        let (found, mut expected) = (
-            versions(&observer),
-            covered().flat_map(|it| &it.added).copied().collect::<Versions>(),
-        );
+        let found = versions(&observer);
+        let mut expected = covered().flat_map(|it| &it.added).copied().collect::<Versions>();
         covered().flat_map(|it| &it.replaced).for_each(|it| _ = expected.remove(it));
         if found != expected {
             self.stage
@@ -266,8 +272,8 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
     nodes.truncate(2 + stage.below(3));
     let engines =
         Mutex::new(nodes.iter().map(|_| Memory::new(Arc::clone(&stage.judge) as _)).collect());
-    let (is_mesh, keep_log) =
-        (stage.below(2) == 0, [SECOND, 3 * SECOND, 600 * SECOND][stage.below(3)]);
+    let is_mesh = stage.below(2) == 0;
+    let keep_log = [SECOND, 3 * SECOND, 600 * SECOND][stage.below(3)];
     let play = Arc::new(Play {
         stage: Arc::clone(&stage),
         nodes,
@@ -278,7 +284,8 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         restored: Mutex::default(),
     });
     for (at, node) in play.nodes.iter().enumerate() {
-        let (own, backup) = (Arc::clone(&play), Arc::new(Mutex::new(None::<Arc<Memory>>)));
+        let own = Arc::clone(&play);
+        let backup = Arc::new(Mutex::new(None::<Arc<Memory>>));
         stage.spawn(Arc::clone(&stage).disturb(node.clone(), move |process| {
             let older = locked(&backup).take().filter(|_| own.stage.is_faulty(400));
             if let Some(backup) = older {
@@ -286,8 +293,9 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
                 locked(&own.restored).insert(at);
                 locked(&own.engines)[at] = backup;
             }
-            let (site, (later, engine)) =
-                (own.runtime(at, plainly()), (Arc::clone(&backup), own.engine(at)));
+            let site = own.runtime(at, plainly());
+            let later = Arc::clone(&backup);
+            let engine = own.engine(at);
             let pause = own.stage.pause(3 * SECOND);
             let backing_up = async move {
                 pause.await;

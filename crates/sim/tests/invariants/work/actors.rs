@@ -119,7 +119,8 @@ impl Block for Carts {
 
 impl Carts {
     fn count_hosts(&self, change: isize) {
-        let (ledger, mut state) = (&self.model.ledger, locked(&self.state));
+        let ledger = &self.model.ledger;
+        let mut state = locked(&self.state);
         state.changed_at = ledger.now();
         if state.hosts == 0 {
             state.hostless_at = ledger.now();
@@ -141,10 +142,12 @@ impl Carts {
 
     async fn client(self: Arc<Self>) {
         self.servers.until_open().await;
-        let (model, kind) = (&self.model, self.model.pick(&["call", "call", "reminder", "timer"]));
+        let model = &self.model;
+        let kind = self.model.pick(&["call", "call", "reminder", "timer"]);
         let (number, spec) = {
             let mut state = locked(&self.state);
-            let (number, is_call) = (state.specs.len(), kind == "call");
+            let number = state.specs.len();
+            let is_call = kind == "call";
             state.specs.push(Spec {
                 what: format!("{kind} {number}"),
                 id: format!("cart-{}", model.below(4)),
@@ -164,8 +167,8 @@ impl Carts {
         if kind == "call" {
             return self.call(number, spec).await;
         }
-        let (schedule, repeats) =
-            (Some(format!("@every {}ms", spec.every.as_millis())), Some(spec.runs.len() as u32));
+        let schedule = Some(format!("@every {}ms", spec.every.as_millis()));
+        let repeats = Some(spec.runs.len() as u32);
         let new = NewJob {
             schedule,
             repeats,
@@ -202,7 +205,8 @@ impl Carts {
     }
 
     async fn call(self: Arc<Self>, number: usize, spec: Spec) {
-        let (carts, sent) = (Arc::clone(&self), self.model.ledger.now());
+        let carts = Arc::clone(&self);
+        let sent = self.model.ledger.now();
         let calling = async move |(host, actors): (Host, Arc<Actors>)| {
             host.spawn(async move {
                 let ledger = &carts.model.ledger;
@@ -243,8 +247,10 @@ struct Cart {
 
 impl Cart {
     async fn turn(&self, number: usize, run: usize) -> Option<()> {
-        let (Carts { model, state, .. }, space) = (&*self.carts, &self.host.space);
-        let (ledger, spec) = (&model.ledger, locked(state).specs[number].clone());
+        let Carts { model, state, .. } = &*self.carts;
+        let space = &self.host.space;
+        let ledger = &model.ledger;
+        let spec = locked(state).specs[number].clone();
         let name = format!("{}, run {run}", spec.what);
         ledger.not_before(&name, spec.due + spec.every * run as u32);
         let _running = ledger.start(&name, std::slice::from_ref(&spec.what), Some(self.host.node));

@@ -126,13 +126,14 @@ impl Cached {
         for number in 0..20 {
             // The last ones come in a burst, so that one of them meets the flush of another.
             self.pause(if number < 14 { 14 } else { 200 }).await;
-            let (value, sent) = (self.model.chance(850).then(|| number.to_string()), ledger.now());
+            let value = self.model.chance(850).then(|| number.to_string());
+            let sent = ledger.now();
             let change = value.clone().map_or(Change::Delete(Delete::new(KEYS[key])), |it| {
                 Change::Set(Set::new(KEYS[key], it))
             });
             locked(&self.writes)[key].push((value, None));
-            let (own, deadline) =
-                (Arc::clone(&self), Deadline::after(&*self.model.judge, 10 * SECOND));
+            let own = Arc::clone(&self);
+            let deadline = Deadline::after(&*self.model.judge, 10 * SECOND);
             let write = async move |cache: Arc<Cache>| {
                 if own.writes_back {
                     return cache.write_back(vec![change], deadline).await;
@@ -159,7 +160,8 @@ impl Cached {
     async fn reader(self: Arc<Self>, key: usize) {
         for _ in 0..80 {
             self.pause(80).await;
-            let (began, model) = (self.model.ledger.now(), Arc::clone(&self.model));
+            let began = self.model.ledger.now();
+            let model = Arc::clone(&self.model);
             let read = async move |cache: Arc<Cache>| {
                 let keys = [KEYS[key].to_owned()];
                 let Some((items, _)) = cache.cached(&keys) else { return cache.read(&keys).await };
@@ -176,10 +178,8 @@ impl Cached {
 
     /// `found` must be of the last write that had to be seen at the time `at`, of a later one, or of one whose outcome is unknown.
     fn check(&self, key: usize, found: Option<Item>, at: Duration, or_else: &str) {
-        let (writes, found) = (
-            &locked(&self.writes)[key],
-            found.map(|it| String::from_utf8_lossy(&it.data).into_owned()),
-        );
+        let writes = &locked(&self.writes)[key];
+        let found = found.map(|it| String::from_utf8_lossy(&it.data).into_owned());
         let due = writes.iter().rposition(|(_, due)| due.is_some_and(|due| due <= at)).unwrap();
         if !writes
             .iter()

@@ -143,7 +143,8 @@ impl Topic {
 
     /// Publishes events of one key, many of them for the same time, and some just when that time has come.
     async fn client(self: Arc<Self>) {
-        let (model, key) = (&self.model, self.model.pick(&["", "ada", "ada", "bob"]));
+        let model = &self.model;
+        let key = self.model.pick(&["", "ada", "ada", "bob"]);
         let time = Duration::from_millis((model.ledger.now() + model.time()).as_millis() as u64);
         for _ in 0..=model.below(5) {
             let until_due = time.saturating_sub(model.ledger.now());
@@ -164,7 +165,8 @@ impl Topic {
     }
 
     async fn publish(&self, event: Event) {
-        let (model, ledger) = (&self.model, &self.model.ledger);
+        let model = &self.model;
+        let ledger = &self.model.ledger;
         let number = locked(&self.events).len();
         locked(&self.events).push(event.clone());
         event.expires.inspect(|at| ledger.end(&format!("the lifetime of event {number}"), *at));
@@ -200,7 +202,8 @@ impl Topic {
     }
 
     fn check_order(&self, number: usize, event: &Event) {
-        let (ledger, events) = (&self.model.ledger, locked(&self.events));
+        let ledger = &self.model.ledger;
+        let events = locked(&self.events);
         // With wrong clocks, or a store that is late, only the order of publishing is certain.
         let has_faults = ledger.has_faults_since(Duration::ZERO);
         let is_certain = |one: &Event| !has_faults || one.due.or(event.due).is_none();
@@ -222,7 +225,9 @@ struct App {
 
 impl App {
     async fn come_and_go(self: Arc<Self>, broker: &Broker) {
-        let (topic, model, stop) = (&self.topic, &self.topic.model, &self.host.stop);
+        let topic = &self.topic;
+        let model = &self.topic.model;
+        let stop = &self.host.stop;
         let change = |is_there| {
             model
                 .ledger
@@ -268,11 +273,14 @@ impl App {
     }
 
     async fn handle(&self, delivery: Delivery) -> Verdict {
-        let (topic, model, ledger) = (&self.topic, &self.topic.model, &self.topic.model.ledger);
+        let topic = &self.topic;
+        let model = &self.topic.model;
+        let ledger = &self.topic.model.ledger;
         let Ok(envelope) = Envelope::parse(&delivery.data) else { panic!("{delivery:?}") };
         let number = envelope.id().parse().unwrap_or(usize::MAX);
         let event = locked(&topic.events)[number].clone();
-        let (work, end) = (attempt(number, event.failed), format!("the end of event {number}"));
+        let work = attempt(number, event.failed);
+        let end = format!("the end of event {number}");
         if &*delivery.topic == DEAD_LETTERS {
             let letter = format!("the dead letter of event {number}");
             ledger.seen("a dead letter");

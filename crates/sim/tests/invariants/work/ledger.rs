@@ -129,7 +129,8 @@ impl Ledger {
 
     /// The state, after a check for what is overdue: no change can hide that.
     fn state(&self) -> MutexGuard<'_, State> {
-        let (mut state, now) = (locked(&self.state), self.now());
+        let mut state = locked(&self.state);
+        let now = self.now();
         if now >= state.checked_at + 100 * MILLI {
             state.checked_at = now;
             let due = state.expected.iter().filter(|(_, (due, _))| *due + PATIENCE < now);
@@ -166,7 +167,8 @@ impl Ledger {
         node: Option<usize>,
     ) -> Busy {
         self.note(&format!("{work} starts on node {node:?}"));
-        let (mut state, now) = (self.state(), self.now());
+        let mut state = self.state();
+        let now = self.now();
         state.starts.entry(work.to_owned()).or_default().push((now, node));
         let starts = &state.starts[work];
         let faults = state.faults.iter().filter(|(fault, until)| {
@@ -174,7 +176,8 @@ impl Ledger {
                 && *until + self.recovery() >= starts[0].0
                 && starts.iter().any(|(_, node)| fault.hits(*node))
         });
-        let (times, faults) = (starts.len(), faults.count());
+        let times = starts.len();
+        let faults = faults.count();
         if times > 1 + faults {
             self.broken(format!("{work} starts again: {times} times with {faults} faults"));
         } else if times > 1 {
@@ -239,7 +242,8 @@ impl Ledger {
 
     /// Lets an excuse hold for good from the time `at`.
     pub(super) fn excuse_from(self: &Arc<Self>, name: &str, at: Duration) {
-        let (ledger, name) = (Arc::clone(self), name.to_owned());
+        let ledger = Arc::clone(self);
+        let name = name.to_owned();
         let time = self.judge.sleep(at.saturating_sub(self.now()));
         let begins = async move {
             time.await;

@@ -72,7 +72,8 @@ impl Model {
 
     /// Runs a client after `delay`. The run does not end before it has finished.
     pub(super) fn spawn(&self, delay: Duration, client: impl Future<Output = ()> + Send + 'static) {
-        let (busy, delay) = (self.ledger.busy(), self.judge.sleep(delay));
+        let busy = self.ledger.busy();
+        let delay = self.judge.sleep(delay);
         let client = async move {
             delay.await;
             client.await;
@@ -151,11 +152,13 @@ impl<T: Clone + Send + Sync + 'static> Servers<T> {
         open.retain(Server::is_open);
         let Server { host, handle, requests } = open.get(self.model.below(open.len()))?.clone();
         let in_flight = requests.try_read_owned().ok()?;
-        let (ledger, number) = (&self.model.ledger, self.requests.fetch_add(1, Relaxed));
+        let ledger = &self.model.ledger;
+        let number = self.requests.fetch_add(1, Relaxed);
         ledger.note(&format!("request {number} to node {}: {what}", host.node));
         let answered = format!("the answer to request {number}, {what}");
         ledger.expect(&answered, ledger.now(), Vec::new());
-        let ((sender, answer), request) = (oneshot::channel(), request(handle));
+        let (sender, answer) = oneshot::channel();
+        let request = request(handle);
         host.spawn(async move { drop((sender.send(request.await), in_flight)) });
         let answer = answer.await.ok();
         ledger.note(&format!("{answered}: {answer:?}"));

@@ -27,7 +27,8 @@ pub(super) fn run<B: Block>(seed: u64, findings: &Findings, with_lines: bool) ->
 
 fn play<B: Block>(run: &Simulation, findings: &Findings) -> Result<(), String> {
     let plan = Plan::drawn(&mut run.stream("plan"));
-    let (judge, store) = (run.node("judge").process(), run.node("store"));
+    let judge = run.node("judge").process();
+    let store = run.node("store");
     let model = Arc::new(Model {
         plan,
         ledger: Ledger::new(Arc::clone(&judge), findings.clone(), plan.lease),
@@ -76,12 +77,13 @@ async fn restart<B: Block>(
 ) {
     let ledger = &model.ledger;
     for left in (0..=model.plan.restarts).rev() {
-        let (process, stop) = (node.start(), CancellationToken::new());
+        let process = node.start();
+        let stop = CancellationToken::new();
         ledger.change(&format!("node {number} joins"));
         let space = Space::new(Arc::new(link.clone()), Arc::clone(&process) as _);
         let host = Host { node: number, process, space, stop: stop.clone() };
-        let ((sender, stopped), serving) =
-            (oneshot::channel(), Arc::clone(&block).serve(host.clone()));
+        let (sender, stopped) = oneshot::channel();
+        let serving = Arc::clone(&block).serve(host.clone());
         host.spawn(async move {
             serving.await;
             let _sent = sender.send(());
@@ -112,7 +114,8 @@ async fn restart<B: Block>(
 
 /// One fault other than a kill.
 async fn strike<B: Block>(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: Node) {
-    let (ledger, lease) = (&model.ledger, model.plan.lease);
+    let ledger = &model.ledger;
+    let lease = model.plan.lease;
     let number = model.below(nodes.len());
     let node = model.chance(700).then_some(number);
     let hit = if node.is_some() { &nodes[number..=number] } else { &nodes[..] };

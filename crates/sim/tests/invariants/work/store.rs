@@ -78,7 +78,8 @@ impl Link {
         transaction: Transaction,
         delay: Duration,
     ) -> oneshot::Receiver<Result<Committed, CommitError>> {
-        let (link, (sender, answer)) = (self.clone(), oneshot::channel());
+        let link = self.clone();
+        let (sender, answer) = oneshot::channel();
         let arrives = async move {
             link.model.sleep(delay).await;
             let committed = link.engine().commit(transaction).await;
@@ -137,7 +138,8 @@ impl KeySpace for Link {
     }
 
     fn watch(&self, range: KeyRange) -> Watch {
-        let (link, watch) = (self.clone(), self.engine().watch(range));
+        let link = self.clone();
+        let watch = self.engine().watch(range);
         Watch::new(0, Box::new(LateWatch { link, watch, change: None }))
     }
 

@@ -58,7 +58,8 @@ impl Block for Accounts {
             won: Mutex::default(),
         });
         for pair in 0..3 {
-            let (delay, name) = (model.time(), model.pick(&NAMES));
+            let delay = model.time();
+            let name = model.pick(&NAMES);
             (0..2)
                 .for_each(|one| model.spawn(delay, Arc::clone(&own).writer(name, 2 * pair + one)));
         }
@@ -94,11 +95,10 @@ impl Block for Accounts {
     }
 
     async fn conclude(self: Arc<Self>) {
-        let (model, patience) = (&self.model, Deadline::after(&*self.model.judge, 300 * SECOND));
-        let (broker, view) = (
-            Broker::open(model.space.clone(), "b", BrokerSettings::default()),
-            Store::new(model.space.clone(), "view"),
-        );
+        let model = &self.model;
+        let patience = Deadline::after(&*self.model.judge, 300 * SECOND);
+        let broker = Broker::open(model.space.clone(), "b", BrokerSettings::default());
+        let view = Store::new(model.space.clone(), "view");
         for name in NAMES {
             let history = Stream::new(&broker, TOPIC, name)
                 .unwrap()
@@ -149,7 +149,9 @@ fn soon(broker: &Broker) -> Deadline {
 impl Accounts {
     /// Appends at the version that it knows, and repeats an append until it has a clear answer.
     async fn writer(self: Arc<Self>, name: &'static str, number: usize) {
-        let (model, mut version, mut count) = (&self.model, 0, 0);
+        let model = &self.model;
+        let mut version = 0;
+        let mut count = 0;
         for _ in 0..16 {
             self.servers.until_open().await;
             let id = format!("{number}.{count} ");
@@ -194,7 +196,8 @@ impl Accounts {
     }
 
     async fn operator(self: Arc<Self>) {
-        let (model, deletes) = (&self.model, self.model.chance(300));
+        let model = &self.model;
+        let deletes = self.model.chance(300);
         let act = async move |broker: Arc<Broker>| {
             let stream = Stream::new(&broker, TOPIC, NAMES[0]).ok()?;
             if deletes {
@@ -219,7 +222,8 @@ struct Projection(Arc<Model>, Store);
 impl Projection {
     async fn project(&self, event: Envelope) -> Option<()> {
         let Self(model, view) = self;
-        let (name, world) = (event.text("subject")?, view.space().world());
+        let name = event.text("subject")?;
+        let world = view.space().world();
         world.sleep(model.between(Duration::ZERO, 50 * MILLI)).await;
         let marker = format!("{name}/{}", event.raw("streamversion")?);
         let [known, None] = &view.get_many(&[name.clone(), marker.clone()]).await.ok()?[..] else {

@@ -114,7 +114,9 @@ impl Participants for Reach {
         work: &'a Json,
     ) -> BoxFuture<'a, Result<String, No>> {
         let late = move |by| {
-            let (bank, party, name) = (Arc::clone(&self.0), party.name.clone(), name.to_owned());
+            let bank = Arc::clone(&self.0);
+            let party = party.name.clone();
+            let name = name.to_owned();
             let arriving = async move {
                 bank.world.sleep(by).await;
                 bank.prepare(&party, &name);
@@ -225,7 +227,8 @@ impl KeySpace for Store {
 /// Runs one transaction with trouble at these points. Returns how many points it has passed.
 fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usize, String> {
     let run = Simulation::new(0);
-    let (world, node) = (run.node("others").process(), run.node("coordinator"));
+    let world = run.node("others").process();
+    let node = run.node("coordinator");
     // The number of points so far, whether the coordinator has halted, and its answer.
     let state = Arc::new(Mutex::new((0, false, Decision::Undecided)));
     let own = Arc::clone(&state);
@@ -241,11 +244,15 @@ fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usiz
     let bank =
         Arc::new(Bank { world: Arc::clone(&world) as _, branches: Mutex::default(), trouble });
     let store = Arc::new(Store(Arc::clone(&bank), Memory::new(world)));
-    let (mut request, mut last) = (Some(proposal("t", refusing)), None);
+    let mut request = Some(proposal("t", refusing));
+    let mut last = None;
     while last.is_none() {
-        let (process, request, answered) = (node.start(), request.take(), Arc::clone(&state));
+        let process = node.start();
+        let request = request.take();
+        let answered = Arc::clone(&state);
         let space = Space::new(Arc::clone(&store) as _, Arc::clone(&process) as _);
-        let (reach, open) = (Box::new(Reach(Arc::clone(&bank))), Arc::new(Mutex::new(None)));
+        let reach = Box::new(Reach(Arc::clone(&bank)));
+        let open = Arc::new(Mutex::new(None));
         let listed = Arc::clone(&open);
         let serving = async move {
             let coordinator = Coordinator::new(&space, "bank", LEASE, reach);
@@ -271,8 +278,9 @@ fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usiz
 
 /// Tries each kind of trouble at each point, and each second one at each point after it.
 fn with_all_troubles() -> Result<usize, String> {
-    let (kinds, never, mut runs) =
-        ([Trouble::Halts, Trouble::Breaks, Trouble::IsLate(7 * SECOND)], (0, Trouble::Halts), 0);
+    let kinds = [Trouble::Halts, Trouble::Breaks, Trouble::IsLate(7 * SECOND)];
+    let never = (0, Trouble::Halts);
+    let mut runs = 0;
     for refusing in 0..=NAMES.len() {
         for first in
             (1..=with_trouble(refusing, [never; 2])?).flat_map(|at| kinds.map(|kind| (at, kind)))
@@ -296,11 +304,13 @@ fn a_crash_of_either_side_at_any_two_points_is_settled() {
 #[test]
 fn a_copy_of_the_store_leaves_the_transactions_of_the_original_alone() {
     let run = Simulation::new(0);
-    let (world, trouble) = (run.node("both").process(), Box::new(|| None));
+    let world = run.node("both").process();
+    let trouble = Box::new(|| None);
     let bank =
         Arc::new(Bank { world: Arc::clone(&world) as _, branches: Mutex::default(), trouble });
     let space = Space::new(Memory::new(Arc::clone(&world) as _), Arc::clone(&world) as _);
-    let (own, state) = (Arc::clone(&bank), Arc::new(Mutex::new(None)));
+    let own = Arc::clone(&bank);
+    let state = Arc::new(Mutex::new(None));
     let found = Arc::clone(&state);
     let serving = async move {
         let copy = Coordinator::new(&space, "bank", LEASE, Box::new(Reach(Arc::clone(&own))));
@@ -362,7 +372,8 @@ impl Block for Transfers {
         });
         // Two clients send each id.
         for number in 0..12 {
-            let (own, id) = (Arc::clone(&own), format!("t{}", number / 2));
+            let own = Arc::clone(&own);
+            let id = format!("t{}", number / 2);
             let request = proposal(&id, model.below(12));
             let client = async move {
                 let answer = own

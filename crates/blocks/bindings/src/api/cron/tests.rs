@@ -38,7 +38,8 @@ impl App {
 
     fn on(space: Space, start: Mono) -> Arc<Self> {
         let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
-        let (state, (calls, away, full_until)) = (PolicyState::new(&policy), Default::default());
+        let state = PolicyState::new(&policy);
+        let (calls, away, full_until) = Default::default();
         Arc::new(Self { space, start, calls, away, full_until, policy, state })
     }
 
@@ -51,7 +52,8 @@ impl App {
     }
 
     async fn until(&self, second: u64) {
-        let (world, time) = (self.space.world(), self.start.plus(Duration::from_secs(second)));
+        let world = self.space.world();
+        let time = self.start.plus(Duration::from_secs(second));
         world.sleep(time.since(world.mono())).await;
     }
 
@@ -76,7 +78,8 @@ impl App {
     }
 
     fn caller<'a>(&'a self, leaving: &'a CancellationToken) -> (Caller<'a>, Deadline) {
-        let (world, Self { policy, state, .. }) = (&**self.space.world(), self);
+        let world = &**self.space.world();
+        let Self { policy, state, .. } = self;
         (
             Caller { world, policy, state, leaving },
             Deadline::after(world, Duration::from_secs(3_600)),
@@ -119,7 +122,8 @@ impl Handler for App {
         assert!(event.metadata["readTimeUTC"].ends_with(" +0000 UTC"));
         Box::pin(async move {
             let leaving = CancellationToken::new();
-            let ((caller, due), attempt) = (self.caller(&leaving), |_| self.attempt(is_wanted));
+            let (caller, due) = self.caller(&leaving);
+            let attempt = |_| self.attempt(is_wanted);
             caller.call_waiting(false, due, |()| Class::Success, attempt).await.is_ok()
         })
     }
@@ -225,7 +229,8 @@ async fn a_long_interval_continues_across_restarts() {
 async fn the_schedule_of_an_instance_ends_with_it() {
     for is_canary_owner in [false, true] {
         let app = App::new();
-        let (canary, schedules) = (app.other(), ["@every 10s", "@every 1h"]);
+        let canary = app.other();
+        let schedules = ["@every 10s", "@every 1h"];
         let early = is_canary_owner.then(|| canary.start(schedules[1]));
         app.until(2).await;
         let _stays = app.start(schedules[0]);

@@ -82,7 +82,8 @@ async fn list(x: &Exchange<'_>, _: Request<'_, ListFlags>) -> Result<Json<Vec<Li
 }
 
 async fn get(x: &Exchange<'_>, request: Request<'_, GetFlag>) -> Result<Json<StoredFlag>, Fault> {
-    let (store, [name]) = (find(x.host)?, &request.path()?);
+    let store = find(x.host)?;
+    let [name] = &request.path()?;
     let to_fault = |error: FlagError| fault(&store, &error);
     let (document, version) = store.flags.read(name).await.map_err(to_fault)?;
     let mut response = stored(&document, version);
@@ -99,7 +100,8 @@ async fn get(x: &Exchange<'_>, request: Request<'_, GetFlag>) -> Result<Json<Sto
 }
 
 async fn put(x: &Exchange<'_>, request: Request<'_, SetFlag>) -> Result<Json<StoredFlag>, Fault> {
-    let (store, [name]) = (find(x.host)?, &request.path()?);
+    let store = find(x.host)?;
+    let [name] = &request.path()?;
     let to_fault = |error: FlagError| fault(&store, &error);
     let (expected, signature) = update_parameters(&request.query())?;
     let parse = |body| {
@@ -115,7 +117,8 @@ async fn put(x: &Exchange<'_>, request: Request<'_, SetFlag>) -> Result<Json<Sto
 }
 
 async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteFlag>) -> Result<Empty, Fault> {
-    let (store, [name]) = (find(x.host)?, &request.path()?);
+    let store = find(x.host)?;
+    let [name] = &request.path()?;
     let (expected, signature) = update_parameters(&request.query())?;
     let deleting = store.flags.delete(name, expected, &signature, x.deadline);
     deleting.await.map_err(|error| fault(&store, &error))?;
@@ -126,7 +129,8 @@ async fn history(
     x: &Exchange<'_>,
     request: Request<'_, GetFlagHistory>,
 ) -> Result<Json<Vec<ConfigurationVersion>>, Fault> {
-    let (store, [name]) = (find(x.host)?, &request.path()?);
+    let store = find(x.host)?;
+    let [name] = &request.path()?;
     let versions =
         store.flags.history(name, usize::try_from(HISTORY_MAX).unwrap_or_default()).await;
     let versions = versions.map_err(|error| fault(&store, &error))?;
@@ -137,7 +141,8 @@ async fn delete_history(
     x: &Exchange<'_>,
     request: Request<'_, DeleteFlagHistory>,
 ) -> Result<Empty, Fault> {
-    let (store, [name]) = (find(x.host)?, &request.path()?);
+    let store = find(x.host)?;
+    let [name] = &request.path()?;
     let deleting = Box::pin(store.flags.delete_history(name, x.deadline));
     if !deleting.await.map_err(|error| fault(&store, &error))? {
         return Err(malformed(
@@ -151,7 +156,8 @@ async fn report(
     x: &Exchange<'_>,
     request: Request<'_, ReportOutcomes>,
 ) -> Result<Json<RolloutOutcomes>, Fault> {
-    let (store, [name]) = (find(x.host)?, &request.path()?);
+    let store = find(x.host)?;
+    let [name] = &request.path()?;
     let reported = request.json_with(parse_outcomes).await?;
     let sums = store.flags.report(name, &reported, x.deadline).await;
     let Outcomes { treated, others, stopped } = sums.map_err(|error| fault(&store, &error))?;

@@ -189,7 +189,8 @@ async fn evaluate_all(
     let result = async {
         let context = context(request).await?;
         let target = Target::new(&context).map_err(EvaluationFailure::from)?;
-        let (flags, now) = (flags(x).await?, x.host.world.wall());
+        let flags = flags(x).await?;
+        let now = x.host.world.wall();
         let evaluated = flags.iter().map(|(key, flag)| {
             evaluate(key, flag, &target, now).map_or_else(Evaluated::Failure, Evaluated::Success)
         });

@@ -91,7 +91,8 @@ pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
     let Some(store) = choice::in_use(components) else { return };
     let mut is_needed = false;
     for fallback in components.calls.fallbacks().filter(|one| one.settings().flag.is_some()) {
-        let (flags, clock) = (Arc::clone(&store.flags), Arc::clone(world));
+        let flags = Arc::clone(&store.flags);
+        let clock = Arc::clone(world);
         fallback.set_flag_source(move |flag| is_on(&flags, flag, &*clock));
         is_needed = true;
     }

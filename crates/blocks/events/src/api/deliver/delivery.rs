@@ -389,7 +389,8 @@ impl Context {
         let due = self.due(deadline);
         let all = |reason: &str| Ok(vec![Verdict::retry(reason); events.len()]);
         let headers = &if T::IS_CALL { self.headers(span, events) } else { HeaderMap::new() };
-        let (mut is_repeat, away_since) = (false, &OnceLock::new());
+        let mut is_repeat = false;
+        let away_since = &OnceLock::new();
         let attempt = |_| {
             // The wait for the app is not part of the request's duration.
             if std::mem::replace(&mut is_repeat, true) {
@@ -477,7 +478,9 @@ impl Context {
         let mut last = self.failure_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_none_or(|last| now.since(last) >= FAILURE_LOG_INTERVAL) {
             *last = Some(now);
-            let (pubsub, topic, path) = (&self.pubsub, &self.topic, &event.path);
+            let pubsub = &self.pubsub;
+            let topic = &self.topic;
+            let path = &event.path;
             tracing::warn!(%pubsub, %topic, id = event.id, path, reason, "the app did not handle an event");
         }
     }
@@ -495,7 +498,8 @@ impl Context {
 
     /// Starts a span in the event's trace; a bulk starts a new trace with links to those of its events.
     fn begin(&self, events: &[Event]) -> Span {
-        let (world, rate) = (self.world(), self.target.sampling_rate.get());
+        let world = self.world();
+        let rate = self.target.sampling_rate.get();
         let started = Started::now(world);
         let mut parents = events.iter().filter_map(|event| event.envelope.trace_parent());
         if self.bulk {
@@ -528,7 +532,8 @@ impl Context {
         let took = span.started.elapsed(self.world());
         let sent = events.iter().zip(verdicts).filter(|(_, it)| !matches!(it, Verdict::Release));
         for (Event { id, envelope, delivery, .. }, verdict) in sent {
-            let (topic, reason) = ((&*self.pubsub, &*self.topic), verdict.reason());
+            let topic = (&*self.pubsub, &*self.topic);
+            let reason = verdict.reason();
             let outcome = observation::Outcome::of(reason.as_ref());
             let own_trace =
                 self.bulk.then(|| TraceContext::parse(&envelope.trace_parent()?)).flatten();
@@ -555,7 +560,8 @@ impl Context {
 
     /// Records the metrics and the span of a finished request.
     fn end(&self, span: Span, verdicts: &[Verdict]) {
-        let (metrics, took) = (&self.target.metrics, span.started.elapsed(self.world()));
+        let metrics = &self.target.metrics;
+        let took = span.started.elapsed(self.world());
         let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
         match &outcomes[..] {
             [outcome] if !self.bulk => {
@@ -614,7 +620,8 @@ struct Span {
 /// The verdict for a call that ended without a response. If the connection was lost after the event was sent, the event
 /// may have crashed the app.
 pub(super) fn without_response(error: &CallError) -> Verdict {
-    let (reason, lost) = (error.to_string(), !error.nothing_sent());
+    let reason = error.to_string();
+    let lost = !error.nothing_sent();
     if lost && error.kind() == Kind::Internal {
         return Verdict::Crash { reason };
     }

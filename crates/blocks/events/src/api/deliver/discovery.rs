@@ -172,7 +172,8 @@ fn accept(
 
 /// The entries that can be used, and what is wrong with the first of the others.
 fn usable(entries: Vec<Result<Subscription, String>>) -> (Vec<Subscription>, Option<String>) {
-    let (mut list, mut first) = (Vec::with_capacity(entries.len()), None);
+    let mut list = Vec::with_capacity(entries.len());
+    let mut first = None;
     for (place, entry) in entries.into_iter().enumerate() {
         match entry {
             Ok(one) => list.push(one),

@@ -101,7 +101,8 @@ impl EventCall<'_> {
     }
 
     async fn many(&self, events: &[Event]) -> Result<Vec<Verdict>, Status> {
-        let (mut entries, mut undecodable) = (Vec::with_capacity(events.len()), HashMap::new());
+        let mut entries = Vec::with_capacity(events.len());
+        let mut undecodable = HashMap::new();
         for event in events {
             match bulk_entry(event) {
                 Ok(entry) => entries.push(entry),

@@ -72,7 +72,8 @@ impl Transport for HttpApp {
         } else {
             (names::CLOUD_EVENT_JSON, first.json.clone(), RESPONSE_BYTES_MAX)
         };
-        let (world, length) = (context.world(), content.len());
+        let world = context.world();
+        let length = content.len();
         let started = Started::now(world);
         let mut request = Request::new(body::full(content));
         *request.method_mut() = Method::POST;
@@ -127,7 +128,8 @@ fn bulk_body(context: &Context, events: &[Event]) -> Bytes {
         }
     };
     let entries: Vec<BulkEntry> = events.iter().map(entry).collect();
-    let (id, metadata) = (fresh_id(context.world()), bulk_metadata(&context.pubsub));
+    let id = fresh_id(context.world());
+    let metadata = bulk_metadata(&context.pubsub);
     bulk(&id, names::BULK_EVENT_TYPE, &context.topic, &context.pubsub, &metadata, &entries)
 }
 
@@ -223,7 +225,8 @@ pub(super) fn summarize(body: &[u8]) -> String {
     // Python's errors begin with `<` too, but close no tag.
     let start = text.trim_start();
     let is_page = start.starts_with("<!") || start.starts_with('<') && text.contains("</");
-    let (mut plain, mut in_tag) = (String::new(), false);
+    let mut plain = String::new();
+    let mut in_tag = false;
     for character in text.chars() {
         match character {
             '<' if is_page => in_tag = true,

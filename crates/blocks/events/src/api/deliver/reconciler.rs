@@ -135,8 +135,8 @@ impl Reconciler {
     }
 
     pub(crate) async fn run(mut self) {
-        let (mut changes, mut standby) =
-            (self.shared.desired.subscribe(), self.shared.target.standby.clone());
+        let mut changes = self.shared.desired.subscribe();
+        let mut standby = self.shared.target.standby.clone();
         loop {
             let mut desired = changes.borrow_and_update().clone();
             let settled = match desired.stage {
@@ -329,7 +329,8 @@ impl Reconciler {
         if !recovered {
             return;
         }
-        let (channel, world) = (Arc::clone(channel), Arc::clone(&self.shared.target.world));
+        let channel = Arc::clone(channel);
+        let world = Arc::clone(&self.shared.target.world);
         if self.shared.target.ask_for_subscriptions {
             let app_id = Arc::clone(&self.shared.target.app_id);
             let shared = Arc::clone(&self.shared);
@@ -390,8 +391,10 @@ impl Reconciler {
         let must_wait = self.serving.get(key).is_some_and(|old| !may_overlap(&old.component, new))
             && self.shared.streams.listeners(key).is_none();
         if must_wait && let Some(old) = self.serving.remove(key) {
-            let (left, route) = (CancellationToken::new(), Arc::clone(&old.route));
-            let (guard, grace) = (left.clone().drop_guard(), change_grace(&old.component));
+            let left = CancellationToken::new();
+            let route = Arc::clone(&old.route);
+            let guard = left.clone().drop_guard();
+            let grace = change_grace(&old.component);
             self.leaving.push(Box::pin(leave(old, grace).inspect(|_| drop(guard))));
             self.handovers.insert(key.clone(), Handover { left, route });
         }
@@ -445,7 +448,8 @@ impl Reconciler {
         for (key, opened) in opened {
             match opened {
                 Ok(served) => {
-                    let (pubsub, topic) = (&served.subscription.pubsub, &served.subscription.topic);
+                    let pubsub = &served.subscription.pubsub;
+                    let topic = &served.subscription.topic;
                     tracing::info!(%pubsub, %topic, "subscribed");
                     served.component.broker.record_subscription(topic);
                     self.refusals.remove(&key);
@@ -477,9 +481,12 @@ impl Reconciler {
         channel: &Arc<AppChannel>,
         limit: Option<Arc<Semaphore>>,
     ) -> BoxFuture<'static, (Key, Result<ActiveSubscription, Refusal>)> {
-        let (subscription, component) = (Arc::clone(subscription), component.cloned());
-        let (channel, target) = (Arc::clone(channel), self.shared.target.clone());
-        let (streams, noticed) = (Arc::clone(&self.shared.streams), Arc::clone(&self.app.is_away));
+        let subscription = Arc::clone(subscription);
+        let component = component.cloned();
+        let channel = Arc::clone(channel);
+        let target = self.shared.target.clone();
+        let streams = Arc::clone(&self.shared.streams);
+        let noticed = Arc::clone(&self.app.is_away);
         Box::pin(async move {
             let world = Arc::clone(&target.world);
             let (component, mut context) =
@@ -489,8 +496,8 @@ impl Reconciler {
                 };
             context.absence =
                 Some(Absence { noticed, streams: Arc::clone(&streams), key: key.clone() });
-            let (leaving, options) =
-                (context.leaving.clone(), target.options(&subscription, &component));
+            let leaving = context.leaving.clone();
+            let options = target.options(&subscription, &component);
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
                 Arc::new(AppConsumer { context, transport: GrpcApp::new(channel) })
             } else {
@@ -640,7 +647,8 @@ fn check(
     target: DeliveryTarget,
     channel: &AppChannel,
 ) -> Result<(Arc<PubsubComponent>, Context), Problem> {
-    let (pubsub, topic) = (&subscription.pubsub, &subscription.topic);
+    let pubsub = &subscription.pubsub;
+    let topic = &subscription.topic;
     let Some(component) = component else {
         let message = format!("there is no broker named {pubsub}");
         let problem = Problem::new("PUBSUB_MISSING", Kind::NotConfigured, message);

@@ -18,7 +18,8 @@ const STEP: Duration = Duration::from_millis(500);
 /// The shared limit for this number of `subscriptions` that open now, if they need one.
 pub(super) fn limit(world: &Arc<dyn World>, subscriptions: usize) -> Option<Arc<Semaphore>> {
     let limit = (subscriptions > INITIAL).then(|| Arc::new(Semaphore::new(0)))?;
-    let (growing, clock) = (Arc::clone(&limit), Arc::clone(world));
+    let growing = Arc::clone(&limit);
+    let clock = Arc::clone(world);
     let grow = async move {
         for round in 0..STEPS {
             growing.add_permits(INITIAL << round.saturating_sub(1));
@@ -77,7 +78,8 @@ mod tests {
         let world: Arc<dyn World> = SimWorld::new(1);
         assert!(limit(&world, INITIAL).is_none());
         for (stops, total) in [(false, 5_000), (true, 64)] {
-            let (app, leaving) = (Arc::new(Stuck(0.into())), CancellationToken::new());
+            let app = Arc::new(Stuck(0.into()));
+            let leaving = CancellationToken::new();
             let limit = limit(&world, 1_000).unwrap();
             let slow = Arc::new(SlowStart { limit, leaving, consumer: app.clone() });
             for slow in vec![slow.clone(); 5_000] {

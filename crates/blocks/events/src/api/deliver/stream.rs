@@ -143,7 +143,8 @@ impl StreamingSubscriptions {
             return Err(StreamRefused::NoTopic);
         }
         if !component.can_subscribe(&target.app_id, &opening.topic) {
-            let (app, pubsub) = (Arc::clone(&target.app_id), Arc::clone(&component.name));
+            let app = Arc::clone(&target.app_id);
+            let pubsub = Arc::clone(&component.name);
             return Err(StreamRefused::Forbidden { app, pubsub, topic: opening.topic });
         }
         let subscription = Subscription {
@@ -367,9 +368,12 @@ async fn serve_once_released(guard: TopicGuard, topic: Arc<StreamTopic>, target:
 
 /// Supplies the streams of `topic` with events until they have ended, through the route's subscription or their own.
 async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
-    let (key, streams) = (topic.subscription.key(), Arc::clone(&guard.streams));
-    let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
-    let (mut components, mut is_waiting) = (topic.component.subscribe(), false);
+    let key = topic.subscription.key();
+    let streams = Arc::clone(&guard.streams);
+    let mut routes = streams.routes.subscribe();
+    let listeners = &topic.listeners;
+    let mut components = topic.component.subscribe();
+    let mut is_waiting = false;
     let consumer = topic.consumer(&streams, &target);
     loop {
         if routes.borrow_and_update().contains_key(&key) {

@@ -305,7 +305,8 @@ pub(crate) fn warn_of_duplicates<'a>(
     let mut seen = HashSet::new();
     for one in subscriptions {
         if !seen.insert(one.key()) {
-            let (pubsub, topic) = (&one.pubsub, &one.topic);
+            let pubsub = &one.pubsub;
+            let topic = &one.topic;
             tracing::warn!(%pubsub, %topic, "there are two subscriptions to this topic; {used} is used");
         }
     }

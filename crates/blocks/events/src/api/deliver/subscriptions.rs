@@ -329,7 +329,8 @@ impl Subscriptions {
 
     /// The declared subscriptions of an app without a port that no stream serves, each with that reason.
     pub(crate) fn without_port(host: &Host) -> Vec<pb::PubsubSubscription> {
-        let (components, streams) = (host.components.load(), &Self::of(host).shared.streams);
+        let components = host.components.load();
+        let streams = &Self::of(host).shared.streams;
         let declared = components.subscriptions.iter().filter(|_| host.app.is_none());
         declared
             .filter(|one| one.head.applies_to(&host.app_id, None))

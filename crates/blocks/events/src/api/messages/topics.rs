@@ -86,7 +86,8 @@ pub struct ConsumerGroupState {
 
 impl From<GroupStats> for ConsumerGroupState {
     fn from(GroupStats { group, lag, failed, paused, dispatch }: GroupStats) -> Self {
-        let (consumers, in_flight) = (dispatch.consumers, dispatch.in_flight);
+        let consumers = dispatch.consumers;
+        let in_flight = dispatch.in_flight;
         Self { group, lag, failed, paused, consumers, in_flight }
     }
 }

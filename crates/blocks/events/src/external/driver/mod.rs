@@ -307,8 +307,8 @@ impl Driver {
         match result {
             Ok(messages) => {
                 (self.failures, self.unread) = (0, None);
-                let (now, common) =
-                    (self.world.mono(), self.source.broker.is_ordered().then_some(0));
+                let now = self.world.mono();
+                let common = self.source.broker.is_ordered().then_some(0);
                 for message in messages {
                     self.source
                         .messages
@@ -320,9 +320,10 @@ impl Driver {
     }
 
     fn connect(&self) -> BoxFuture<'static, Result<Arc<dyn Reader>, SubscribeError>> {
-        let (broker, subscriber) =
-            (Arc::clone(&self.source.broker), Arc::clone(&self.source.subscriber));
-        let (world, member) = (Arc::clone(&self.world), self.member.clone());
+        let broker = Arc::clone(&self.source.broker);
+        let subscriber = Arc::clone(&self.source.subscriber);
+        let world = Arc::clone(&self.world);
+        let member = self.member.clone();
         Box::pin(async move {
             let options = &subscriber.options;
             let reading = broker.read(&options.topic, &options.group, &member);
@@ -387,7 +388,8 @@ impl Driver {
     /// Leaves the group temporarily, and releases the prefetched messages to other members.
     fn leave_for_now(&mut self) {
         let Some(reader) = self.source.reader.take() else { return };
-        let (receipts, world) = (self.source.messages.receipts(false), Arc::clone(&self.world));
+        let receipts = self.source.messages.receipts(false);
+        let world = Arc::clone(&self.world);
         self.drop_reader();
         // The next reader has the same name, and must not have its messages released.
         self.connect_at = world.mono().plus(RELEASE_TIMEOUT);
@@ -426,7 +428,8 @@ impl Driver {
         if receipts.is_empty() {
             return;
         }
-        let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
+        let reader = Arc::clone(reader);
+        let world = Arc::clone(&self.world);
         self.settling =
             Some(Box::pin(
                 async move { (ids, with_timeout(&*world, reader.settle(receipts)).await) },
@@ -443,7 +446,8 @@ impl Driver {
         self.heartbeat_at = reader.lease().map(|lease| now.plus(lease));
         let receipts = self.source.messages.receipts(reader.takes_earlier_receipts());
         if !receipts.is_empty() || (self.idle_since.is_some() && !reader.may_leave()) {
-            let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
+            let reader = Arc::clone(reader);
+            let world = Arc::clone(&self.world);
             self.heartbeat =
                 Some(Box::pin(async move { with_timeout(&*world, reader.keep(receipts)).await }));
         }

@@ -155,7 +155,8 @@ impl Source for ReaderSource {
             return;
         };
         provenance.note(&mut dead_letter.metadata, now);
-        let (broker, world) = (Arc::clone(&self.broker), Arc::clone(&self.world));
+        let broker = Arc::clone(&self.broker);
+        let world = Arc::clone(&self.world);
         let copies = self.copies.clone();
         let is_overdue = item
             .dead_letter_failed_at
@@ -191,7 +192,8 @@ impl Source for ReaderSource {
 
 impl ReaderSource {
     pub(super) fn list(&self, item: &Item, since: Wall, state: HeldState) -> Tracked<Held> {
-        let (subscriber, id) = (Arc::clone(&self.subscriber), Arc::clone(&item.id));
+        let subscriber = Arc::clone(&self.subscriber);
+        let id = Arc::clone(&item.id);
         self.held.add(Held { subscriber, id, since, state })
     }
 
@@ -237,7 +239,8 @@ impl ReaderSource {
         match result {
             Ok(()) => self.messages.done(&item),
             Err(error) => {
-                let (topic, id) = (&*self.topic, &*item.id);
+                let topic = &*self.topic;
+                let id = &*item.id;
                 let dead_letter_topic = self.subscriber.options.dead_letter_topic.as_deref();
                 tracing::warn!(
                     topic,

@@ -39,8 +39,8 @@ async fn only_the_messages_of_a_lost_dispatcher_are_repeated() {
     for fault in ["kill", "freeze", "close"] {
         for (keys, batch) in [(0, None), (20, None), (0, batch), (20, batch)] {
             let machine = Machine::new();
-            let ([a, b, c], log) =
-                (["a", "b", "c"].map(|it| machine.start(it)), Log::new(&machine));
+            let [a, b, c] = ["a", "b", "c"].map(|it| machine.start(it));
+            let log = Log::new(&machine);
             let options = || SubscribeOptions { batch, ..options() };
             let _one = a.subscribe(options(), slow("a", &Log::new(&machine), 9_999)).await.unwrap();
             // The handlers of one end while there is no dispatcher, those of the other long after.
@@ -68,7 +68,8 @@ async fn only_the_messages_of_a_lost_dispatcher_are_repeated() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_outlives_two_dispatchers_and_its_verdict_counts() {
     let machine = Machine::new();
-    let ([a, b, c], log) = (["a", "b", "c"].map(|it| machine.start(it)), Log::new(&machine));
+    let [a, b, c] = ["a", "b", "c"].map(|it| machine.start(it));
+    let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     [&one, &two].iter().for_each(|idle| idle.pause());
@@ -91,7 +92,8 @@ async fn a_retry_outlives_two_dispatchers_and_its_verdict_counts() {
 #[tokio::test(start_paused = true)]
 async fn a_leaving_member_finishes_at_the_next_dispatcher_and_takes_no_more() {
     let machine = Machine::new();
-    let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+    let [a, b] = ["a", "b"].map(|it| machine.start(it));
+    let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.pause();
     let two = b.subscribe(options(), slow("b", &log, 20)).await.unwrap();
@@ -105,7 +107,8 @@ async fn a_leaving_member_finishes_at_the_next_dispatcher_and_takes_no_more() {
 #[tokio::test(start_paused = true)]
 async fn thousands_of_pulled_messages_stay_leased() {
     let machine = Machine::new();
-    let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+    let [a, b] = ["a", "b"].map(|it| machine.start(it));
+    let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.pause();
     publish(&machine, &b, 5_010, 0).await;
@@ -125,7 +128,8 @@ async fn thousands_of_pulled_messages_stay_leased() {
 #[tokio::test(start_paused = true)]
 async fn a_delivery_behind_a_lost_verdict_of_its_key_is_repeated_in_order() {
     let machine = Machine::new();
-    let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+    let [a, b] = ["a", "b"].map(|it| machine.start(it));
+    let log = Log::new(&machine);
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let _two = b.subscribe(options(), slow("b", &log, 20)).await.unwrap();
     machine.world.sleep(SECOND).await;
@@ -141,7 +145,8 @@ async fn a_delivery_behind_a_lost_verdict_of_its_key_is_repeated_in_order() {
 #[tokio::test(start_paused = true)]
 async fn no_verdict_from_before_a_replay_is_adopted() {
     let machine = Machine::new();
-    let ([a, b, c], log) = (["a", "b", "c"].map(|it| machine.start(it)), Log::new(&machine));
+    let [a, b, c] = ["a", "b", "c"].map(|it| machine.start(it));
+    let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.pause();
     let _two = b.subscribe(options(), slow("b", &log, 1)).await.unwrap();
@@ -160,7 +165,8 @@ async fn no_verdict_from_before_a_replay_is_adopted() {
 async fn a_member_that_does_not_return_is_awaited_for_seconds_unless_it_is_gone() {
     for (is_gone, seconds) in [(false, 4), (true, 0)] {
         let machine = Machine::new();
-        let ([a, b, c], log) = (["a", "b", "c"].map(|it| machine.start(it)), Log::new(&machine));
+        let [a, b, c] = ["a", "b", "c"].map(|it| machine.start(it));
+        let log = Log::new(&machine);
         let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
         let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
         let _three = c.subscribe(options(), acks("c", &log)).await.unwrap();
@@ -181,7 +187,8 @@ async fn a_member_that_returns_to_its_dispatcher_keeps_its_deliveries() {
     // Both ends notice that the connection has failed, or only the member does.
     for is_noticed in [true, false] {
         let machine = Machine::new();
-        let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+        let [a, b] = ["a", "b"].map(|it| machine.start(it));
+        let log = Log::new(&machine);
         let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
         let _two = b.subscribe(options(), slow("b", &log, 3)).await.unwrap();
         publish(&machine, &b, 40, 10).await;
@@ -202,7 +209,8 @@ async fn a_member_that_returns_to_its_dispatcher_keeps_its_deliveries() {
 async fn a_subscription_that_cannot_rejoin_ends_unless_the_store_is_failing() {
     for is_store_failing in [false, true] {
         let machine = Machine::new();
-        let ([a, b], log) = (["a", "b"].map(|it| machine.start(it)), Log::new(&machine));
+        let [a, b] = ["a", "b"].map(|it| machine.start(it));
+        let log = Log::new(&machine);
         let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
         let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
         machine.set_refused("b", is_store_failing);

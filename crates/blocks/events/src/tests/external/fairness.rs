@@ -9,7 +9,8 @@ use std::{sync::Arc, time::Duration};
 async fn messages_that_fail_slowly_starve_no_later_ones() {
     for (max_in_flight, failing, seconds) in [(1, 1, 150), (1, 2, 150), (1, 5, 170), (10, 40, 70)] {
         let setup = Setup::new();
-        let (broker, world) = (external(&Log::new(&setup, 0)), Arc::clone(&setup.world));
+        let broker = external(&Log::new(&setup, 0));
+        let world = Arc::clone(&setup.world);
         let recorder = Recorder::slow(&setup, move |seen| {
             let failure = (seen.text == "bad").then(|| world.sleep(Duration::from_secs(5)));
             async move {

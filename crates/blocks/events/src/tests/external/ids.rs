@@ -8,7 +8,8 @@ use std::time::Duration;
 #[tokio::test(start_paused = true)]
 async fn an_id_differs_between_topics_and_not_between_readers() {
     let setup = Setup::new();
-    let (broker, due) = (external(&Log::new(&setup, 0)), Deadline::after(&*setup.world, LONG));
+    let broker = external(&Log::new(&setup, 0));
+    let due = Deadline::after(&*setup.world, LONG);
     for topic in ["a", "b"] {
         broker.publish(topic, vec![NewMessage::default()], due).await.unwrap();
     }

@@ -8,8 +8,10 @@ use std::{sync::Arc, time::Duration};
 
 #[tokio::test(start_paused = true)]
 async fn after_a_pause_the_reader_has_time_to_notice_a_loss() {
-    let (setup, seconds) = (Setup::new(), Duration::from_secs);
-    let (broker, world) = (external(&Log::new(&setup, OWNED_LANES)), Arc::clone(&setup.world));
+    let setup = Setup::new();
+    let seconds = Duration::from_secs;
+    let broker = external(&Log::new(&setup, OWNED_LANES));
+    let world = Arc::clone(&setup.world);
     let recorder = Recorder::slow(&setup, move |_| world.sleep(seconds(10)).map(|()| Verdict::Ack));
     let asked = crate::SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
     let _handle = subscribe(&broker, asked, &recorder).await;

@@ -44,7 +44,8 @@ async fn a_failing_and_a_hanging_message_are_problems_until_they_are_handled() {
 async fn a_subscription_that_cannot_read_is_a_problem_until_it_can() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let (broker, recorder) = (external(&log), Recorder::slow(&setup, |_| async { Verdict::Ack }));
+    let broker = external(&log);
+    let recorder = Recorder::slow(&setup, |_| async { Verdict::Ack });
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
     for (is_up, seconds, kinds) in
         [(false, 20, ""), (false, 20, "subscription-failing"), (true, 41, "")]
@@ -61,7 +62,8 @@ async fn a_subscription_that_cannot_read_is_a_problem_until_it_can() {
 async fn a_reader_that_waits_out_failures_is_a_problem_while_they_last() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let (broker, recorder) = (external(&log), Recorder::slow(&setup, |_| async { Verdict::Ack }));
+    let broker = external(&log);
+    let recorder = Recorder::slow(&setup, |_| async { Verdict::Ack });
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
     for (seconds, causes) in [(35, ""), (5, "no schema"), (41, "")] {
         log.stall.lock().unwrap().fail(setup.world.wall(), "no schema".to_owned());

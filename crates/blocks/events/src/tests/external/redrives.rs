@@ -63,7 +63,8 @@ async fn a_dead_letter_of_a_compacted_topic_stays() {
     let due = Deadline::after(&**setup.space().world(), LONG);
     broker.publish("compacted", vec![NewMessage::default()], due).await.unwrap();
     setup.pass(Duration::from_secs(3)).await;
-    let (all, pause) = (Filter::default(), Duration::ZERO);
+    let all = Filter::default();
+    let pause = Duration::ZERO;
     let redrive = DeadLetterAction::Redrive { delay: pause, pause, data: None };
     let refusal = broker.settle_dead_letters("dead", &all, 10, &redrive).await.unwrap_err();
     assert!(refusal.to_string().contains("only the last event"), "{refusal}");
@@ -86,7 +87,8 @@ async fn a_redrive_fills_a_bounded_topic_once_and_leaves_a_refused_letter_listed
     handle.stop(LONG).await;
 
     (*log.room.lock().unwrap(), *log.bytes_max.lock().unwrap()) = (2, 100);
-    let (all, zero) = (Filter::default(), Duration::ZERO);
+    let all = Filter::default();
+    let zero = Duration::ZERO;
     let redrive = DeadLetterAction::Redrive { delay: zero, pause: zero, data: None };
     let refused = broker.settle_dead_letters("dead", &all, 10, &redrive).await;
     for _ in 0..5 {

@@ -165,7 +165,8 @@ async fn leave(
     let [store, name] = &request.path()?;
     let store = LockStore::find(x.host, store)?;
     let request = request.json_with(GroupBody::parse).await?;
-    let (session, group) = (request.session()?, store.physical(name)?);
+    let session = request.session()?;
+    let group = store.physical(name)?;
     let groups = store.groups()?;
     let left = groups.leave(&group, session, x.deadline);
     Ok(Json(GroupLeft { left: run(&store, "leave_group", Box::pin(left)).await? }))
@@ -195,7 +196,8 @@ async fn list(
 ) -> Result<Json<GroupList>, Fault> {
     let [store] = request.path()?;
     let store = LockStore::find(x.host, &store)?;
-    let (groups, prefix) = (store.groups()?, store.prefix());
+    let groups = store.groups()?;
+    let prefix = store.prefix();
     let names = run(&store, "group_list", Box::pin(groups.names(&prefix, LISTED_MAX))).await?;
     let groups = names.iter().filter_map(|name| store.own_name(name)).collect();
     Ok(Json(GroupList { groups, more: names.len() == LISTED_MAX }))
@@ -211,7 +213,8 @@ async fn status(
     let (seen, wait) = LongPoll { after, wait }.parse()?;
     let wait = wait.unwrap_or_default();
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
-    let (groups, group) = (store.groups()?, store.physical(name)?);
+    let groups = store.groups()?;
+    let group = store.physical(name)?;
     let reading = async {
         match seen {
             None => groups.status(&group, x.deadline).await,

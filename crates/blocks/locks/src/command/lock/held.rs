@@ -274,7 +274,8 @@ impl LockedCommand {
         lock: Lock,
     ) -> Result<Option<Lock>, Failure> {
         let sent_at = world.mono();
-        let (client, body) = (client.within(self.ttl / 6), self.body(Some(lock.token)));
+        let client = client.within(self.ttl / 6);
+        let body = self.body(Some(lock.token));
         let call = RenewLock::call(&client, [&self.lock_name.store]).json(&body);
         Ok(call.send("renewing").await?.success.then_some(Lock { sent_at, ..lock }))
     }

@@ -49,7 +49,8 @@ async fn take(requeue: Requeue, responses: Vec<(u16, &'static str)>) -> Result<u
     let client = Client::new(port, None, Duration::from_secs(5), Arc::clone(&world) as _);
     let lock_name = LockName { store: "s".to_owned(), resource: "r".to_owned() };
     let owner = "o".to_owned();
-    let (ttl, command) = (Duration::from_secs(5), Vec::new());
+    let ttl = Duration::from_secs(5);
+    let command = Vec::new();
     let holding = LockedCommand { lock_name, owner, ttl, wait: None, requeue, command };
     let taken = holding.take(&client, &*world);
     let taken = within(&*world, Deadline::after(&*world, Duration::from_secs(30)), taken).await;

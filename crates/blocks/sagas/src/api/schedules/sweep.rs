@@ -18,8 +18,10 @@ const ORPHANED_AFTER: Duration = Duration::from_secs(5);
 /// Deletes the times of schedules that have been removed, so that none is made up for if its schedule comes back.
 pub(in crate::api) async fn sweep(host: Arc<Host>, space: Space) {
     let Some(duties) = Duties::of(&host) else { return };
-    let (world, all) = (&*host.world, SCHEDULES.range(&(host.storage_name(),)));
-    let (mut changes, mut reloads) = (space.watch(all.clone()), duties.versions.subscribe());
+    let world = &*host.world;
+    let all = SCHEDULES.range(&(host.storage_name(),));
+    let mut changes = space.watch(all.clone());
+    let mut reloads = duties.versions.subscribe();
     loop {
         let pass = || async {
             let snapshot = space.snapshot(Level::Linearizable).await?;

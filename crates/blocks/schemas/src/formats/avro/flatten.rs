@@ -69,8 +69,8 @@ impl<'a> Types<'a> {
         match (schema, schema["type"].as_str()) {
             (Value::Array(branches), _) => branches.iter().map(inner).collect(),
             (Value::Object(members), Some(kind @ ("array" | "map"))) => {
-                let (mut members, held) =
-                    (members.clone(), if kind == "map" { "values" } else { "items" });
+                let mut members = members.clone();
+                let held = if kind == "map" { "values" } else { "items" };
                 members.insert(held.to_owned(), inner(&schema[held])?);
                 Ok(members.into())
             }

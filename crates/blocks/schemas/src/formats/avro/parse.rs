@@ -116,7 +116,8 @@ impl<'a> Names<'a> {
     }
 
     fn union(&self, branches: &[Value], namespace: &str) -> Result<Type, String> {
-        let (mut kinds, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut kinds = Vec::new();
+        let mut seen = BTreeSet::new();
         for branch in branches {
             let kind = self.kind(branch, namespace)?;
             let identity = match &kind {

@@ -42,7 +42,9 @@ impl Resolution<'_> {
         if self.steps > STEPS_MAX {
             return Err(String::new());
         }
-        let (readers, writers, depth) = (self.readers, self.writers, depth + 1);
+        let readers = self.readers;
+        let writers = self.writers;
+        let depth = depth + 1;
         let mismatch =
             || format!("{} cannot be read as {}", writer.name(writers), reader.describe(readers));
         match (reader, writer) {
@@ -63,7 +65,8 @@ impl Resolution<'_> {
                 self.kind(reader, writer, depth)
             }
             (Type::Named(reader), Type::Named(writer)) => {
-                let (new, old) = (&readers[*reader], &writers[*writer]);
+                let new = &readers[*reader];
+                let old = &writers[*writer];
                 if split(&new.name).1 != split(&old.name).1 && !new.aliases.contains(&old.name) {
                     return Err(format!("{}, which has no such alias", mismatch()));
                 }

@@ -68,7 +68,8 @@ impl<'a> Validation<'a> {
             (Type::Union(branches), _) if self.is_wrapped && !value.is_null() => {
                 let only = value.as_object().filter(|members| members.len() == 1);
                 let inner = |branch| {
-                    let (name, (key, inner)) = (Type::name(branch, named), only?.iter().next()?);
+                    let name = Type::name(branch, named);
+                    let (key, inner) = only?.iter().next()?;
                     // Some encoders add the logical type, as in `long.timestamp-millis`.
                     let is_logical = matches!(name, "int" | "long" | "bytes")
                         && key.split('.').next() == Some(name);
@@ -119,7 +120,8 @@ impl<'a> Validation<'a> {
 
     /// Whether one of the `branches` of `union` allows `value`; else the refusal that got furthest.
     fn any(&mut self, union: &Type, branches: &[Type], value: &Value) -> Result<(), Refusal> {
-        let (key, named) = ((ptr::from_ref(union), ptr::from_ref(value)), self.named);
+        let key = (ptr::from_ref(union), ptr::from_ref(value));
+        let named = self.named;
         if let Some(known) = self.tried.get(&key) {
             return known.clone();
         }

@@ -96,7 +96,8 @@ impl Protobuf {
     }
 
     pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
-        let (was, is) = (written.0.package_name(), self.0.package_name());
+        let was = written.0.package_name();
+        let is = self.0.package_name();
         if was != is {
             return Err(format!("the package {was:?} has become {is:?}"));
         }
@@ -149,7 +150,8 @@ fn is_malformed_map(message: &MessageDescriptor) -> bool {
 
 /// The name of a message without its package.
 fn within_file(message: &MessageDescriptor) -> String {
-    let (name, package) = (message.full_name(), message.package_name());
+    let name = message.full_name();
+    let package = message.package_name();
     name.strip_prefix(package).unwrap_or(name).trim_start_matches('.').to_owned()
 }
 
@@ -188,7 +190,8 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
             origins.insert(oneof.name().to_owned(), (is.clone(), origin.clone()))
             && (origin.is_none() || origin != its_origin)
         {
-            let (both, oneof) = (format!("{} and {}", other.name(), is.name()), oneof.name());
+            let both = format!("{} and {}", other.name(), is.name());
+            let oneof = oneof.name();
             return Err(format!(
                 "the fields {both} of {name} could be set together, and now share the oneof {oneof}"
             ));

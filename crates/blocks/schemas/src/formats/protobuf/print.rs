@@ -32,7 +32,8 @@ pub(super) fn file(file: &FileDescriptor) -> String {
             out.options(&service.options());
             for method in service.methods() {
                 let stream = |is: bool| if is { "stream " } else { "" };
-                let (from, to) = (method.is_client_streaming(), method.is_server_streaming());
+                let from = method.is_client_streaming();
+                let to = method.is_server_streaming();
                 let input = format!("{}.{}", stream(from), method.input().full_name());
                 let output = format!("{}.{}", stream(to), method.output().full_name());
                 let head = format!("rpc {}({input}) returns ({output})", method.name());

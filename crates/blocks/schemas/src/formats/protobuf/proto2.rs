@@ -48,7 +48,8 @@ pub(super) fn compare_extensions(
     for extension in old.extensions().chain(new.extensions()) {
         let number = extension.number();
         if kind_in(new, number).zip(kind_in(old, number)).is_some_and(|(is, was)| is != was) {
-            let (name, message) = (extension.name(), within_file(old));
+            let name = extension.name();
+            let message = within_file(old);
             return Err(format!("the extension {name} of {message} has another type"));
         }
     }

@@ -97,10 +97,13 @@ impl Shared {
         while self.list(None, 1).await.is_err() {
             self.world.sleep(HEARTBEAT).await;
         }
-        let (mut missed, mut departures) = (BTreeMap::<Member, u32>::new(), None);
-        let (id, mut is_failing) = (self.id(), false);
+        let mut missed = BTreeMap::<Member, u32>::new();
+        let mut departures = None;
+        let id = self.id();
+        let mut is_failing = false;
         loop {
-            let (sent_at, has_joined) = (self.world.mono(), self.backlog().member_until.is_some());
+            let sent_at = self.world.mono();
+            let has_joined = self.backlog().member_until.is_some();
             let beat = |all: &mut Members| {
                 all.remove(|one| missed.get(one).is_some_and(|times| *times >= MISSED_MAX));
                 match all.members.iter_mut().find(|member| member.id == id) {

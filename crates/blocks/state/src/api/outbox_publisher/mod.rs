@@ -209,7 +209,8 @@ impl OutboxPublisher {
 
     /// Since when and why events are not published, if there are such.
     pub(super) fn trouble(&self) -> Option<(Wall, String)> {
-        let (backlog, now) = (self.0.backlog(), self.0.world.wall());
+        let backlog = self.0.backlog();
+        let now = self.0.world.wall();
         let (since, cause) = backlog.failing.lasting(now).or(backlog.left.lasting(now))?;
         Some((since, cause.to_owned()))
     }
@@ -258,7 +259,8 @@ impl Drop for PendingRecord<'_> {
 
 impl Backlog {
     fn new(world: &dyn World) -> Self {
-        let (id, started) = (u32::try_from(world.random() >> 32).unwrap_or_default(), world.wall());
+        let id = u32::try_from(world.random() >> 32).unwrap_or_default();
+        let started = world.wall();
         Self { id, started, newest: (started.0, 0), ..Self::default() }
     }
 }
@@ -284,7 +286,8 @@ impl Shared {
 
     /// Has the store scanned after `time` at the latest.
     fn scan_within(&self, time: Duration) {
-        let (mut backlog, at) = (self.backlog(), self.world.mono().plus(time));
+        let mut backlog = self.backlog();
+        let at = self.world.mono().plus(time);
         backlog.scan_at = Some(backlog.scan_at.map_or(at, |earlier| earlier.min(at)));
         self.changed.notify_one();
     }

@@ -142,7 +142,8 @@ impl Record {
         let links = stored.first().and_then(|first| first.links.clone()).unwrap_or_default();
         let message = |stored: StoredEvent| {
             let StoredEvent { data, content_type, metadata, key, not_before, .. } = stored;
-            let (data, not_before) = (STANDARD.decode(data).ok()?.into(), not_before.map(Wall));
+            let data = STANDARD.decode(data).ok()?.into();
+            let not_before = not_before.map(Wall);
             let rest = NewMessage::default();
             Some(NewMessage { data, content_type, metadata, key, not_before, ..rest })
         };

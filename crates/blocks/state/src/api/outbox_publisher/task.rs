@@ -242,7 +242,8 @@ impl Task<'_> {
     }
 
     fn dequeue(&self) -> Vec<Record> {
-        let (mut backlog, mut batch) = (self.shared.backlog(), Vec::new());
+        let mut backlog = self.shared.backlog();
+        let mut batch = Vec::new();
         while !is_full(&batch)
             && let Some(record) = backlog.queue.pop_front()
         {
@@ -256,7 +257,8 @@ impl Task<'_> {
     /// Publishes the stored records that are this publisher's concern and that it does not have in memory. The inner error is
     /// why the store could not be read.
     async fn scan(&mut self) -> Result<Result<(), String>, GaveUp> {
-        let (shared, started) = (self.shared, self.shared.world.wall());
+        let shared = self.shared;
+        let started = self.shared.world.wall();
         let newest = {
             let mut backlog = shared.backlog();
             // Records that overflowed are younger than those in the queue, and wait for a later scan.
@@ -367,7 +369,8 @@ impl Task<'_> {
 
     /// Reports that the record `key` stays in the store until the next scan.
     fn leave(&self, key: &str, what: &str, error: &dyn std::fmt::Display) {
-        let (shared, topic) = (self.shared, &self.topic);
+        let shared = self.shared;
+        let topic = &self.topic;
         tracing::error!(topic, key, %error, "the events of a transaction {what}; they stay under this key of the state store");
         let cause = format!("the events under the key {key} {what}: {error}");
         shared.backlog().left.fail(shared.world.wall(), cause);
@@ -386,7 +389,9 @@ impl Task<'_> {
             let backlog = self.shared.backlog();
             (backlog.id, backlog.started)
         };
-        let (mut found, mut inherited, mut next) = (BTreeMap::new(), BTreeSet::new(), None);
+        let mut found = BTreeMap::new();
+        let mut inherited = BTreeSet::new();
+        let mut next = None;
         let mut chained = BTreeSet::new();
         let members = self.shared.known_members().await?;
         loop {
@@ -493,9 +498,11 @@ impl Task<'_> {
             let events: Vec<_> = batch.iter().flat_map(|record| record.events.clone()).collect();
             let mut results =
                 self.broker.relay(&self.topic, &events, StoredIn::OtherSystem).await.into_iter();
-            let (mut changes, mut failure) = (Vec::new(), None);
+            let mut changes = Vec::new();
+            let mut failure = None;
             batch.retain_mut(|record| {
-                let (count, mut error) = (record.events.len(), None);
+                let count = record.events.len();
+                let mut error = None;
                 record.events.retain(|_| {
                     results.next().and_then(Result::err).map(|it| error = Some(it)).is_some()
                 });
@@ -596,7 +603,8 @@ impl Task<'_> {
         pauses: &mut Pauses,
         why: &(dyn std::fmt::Display + Sync),
     ) -> Result<(), GaveUp> {
-        let (Shared { world, closing, .. }, topic) = (self.shared, &self.topic);
+        let Shared { world, closing, .. } = self.shared;
+        let topic = &self.topic;
         self.shared.backlog().failing.fail(world.wall(), why.to_string());
         if pauses.failures() == 0 {
             tracing::warn!(topic, %why, "events of transactions wait: they could not be published yet");

@@ -154,7 +154,8 @@ impl Systems {
         label: &str,
         can_list: bool,
     ) -> (OutboxPublisher, Arc<Link>) {
-        let (systems, label) = (Arc::clone(self), label.to_owned());
+        let systems = Arc::clone(self);
+        let label = label.to_owned();
         let link = Arc::new(Link { systems, is_dead: false.into(), can_list, label });
         let world = || Arc::clone(&self.world);
         let broker = AnyBroker::External(External::new(Arc::clone(&link) as _, world(), ""));
@@ -173,7 +174,8 @@ impl Systems {
 
     /// Commits a transaction with one event. Without `is_answered`, its outcome stays unknown to the publisher.
     async fn commit(&self, publisher: &OutboxPublisher, event: (&str, &str), is_answered: bool) {
-        let (key, data) = (event.0.to_owned(), event.1.to_owned().into());
+        let key = event.0.to_owned();
+        let data = event.1.to_owned().into();
         self.commit_all(publisher, &[NewMessage { key, data, ..Default::default() }], is_answered)
             .await;
     }
@@ -214,7 +216,8 @@ impl Systems {
 #[tokio::test(start_paused = true)]
 async fn a_slow_broker_gets_each_event_once_while_instances_come_and_go() {
     let systems = Systems::new(25);
-    let (mut instances, mut expected) = (vec![systems.start(true).0], Vec::new());
+    let mut instances = vec![systems.start(true).0];
+    let mut expected = Vec::new();
     for round in 0..4 {
         instances.push(systems.start(true).0);
         for n in 0..6 {

@@ -78,7 +78,8 @@ pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
 
 /// The ids of the instances that match; without a state in `search`, only of those that have ended.
 async fn select(client: &Client, search: &Search) -> Result<Vec<String>, Failure> {
-    let (mut ids, mut after) = (Vec::new(), Some(String::new()));
+    let mut ids = Vec::new();
+    let mut after = Some(String::new());
     while after.is_some() {
         for listed in search.page(client, ("id", &mut after), 1_000).await? {
             if search.status.is_some() || ENDED.contains(&&*listed.runtime_status) {

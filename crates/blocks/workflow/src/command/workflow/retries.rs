@@ -7,7 +7,8 @@ const ATTEMPT_EVENTS: usize = 4;
 
 /// Of attempts in a row that fail with the same error, keeps the first, and one row that counts the others.
 pub(super) fn folded(events: &[WorkflowEvent]) -> Vec<WorkflowEvent> {
-    let (mut shown, mut rest) = (Vec::new(), events);
+    let mut shown = Vec::new();
+    let mut rest = events;
     while let Some(first) = rest.first() {
         let failure = failure_of(rest);
         let same = rest

@@ -182,7 +182,8 @@ pub(super) async fn list(
     // Dapr's CLI lists all, and its scripts rely on that.
     let limit =
         limit.unwrap_or(if context.name == ProgramName::Dapr { u32::MAX } else { 100 }) as usize;
-    let (mut found, mut after) = (Vec::new(), Some(String::new()));
+    let mut found = Vec::new();
+    let mut after = Some(String::new());
     while after.is_some() && found.len() < limit {
         found.extend(search.page(client, ("newest", &mut after), limit - found.len()).await?);
     }

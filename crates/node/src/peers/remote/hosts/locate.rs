@@ -33,7 +33,8 @@ impl StoreHosts {
         self.forget(process);
         let holder = self.any().await?;
         let hosts = if self.is_cluster { self.addresses() } else { vec![holder] };
-        let (path, has_failed) = (format!("{PROCESSES}{process}"), CancellationToken::new());
+        let path = format!("{PROCESSES}{process}");
+        let has_failed = CancellationToken::new();
         let detour = async {
             has_failed.run_until_cancelled(self.world.sleep(DETOUR_DELAY)).await;
             self.find_detour(&path).await
@@ -53,7 +54,8 @@ impl StoreHosts {
 
     /// The one of `hosts` that has the process at `path`.
     async fn find_directly(&self, hosts: Vec<String>, path: &str) -> io::Result<Route> {
-        let (mut silent, mut reachable) = (Vec::new(), Vec::new());
+        let mut silent = Vec::new();
+        let mut reachable = Vec::new();
         let mut responses = self.get_from(hosts, path);
         loop {
             let again = Deadline::after(&*self.world, LOCATE_INTERVAL);
@@ -83,7 +85,8 @@ impl StoreHosts {
 
     /// A node that reaches the node with the process at `path`.
     async fn find_detour(&self, path: &str) -> Option<Route> {
-        let (members, mut tries) = (self.known().members.clone(), FuturesUnordered::new());
+        let members = self.known().members.clone();
+        let mut tries = FuturesUnordered::new();
         for host in self.addresses() {
             for node in members.iter().filter(|node| **node != host) {
                 let route = Route { host: host.clone(), prefix: format!("via/{node}/") };

@@ -214,8 +214,8 @@ impl StoreHosts {
 
     /// Decides which cluster this process uses for as long as it runs, and returns one of its nodes.
     async fn choose_cluster(&self) -> io::Result<String> {
-        let (mut choice, mut errors) =
-            (Choice::new(&self.given, self.folder.as_deref()), Vec::new());
+        let mut choice = Choice::new(&self.given, self.folder.as_deref());
+        let mut errors = Vec::new();
         let mut responses = self.get_from(self.given.clone(), "nodes");
         while choice.by_majority().is_none()
             && let Some((host, response)) = responses.next().await
@@ -225,8 +225,8 @@ impl StoreHosts {
                 Err(error) => errors.push(error),
             }
         }
-        let ((host, nodes), mut known) =
-            (choice.finish()?.ok_or_else(|| joined(errors))?, self.known());
+        let (host, nodes) = choice.finish()?.ok_or_else(|| joined(errors))?;
+        let mut known = self.known();
         // Another task may have chosen meanwhile.
         if *known.cluster.get_or_insert(nodes.cluster) != nodes.cluster {
             return Err(other_cluster(&host));
@@ -238,7 +238,8 @@ impl StoreHosts {
 
     /// The first of `hosts` that can serve, or else one that answers; and whether it can.
     async fn best_of(&self, hosts: Vec<String>) -> io::Result<(String, bool)> {
-        let (mut found, mut errors) = (None, Vec::new());
+        let mut found = None;
+        let mut errors = Vec::new();
         let mut responses = self.get_from(hosts, "nodes");
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
@@ -256,7 +257,8 @@ impl StoreHosts {
                 break;
             }
         }
-        let ((host, nodes), mut known) = (found.ok_or_else(|| joined(errors))?, self.known());
+        let (host, nodes) = found.ok_or_else(|| joined(errors))?;
+        let mut known = self.known();
         self.note_locations(&nodes);
         (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
         Ok((host, nodes.can_serve))

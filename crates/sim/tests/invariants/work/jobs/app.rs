@@ -31,7 +31,8 @@ impl App {
     }
 
     async fn run(&self, job: &Job, confirm: Confirm<'_>) -> Result<(), CallFailure> {
-        let (scheduler, model) = (&self.scheduler, &self.scheduler.model);
+        let scheduler = &self.scheduler;
+        let model = &self.scheduler.model;
         let number = String::from_utf8_lossy(&job.data).parse().unwrap_or(usize::MAX);
         scheduler.update(self.node, |app| app.1 += 1);
         let _running = OnDrop(|| scheduler.update(self.node, |app| app.1 -= 1));
@@ -49,14 +50,16 @@ impl App {
         }
         let call = (number, job.called, job.run.map_or(0, |run| run.failures));
         let spec = locked(&scheduler.state).specs[number].clone();
-        let (work, owner) = (name(call), format!("job {number}"));
+        let work = name(call);
+        let owner = format!("job {number}");
         // A call that a fault has interrupted is repeated, however late.
         let time = (job.run.is_none()).then(|| format!("the time for {work}"));
         let owners = [format!("the lifetime of {owner}"), owner].into_iter().chain(time);
         let _busy = model.ledger.start(&work, &owners.collect::<Vec<_>>(), Some(self.node));
         scheduler.check(call, &spec, model.time_of(Wall(job.next_ms)));
         let (takes, failures) = spec.runs.get(call.1 as usize).copied().unwrap_or_default();
-        let (end, fails) = (format!("the end of {work}"), call.2 < failures);
+        let end = format!("the end of {work}");
+        let fails = call.2 < failures;
         model.ledger.expect(&end, model.ledger.now() + takes, scheduler.excuses(call));
         if call.2 > 0 {
             model.ledger.seen("a retry");

@@ -136,7 +136,8 @@ impl Block for Scheduler {
     ];
 
     fn begin(model: &Arc<Model>) -> Arc<Self> {
-        let (servers, calls_max) = (Servers::new(model), model.chance(150).then_some(2));
+        let servers = Servers::new(model);
+        let calls_max = model.chance(150).then_some(2);
         let scheduler = Arc::new(Self {
             model: Arc::clone(model),
             servers,
@@ -156,7 +157,8 @@ impl Block for Scheduler {
     async fn serve(self: Arc<Self>, host: Host) {
         let model = &self.model;
         let jobs = Jobs::new(host.space.clone(), APP).with_lease(model.plan.lease);
-        let (scheduler, is_there) = (Arc::clone(&self), watch::Sender::new(false));
+        let scheduler = Arc::clone(&self);
+        let is_there = watch::Sender::new(false);
         let app =
             Arc::new(App { scheduler, node: host.node, is_there, is_probed: model.chance(500) });
         let serving = async {
@@ -209,7 +211,8 @@ impl Scheduler {
 
     /// Adds 70 jobs that hang, or fail and wait for a retry, and one that must not wait for them.
     async fn crowd(self: Arc<Self>) {
-        let (model, long) = (&self.model, 40 * SECOND);
+        let model = &self.model;
+        let long = 40 * SECOND;
         model.ledger.seen("a crowd of jobs");
         let run = model.pick(&[(long, 0), (Duration::ZERO, 1)]);
         for number in 0..=70 {
@@ -231,7 +234,8 @@ impl Scheduler {
 
     /// Adds a job, or without `spec` deletes it. `None` if the outcome is unknown.
     async fn ask(&self, name: &str, spec: Option<Spec>, overwrite: bool) -> Option<()> {
-        let (ledger, sent) = (&self.model.ledger, self.model.ledger.now());
+        let ledger = &self.model.ledger;
+        let sent = self.model.ledger.now();
         let was_stored = self.stored(name).await.is_some();
         let before = locked(&self.state).current.remove(name);
         let removed = before.filter(|_| overwrite || spec.is_none());
@@ -268,7 +272,8 @@ impl Scheduler {
 
     /// Gives a job its number, and allows its first call.
     fn plan(&self, spec: &Spec) -> (usize, NewJob) {
-        let (model, mut state) = (&self.model, locked(&self.state));
+        let model = &self.model;
+        let mut state = locked(&self.state);
         let number = state.specs.len();
         state.specs.push(spec.clone());
         state.due.insert((number, 0, 0), spec.due..=spec.due);
@@ -322,7 +327,8 @@ impl Scheduler {
 
     /// Checks that a call is due, and for the right time.
     fn check(&self, call: Call, spec: &Spec, scheduled: Duration) {
-        let (ledger, mut state) = (&self.model.ledger, locked(&self.state));
+        let ledger = &self.model.ledger;
+        let mut state = locked(&self.state);
         state.runs.entry((call.0, call.1)).or_insert((scheduled, ledger.now()));
         let Some(due) = state.due.get(&call).cloned() else {
             return ledger.broken(format!("{} was not due", name(call)));
@@ -338,7 +344,8 @@ impl Scheduler {
 
     /// The call that follows one that has just ended, and the times for which it may be scheduled.
     fn next(&self, call: Call, spec: &Spec, fails: bool) -> Vec<(Call, RangeInclusive<Duration>)> {
-        let ((job, run, failures), now) = (call, self.model.ledger.now());
+        let (job, run, failures) = call;
+        let now = self.model.ledger.now();
         let mut next = Vec::new();
         if fails && !spec.is_final && spec.retries.is_none_or(|retries| failures < retries) {
             let due = whole(now) + spec.pause;
@@ -360,7 +367,8 @@ impl Scheduler {
 
     /// Expects what follows a call, and checks that the job shows it.
     async fn after(self: Arc<Self>, call: Call, spec: Spec, fails: bool) {
-        let (ledger, next) = (&self.model.ledger, self.next(call, &spec, fails));
+        let ledger = &self.model.ledger;
+        let next = self.next(call, &spec, fails);
         for (call, due) in &next {
             locked(&self.state).due.entry(*call).or_insert_with(|| due.clone());
         }

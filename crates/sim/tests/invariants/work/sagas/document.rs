@@ -74,7 +74,8 @@ impl Author<'_> {
 
     fn step(&mut self, prefix: &str, depth: usize, after: &mut Vec<String>) -> Value {
         self.count += 1;
-        let (model, name) = (self.model, format!("{}{}", self.letter, self.count));
+        let model = self.model;
+        let name = format!("{}{}", self.letter, self.count);
         let mut step = match model.below(if depth < 2 { 12 } else { 9 }) {
             0 => {
                 self.signals.push(name.clone());
@@ -82,7 +83,8 @@ impl Author<'_> {
             }
             1 => json!({ "wait": { "for": self.time() } }),
             9 | 10 => {
-                let (before, mut branches) = (after.clone(), Vec::new());
+                let before = after.clone();
+                let mut branches = Vec::new();
                 for _ in 0..2 {
                     let mut own = before.clone();
                     branches.push(json!({ "steps": self.sequence(prefix, depth + 1, &mut own) }));
@@ -96,9 +98,10 @@ impl Author<'_> {
                 json!({ "saga": name })
             }
             _ => {
-                let (mut step, is_pivot) = (self.action(), depth == 0 && model.chance(150));
-                let (name, has_compensation) =
-                    (format!("{prefix}{name}"), !is_pivot && model.chance(850));
+                let mut step = self.action();
+                let is_pivot = depth == 0 && model.chance(150);
+                let name = format!("{prefix}{name}");
+                let has_compensation = !is_pivot && model.chance(850);
                 step["pivot"] = is_pivot.into();
                 if has_compensation {
                     step["compensate"] = self.action();

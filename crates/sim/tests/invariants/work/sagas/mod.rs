@@ -77,7 +77,8 @@ impl Orders {
 
     /// Starts an instance, sends its signals, and is its operator until it has ended.
     async fn live(self: Arc<Self>, id: String) {
-        let (model, engine) = (&self.model, Workflows::new(self.model.space.clone(), APP));
+        let model = &self.model;
+        let engine = Workflows::new(self.model.space.clone(), APP);
         let start = Start { id: id.clone(), name: "order".to_owned(), ..Start::default() };
         self.insist("start", |workflows, _| {
             let start = start.clone();
@@ -95,9 +96,11 @@ impl Orders {
         };
         let version = read().await.version;
         for signal in self.documents[locked(&self.versions)[&version]].signals.clone() {
-            let (own, id) = (Arc::clone(&self), id.clone());
+            let own = Arc::clone(&self);
+            let id = id.clone();
             let raise = move |workflows: Workflows, _| {
-                let (id, signal) = (id.clone(), signal.clone());
+                let id = id.clone();
+                let signal = signal.clone();
                 async move {
                     workflows.extension(outrigger_sagas::EXTENSION).raise(&id, &signal, None).await
                 }
@@ -105,7 +108,8 @@ impl Orders {
             model.spawn(model.time(), async move { own.insist("raise", raise).await });
         }
         if model.chance(150) {
-            let (own, id) = (Arc::clone(&self), id.clone());
+            let own = Arc::clone(&self);
+            let id = id.clone();
             model.spawn(model.time(), async move { own.order(&id, Order::Cancel).await });
         }
         loop {
@@ -136,7 +140,8 @@ impl Orders {
         self.model.ledger.seen(if is_complete { "a complete saga" } else { "a compensated saga" });
         let undone = |name: &str| self.services.applied(id, &format!("{name}:undo"));
         for step in &document.steps {
-            let (name, is_applied) = (&step.name, self.services.applied(id, &step.name).is_some());
+            let name = &step.name;
+            let is_applied = self.services.applied(id, &step.name).is_some();
             let is_overtaken =
                 |before: &String| undone(before).zip(undone(name)).is_some_and(|(a, b)| a < b);
             match (is_complete, is_applied, undone(name)) {

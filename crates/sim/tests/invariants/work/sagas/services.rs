@@ -141,7 +141,8 @@ impl Orders {
             undoes: attempt.task.compensates.as_deref().map(stored),
         };
         let [id, key, name] = [attempt.instance, attempt.key, name].map(str::to_owned);
-        let (own, (sender, answer)) = (Arc::clone(self), oneshot::channel());
+        let own = Arc::clone(self);
+        let (sender, answer) = oneshot::channel();
         let is_event = matches!(attempt.task.work, Work::Publish { .. });
         self.services.with(&id, &name, |it| (it.calls += 1, it.under_way += 1));
         self.model.spawn(delay, async move {
@@ -156,7 +157,9 @@ impl Orders {
             if is_event {
                 let event = Json::from(json!({ "data": result.is_err() }));
                 let reply = |_, sagas: outrigger_sagas::Sagas| {
-                    let (id, key, event) = (id.clone(), key.clone(), event.clone());
+                    let id = id.clone();
+                    let key = key.clone();
+                    let event = event.clone();
                     async move { sagas.reply(&id, &key, &event).await }
                 };
                 own.insist("reply", reply).await;
@@ -183,7 +186,8 @@ impl Actions for Caller {
         }
         Box::pin(async move {
             if let Work::Lock { .. } = attempt.task.work {
-                let (keys, mark) = ([LOCKED.clone()], Bytes::new());
+                let keys = [LOCKED.clone()];
+                let mark = Bytes::new();
                 let held = self
                     .1
                     .extension(outrigger_sagas::EXTENSION)

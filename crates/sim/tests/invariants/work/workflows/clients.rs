@@ -48,7 +48,8 @@ impl Shop {
             let target = if model.chance(250) { model.below(family.count() + 1) } else { 0 };
             let kinds = [Kind::Suspend, Kind::Terminate, Kind::Purge, Kind::ForcePurge];
             let kind = model.pick(&[&kinds[..], &kinds[..2], &[Kind::Resume]].concat());
-            let (shop, recurse) = (Arc::clone(&self), model.chance(700));
+            let shop = Arc::clone(&self);
+            let recurse = model.chance(700);
             model.spawn(delay, async move {
                 shop.ask(kind, flow + target, recurse).await;
             });
@@ -64,7 +65,8 @@ impl Shop {
     pub(super) async fn resume(self: Arc<Self>, flow: usize) {
         let model = &self.model;
         if model.chance(500) {
-            let (before, after) = (model.time(), model.time());
+            let before = model.time();
+            let after = model.time();
             model.spawn(
                 Duration::ZERO,
                 Arc::clone(&self).deploy(self.flows[flow].app, before + after),
@@ -113,12 +115,15 @@ impl Shop {
 
     /// Sends a request and checks its answer. Returns whether it succeeded.
     async fn ask(&self, kind: Kind, number: usize, recurse: bool) -> bool {
-        let (ledger, flow) = (&self.model.ledger, &self.flows[number]);
+        let ledger = &self.model.ledger;
+        let flow = &self.flows[number];
         self.servers.until_open().await;
         let request = Request { kind, flow: number, recurse, sent: ledger.now(), answered: None };
         let index = locked(&self.requests).len();
         locked(&self.requests).push(request);
-        let (app, id, is_indirect) = (flow.app, flow.id.clone(), self.model.chance(150));
+        let app = flow.app;
+        let id = flow.id.clone();
+        let is_indirect = self.model.chance(150);
         if locked(&self.staff).absent_since(app).is_some() {
             ledger.seen("a request without a worker");
         }
@@ -182,7 +187,8 @@ impl Shop {
             (_, Err(_), _) => false,
             (_, Ok(()), None) => true,
             (Kind::Raise(_), Ok(()), Some((flow, _))) => {
-                let (name, mut excuses) = (&self.flows[flow].name, self.app_excuses(flow));
+                let name = &self.flows[flow].name;
+                let mut excuses = self.app_excuses(flow);
                 excuses.push(format!("{name} does not run"));
                 if self.flows[flow].code != Code::None {
                     let what = format!("the event {index} of {name}");

@@ -76,8 +76,8 @@ impl Shop {
                     continue;
                 }
                 let number = |found: &Found| self.number_of(&found.instance.name);
-                let (before, after) =
-                    (known.as_ref().and_then(number), found.as_ref().and_then(number));
+                let before = known.as_ref().and_then(number);
+                let after = found.as_ref().and_then(number);
                 if let Some(before) = before.filter(|before| Some(*before) != after) {
                     self.vanishes(before, after.is_some());
                 }
@@ -92,7 +92,9 @@ impl Shop {
     }
 
     fn vanishes(&self, number: usize, is_replaced: bool) {
-        let (ledger, flow, life) = (&self.model.ledger, &self.flows[number], self.life(number));
+        let ledger = &self.model.ledger;
+        let flow = &self.flows[number];
+        let life = self.life(number);
         ledger.note(&format!(
             "{} is {}",
             flow.name,
@@ -123,8 +125,12 @@ impl Shop {
         if claimed > 0 && instance.activities.len() > claimed && self.model.chance(30) {
             self.model.spawn(Duration::ZERO, Arc::clone(self).terminate(number));
         }
-        let (ledger, flow, life) = (&self.model.ledger, &self.flows[number], self.life(number));
-        let (name, status, now) = (&flow.name, instance.status(), ledger.now());
+        let ledger = &self.model.ledger;
+        let flow = &self.flows[number];
+        let life = self.life(number);
+        let name = &flow.name;
+        let status = instance.status();
+        let now = ledger.now();
         let after = Life {
             appeared: life.appeared.or(Some(now)),
             ended: instance.has_ended().then(|| life.ended.unwrap_or(now)),
@@ -168,8 +174,10 @@ impl Shop {
 
     /// Records a change, and tells the ledger what follows from it.
     fn record(&self, number: usize, before: &Life, mut after: Life) {
-        let (ledger, flow) = (&self.model.ledger, &self.flows[number]);
-        let (name, run) = (&flow.name, flow.run_name(after.run));
+        let ledger = &self.model.ledger;
+        let flow = &self.flows[number];
+        let name = &flow.name;
+        let run = flow.run_name(after.run);
         let begins = before.appeared.is_none() || before.run != after.run;
         if before.run != after.run {
             ledger.seen("a run that continues as new");
@@ -203,7 +211,9 @@ impl Shop {
 
     /// Checks what a parent is told of its child: its output, or `None` for a failure.
     pub(super) fn check_child(&self, number: usize, result: Option<&String>) {
-        let (ledger, flow, life) = (&self.model.ledger, &self.flows[number], self.life(number));
+        let ledger = &self.model.ledger;
+        let flow = &self.flows[number];
+        let life = self.life(number);
         let is_right = match (life.status, result) {
             (Some(Status::Completed), result) => result == Some(&flow.name),
             (_, Some(_)) => false,

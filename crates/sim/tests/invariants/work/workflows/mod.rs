@@ -113,11 +113,13 @@ impl Block for Shop {
     ];
 
     fn begin(model: &Arc<Model>) -> Arc<Self> {
-        let (apps, has_old_workers) = (model.pick(&[1, 1, 2]), model.chance(200));
+        let apps = model.pick(&[1, 1, 2]);
+        let has_old_workers = model.chance(200);
         let ids = model.pick(&[1, 2, 4]);
         let mut author = Author { model, apps, ids, has_old_workers, flows: Vec::new() };
         let roots: Vec<usize> = (0..2 + model.below(5)).map(|_| author.flow(None, 0)).collect();
-        let (flows, time_limit) = (author.flows, model.time().max(50 * MILLI));
+        let flows = author.flows;
+        let time_limit = model.time().max(50 * MILLI);
         let most = |per_mille| model.chance(per_mille).then(|| model.pick(&[1, 1, 2]));
         let limit = |per_mille| Limit {
             per_process: most(per_mille).map(|most| most as usize),
@@ -242,7 +244,8 @@ impl Shop {
 
     /// Why an activity may not start.
     fn activity_excuses(&self, flow: usize, step: usize, activity: &Activity) -> Vec<String> {
-        let (app, mut excuses) = (APPS[activity.app], self.turn_excuses(flow, step));
+        let app = APPS[activity.app];
+        let mut excuses = self.turn_excuses(flow, step);
         excuses.extend([format!("{app} has no worker"), format!("{app} is at its limit")]);
         excuses.push(format!("{} of {app} is at its limit", activity.name));
         excuses

@@ -33,7 +33,9 @@ pub(super) struct Replay<'a> {
 impl<'a> Replay<'a> {
     /// Events that arrive while the instance is suspended are held back until it is resumed.
     pub(super) fn new(shop: &'a Shop, number: usize, history: &'a [HistoryEvent]) -> Self {
-        let (mut events, mut held, mut is_suspended) = (Vec::new(), Vec::new(), false);
+        let mut events = Vec::new();
+        let mut held = Vec::new();
+        let mut is_suspended = false;
         let mut step = 0;
         for event in history.iter().filter_map(|event| event.event_type.as_ref()) {
             match event {
@@ -51,7 +53,8 @@ impl<'a> Replay<'a> {
             }
         }
         let recorded = history.iter().map(|event| event.event_id).collect();
-        let (flow, actions) = (&shop.flows[number], Vec::new());
+        let flow = &shop.flows[number];
+        let actions = Vec::new();
         Self {
             shop,
             number,
@@ -71,7 +74,8 @@ impl<'a> Replay<'a> {
     }
 
     pub(super) fn actions(mut self) -> Vec<pb::WorkflowAction> {
-        let (ledger, flow) = (&self.shop.model.ledger, self.flow);
+        let ledger = &self.shop.model.ledger;
+        let flow = self.flow;
         if self.events.iter().any(|event| matches!(event, EventType::ExecutionTerminated(_))) {
             self.complete(Status::Terminated, String::new());
         } else if !self.is_suspended {
@@ -141,9 +145,11 @@ impl<'a> Replay<'a> {
     }
 
     fn call(&mut self, index: usize, activity: &Activity) -> bool {
-        let (shop, ledger) = (self.shop, &self.shop.model.ledger);
+        let shop = self.shop;
+        let ledger = &self.shop.model.ledger;
         let work = format!("{}/{}/{index}", self.flow.name, self.step);
-        let (name, task_execution_id) = (activity.name.to_owned(), work.clone());
+        let name = activity.name.to_owned();
+        let task_execution_id = work.clone();
         let task = pb::ScheduleTaskAction { name, task_execution_id, ..Default::default() };
         let (id, is_new) = self.act(activity.app, Action::ScheduleTask(task));
         if is_new {
@@ -161,8 +167,8 @@ impl<'a> Replay<'a> {
         });
         let Some(result) = result else { return false };
         let own = if activity.fails { Err(work.clone()) } else { Ok(work.clone()) };
-        let (is_timed, has_faults) =
-            (activity.name == TIMED, ledger.has_faults_since(Duration::ZERO));
+        let is_timed = activity.name == TIMED;
+        let has_faults = ledger.has_faults_since(Duration::ZERO);
         let is_right = if result == own {
             !is_timed || has_faults || activity.takes < shop.time_limit + ON_ITS_WAY
         } else if locked(&shop.staff).unknown.contains(&work) {
@@ -200,7 +206,8 @@ impl<'a> Replay<'a> {
 
     fn child(&mut self, number: usize) -> bool {
         let child = &self.shop.flows[number];
-        let (instance_id, name) = (child.id.clone(), child.name.clone());
+        let instance_id = child.id.clone();
+        let name = child.name.clone();
         let create = pb::CreateChildWorkflowAction { instance_id, name, ..Default::default() };
         let (id, is_new) = self.act(child.app, Action::CreateChildWorkflow(create));
         let ledger = &self.shop.model.ledger;

@@ -88,7 +88,8 @@ pub(super) struct Author<'a> {
 impl Author<'_> {
     /// Adds a flow with its descendants, and returns its number.
     pub(super) fn flow(&mut self, parent: Option<(usize, usize)>, depth: usize) -> usize {
-        let (model, number) = (self.model, self.flows.len());
+        let model = self.model;
+        let number = self.flows.len();
         let app = self.app(parent.map_or(0, |(parent, _)| self.flows[parent].app));
         let is_shared = model.chance(if parent.is_some() { 500 } else { 600 });
         let id = if is_shared { model.below(self.ids) } else { 100 + number };

@@ -109,7 +109,9 @@ impl Shop {
     pub(super) fn update(&self, app: usize, change: impl FnOnce(&mut Staff)) {
         let mut staff = locked(&self.staff);
         change(&mut staff);
-        let (ledger, name, limit) = (&self.model.ledger, APPS[app], &self.limits.activities);
+        let ledger = &self.model.ledger;
+        let name = APPS[app];
+        let limit = &self.limits.activities;
         let workers = || staff.workers.iter().filter(|seat| seat.app == app);
         let running = || staff.running.iter().filter(|one| one.seat.app == app);
         ledger.excuse(&format!("{name} has no worker"), workers().next().is_none());
@@ -131,7 +133,8 @@ impl Shop {
 
     /// Checks that the activities beside `new` leave room for it. Those that the engine has given up need not count.
     fn check_limits(&self, new: &Execution) {
-        let (staff, limit) = (locked(&self.staff), &self.limits.activities);
+        let staff = locked(&self.staff);
+        let limit = &self.limits.activities;
         let counts = |one: &&Execution| {
             one.seat.app == new.seat.app && one.name != TIMED && self.runs(one.flow, one.step)
         };
@@ -150,7 +153,9 @@ impl Shop {
 impl Worker {
     /// Works for the time `stay`, or until the app goes away.
     async fn serve(self: Arc<Self>, stay: Option<Duration>) {
-        let (shop, seat, model) = (&self.shop, self.seat, &self.shop.model);
+        let shop = &self.shop;
+        let seat = self.seat;
+        let model = &self.shop.model;
         let keeps_history = model.chance(500);
         let capabilities = keeps_history.then_some(pb::WorkerCapability::StatefulHistory as i32);
         let concurrency = [WORKER_CONCURRENCY[0], shop.capacity];
@@ -164,7 +169,8 @@ impl Worker {
         };
         change(if self.returns_tokens { "connects" } else { "without tokens connects" }, Vec::push);
         let _connected = OnDrop(|| change("leaves", |workers, seat| remove(workers, &seat)));
-        let (mut leaves, mut cache) = (pin!(self.leave(stay)), BTreeMap::new());
+        let mut leaves = pin!(self.leave(stay));
+        let mut cache = BTreeMap::new();
         loop {
             let WorkItem { work, completion_token } = tokio::select! {
                 biased;
@@ -225,7 +231,9 @@ impl Worker {
         request: TurnRequest,
         completion_token: String,
     ) {
-        let (shop, model, instance_id) = (&self.shop, &self.shop.model, request.instance_id);
+        let shop = &self.shop;
+        let model = &self.shop.model;
+        let instance_id = request.instance_id;
         let past = cache.entry(instance_id.clone()).or_default();
         match request.cached_history {
             Some(cached) => assert_eq!(past.len(), cached.event_count as usize, "{instance_id}"),
@@ -253,8 +261,10 @@ impl Worker {
         };
         let is_slow = model.chance(shop.slow_turns);
         let takes = if is_slow { model.time().min(2 * MINUTE) } else { model.plan.latency };
-        let (name, events, count, node) =
-            (&flow.name, history.len(), actions.len(), self.seat.node);
+        let name = &flow.name;
+        let events = history.len();
+        let count = actions.len();
+        let node = self.seat.node;
         model.ledger.note(&format!(
             "a turn of {name} on node {node}: {events} events, {count} actions, takes {takes:?}"
         ));
@@ -271,7 +281,9 @@ impl Worker {
     }
 
     fn activity(self: &Arc<Self>, request: pb::ActivityRequest, completion_token: String) {
-        let (shop, seat, work) = (Arc::clone(&self.shop), self.seat, request.task_execution_id);
+        let shop = Arc::clone(&self.shop);
+        let seat = self.seat;
+        let work = request.task_execution_id;
         let ledger = &shop.model.ledger;
         let mut response = pb::ActivityResponse {
             instance_id: request.workflow_instance.unwrap_or_default().instance_id,
@@ -289,8 +301,8 @@ impl Worker {
         };
         let busy = ledger.start(&work, &[shop.flows[flow].run_name(step)], Some(seat.node));
         let limit = if activity.name == TIMED { shop.time_limit } else { Duration::MAX };
-        let (due, excuses) =
-            (activity.takes.min(limit), shop.activity_excuses(flow, step, &activity));
+        let due = activity.takes.min(limit);
+        let excuses = shop.activity_excuses(flow, step, &activity);
         ledger.expect(&format!("the result of {work}"), ledger.now() + due, excuses);
         let execution = Execution { seat, name: activity.name, flow, step };
         shop.check_limits(&execution);
@@ -309,7 +321,8 @@ impl Worker {
 
     /// Responds that it does not have an activity. That fails the activity only if no worker beside it has.
     fn refuse(&self, work: String, response: pb::ActivityResponse) {
-        let (ledger, mut staff) = (&self.shop.model.ledger, locked(&self.shop.staff));
+        let ledger = &self.shop.model.ledger;
+        let mut staff = locked(&self.shop.staff);
         ledger.note(&format!("{work} is not registered on node {}", self.seat.node));
         if !staff.workers.contains(&Seat { is_old: false, ..self.seat }) {
             staff.unknown.insert(work);

@@ -45,7 +45,8 @@ fn subscription(entry: &Value) -> Result<Subscription, String> {
             .filter(|text| !text.is_empty())
             .ok_or_else(|| format!("{name} is missing"))
     };
-    let (pubsub, topic) = (required("pubsubname")?, required("topic")?);
+    let pubsub = required("pubsubname")?;
+    let topic = required("topic")?;
     let mut one = Subscription::new(Kind::Programmatic, &pubsub, &topic, "");
     one.default = None;
     if let Some(routes) = field(entry, "routes").filter(|routes| !routes.is_null()) {

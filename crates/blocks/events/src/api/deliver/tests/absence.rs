@@ -92,7 +92,8 @@ async fn an_app_that_is_gone_or_hangs_leaves_its_group_until_it_is_back() {
         let fixture = Fixture::with(|it| it.broker = AnyBroker::External(external));
         let answer = |_: &Call| (200, String::new());
         let mut server = HttpServer::start(&fixture, answer).await;
-        let (port, (verdict, health)) = (server.port, watch::channel(Health::Healthy));
+        let port = server.port;
+        let (verdict, health) = watch::channel(Health::Healthy);
         let mut target = fixture.target(Some(fixture.channel(AppProtocol::Http, port)));
         target.ask_for_subscriptions = false;
         let subscriptions = super::Subscriptions::new(target);

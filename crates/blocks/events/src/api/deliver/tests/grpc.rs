@@ -156,12 +156,14 @@ async fn serve(
     let (tell_event, events) = mpsc::channel(100);
     let (tell_bulk, bulks) = mpsc::channel(100);
     let app = App { events: tell_event, bulks: tell_bulk, wants, knows_bulk };
-    let (callback, alpha) = (AppCallbackServer::new(app.clone()), AppCallbackAlphaServer::new(app));
+    let callback = AppCallbackServer::new(app.clone());
+    let alpha = AppCallbackAlphaServer::new(app);
     let world = fixture.world.clone();
     let accept = async move {
         loop {
             let (socket, _) = listener.accept().await.unwrap();
-            let (callback, alpha) = (callback.clone(), alpha.clone());
+            let callback = callback.clone();
+            let alpha = alpha.clone();
             let service = service_fn(move |request: http::Request<Incoming>| {
                 if request.uri().path().starts_with("/dapr.proto.runtime.v1.AppCallbackAlpha/") {
                     alpha.clone().call(request)

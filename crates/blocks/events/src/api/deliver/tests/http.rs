@@ -158,8 +158,9 @@ async fn bulks_are_grouped_by_path_with_a_verdict_per_event() {
     fixture
         .soon(subscriptions.start(declared(&[("orders", spec)]), fixture.components(), None))
         .await;
-    let (big, rest, again) =
-        (server.call(&fixture).await, server.call(&fixture).await, server.call(&fixture).await);
+    let big = server.call(&fixture).await;
+    let rest = server.call(&fixture).await;
+    let again = server.call(&fixture).await;
     assert_eq!(
         [big.path.as_str(), rest.path.as_str(), again.path.as_str()],
         ["/big", "/rest", "/rest"]

@@ -69,16 +69,15 @@ impl HttpServer {
         let port = listener.local_addr().unwrap().port();
         let (tell, calls) = mpsc::channel(10_000);
         let permits = Arc::new(Semaphore::new(100_000));
-        let (answer, world, permits_inside) = (
-            Arc::<Answer>::from(Box::new(answer) as Box<Answer>),
-            fixture.world.clone(),
-            permits.clone(),
-        );
+        let answer = Arc::<Answer>::from(Box::new(answer) as Box<Answer>);
+        let world = fixture.world.clone();
+        let permits_inside = permits.clone();
         let accept = async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
-                let (answer, tell, permits) =
-                    (answer.clone(), tell.clone(), permits_inside.clone());
+                let answer = answer.clone();
+                let tell = tell.clone();
+                let permits = permits_inside.clone();
                 let service = service_fn(move |request| {
                     serve(request, answer.clone(), tell.clone(), permits.clone())
                 });

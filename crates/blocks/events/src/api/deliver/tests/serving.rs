@@ -48,7 +48,8 @@ async fn the_app_is_asked_once_it_listens_and_wins_over_files() {
     let subscriptions = Arc::new(fixture.subscriptions(AppProtocol::Http, port));
     let files = declared(&[("orders", &route("/file")), ("other", &route("/other"))]);
     let mut starting = {
-        let (subscriptions, components) = (subscriptions.clone(), fixture.components());
+        let subscriptions = subscriptions.clone();
+        let components = fixture.components();
         Box::pin(async move { subscriptions.start(files, components, None).await })
     };
     let pause = fixture.world.sleep(Duration::from_millis(50));
@@ -119,7 +120,8 @@ async fn discovery_can_be_turned_off() {
 #[tokio::test]
 async fn discovery_can_wait_for_a_broker_or_a_gateway() {
     for gets_broker in [true, false] {
-        let (fixture, asked) = (Fixture::new(), Arc::new(AtomicU32::new(0)));
+        let fixture = Fixture::new();
+        let asked = Arc::new(AtomicU32::new(0));
         let count = Arc::clone(&asked);
         let server = HttpServer::start(&fixture, move |_| {
             count.fetch_add(1, Ordering::SeqCst);

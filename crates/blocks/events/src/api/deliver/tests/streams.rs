@@ -89,7 +89,8 @@ async fn only_the_event_that_keeps_ending_its_stream_becomes_a_dead_letter() {
     let (mut dead, _dead_judge) = open(&fixture, &subscriptions, opening("dead")).await;
     fixture.publish("orders", ["poison", "a", "b"].map(|id| event(id, "x"))).await;
     let wish = || StreamOpening { dead_letter_topic: Some("dead".to_owned()), ..opening("orders") };
-    let (mut handled, mut crashes) = (std::collections::BTreeSet::new(), 0);
+    let mut handled = std::collections::BTreeSet::new();
+    let mut crashes = 0;
     let app = async {
         loop {
             let (mut events, judge) = open(&fixture, &subscriptions, wish()).await;
@@ -124,7 +125,8 @@ async fn an_event_that_the_route_has_not_attempted_is_not_settled_by_a_stream() 
             Box::pin(async { vec![Verdict::Release] })
         }
     }
-    let (world, batch) = (fixture.target(None).world, vec![fixture.delivery(1, event("1", "x"))]);
+    let world = fixture.target(None).world;
+    let batch = vec![fixture.delivery(1, event("1", "x"))];
     assert_eq!(listeners.judge(&*world, Some(Arc::new(Away)), batch).await, [Verdict::Release]);
 }
 
@@ -300,7 +302,8 @@ async fn a_stream_outlasts_its_dispatcher() {
 
 #[tokio::test]
 async fn a_stream_moves_to_the_new_broker_of_its_component() {
-    let (fixture, mut new) = (Fixture::new(), Fixture::new());
+    let fixture = Fixture::new();
+    let mut new = Fixture::new();
     let subscriptions = Subscriptions::new(fixture.target(None));
     let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
     for id in ["1", "2"] {

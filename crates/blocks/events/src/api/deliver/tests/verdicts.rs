@@ -119,7 +119,8 @@ async fn an_unreachable_app_costs_no_attempt() {
     let port = super::http_server::free_port().await;
     let app = Arc::new(fixture.http_app("/o", port));
     let waiting = {
-        let (app, delivery) = (app.clone(), fixture.delivery(0, event("1", "order")));
+        let app = app.clone();
+        let delivery = fixture.delivery(0, event("1", "order"));
         async move { app.deliver(vec![delivery]).await }
     };
     let mut waiting = Box::pin(waiting);
