@@ -71,7 +71,7 @@ fn no_watch_misses_the_last_change() {
                     calls += 1;
                     // Some watches are replaced, and some waits are cancelled. In this order: a new watch may report an
                     // older revision than the old watch did.
-                    if calls % 64 == 0 {
+                    if calls.is_multiple_of(64) {
                         watch = registry.watch(range());
                         reported = 0;
                         // A watch made after the end has nothing to wait for.
@@ -79,7 +79,7 @@ fn no_watch_misses_the_last_change() {
                             break;
                         }
                     }
-                    let cancelled = (calls % 3 == 0).then(|| watch.changed().now_or_never());
+                    let cancelled = calls.is_multiple_of(3).then(|| watch.changed().now_or_never());
                     let now = match cancelled.flatten() {
                         Some(now) if now > reported => now,
                         _ => block_on(watch.changed()),
