@@ -9,7 +9,7 @@
 //!     +- Sidecar of app B -- ...
 //! ```
 //!
-//! - Start: `blocks/` lists the blocks, `settings/` has every flag, and `components/backend.rs` chooses between store and connector.
+//! - Start: `blocks/` lists the blocks, and `components/backend.rs` chooses between store and connector.
 //! - Refusals: `check/` for `outrigger check`, `leftovers.rs` for a start, `reload/handover.rs` for a postponed reload.
 //! - Data: `home.rs` has this process's range of the store, `cluster/` makes a folder a node, `backups/` schedules and restores.
 //! - Other hosts: `peers/remote/` reaches their store and processes, and `peers/direct.rs` calls their apps without the store.
@@ -30,13 +30,12 @@ mod engines;
 mod feed;
 mod home;
 pub mod identity;
+pub mod left_out;
 mod leftovers;
 mod listeners;
-pub mod logging;
 pub mod peers;
 pub mod pod_identity;
 pub mod policies;
-pub mod ports;
 mod reload;
 pub mod resolution;
 pub mod resources;
@@ -46,7 +45,6 @@ pub mod state_features;
 pub mod state_stores;
 pub mod stop_request;
 mod store_readiness;
-mod telemetry;
 pub mod topic_tail;
 
 pub use blocks::BLOCKS;
@@ -56,6 +54,8 @@ pub use components::sandbox::BINDING_DOMAIN;
 pub(crate) use engines::Engines;
 pub use engines::{FolderRole, follow, share, share_database, space_of};
 pub use listeners::Ports;
+pub use outrigger_settings::ports;
+pub use outrigger_telemetry::logging;
 pub use resources::{find_resources, resource_paths};
 pub use sidecar::Sidecar;
 
@@ -66,7 +66,6 @@ use crate::{
         app::AppSettings,
         node::{DataLocation, NodeSettings},
     },
-    telemetry::Exporters,
 };
 use futures_util::future::{join, join_all};
 use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
@@ -93,6 +92,7 @@ use outrigger_state::{
     AnyStore,
     api::{OutboxPublisher, StateComponent},
 };
+use outrigger_telemetry::traces::{self, Exporters};
 use std::{
     collections::BTreeSet,
     fmt,
@@ -736,8 +736,8 @@ impl Node {
     /// The sink for the spans of an app with this configuration.
     fn telemetry(&self, tracing: &Tracing) -> Result<Arc<dyn TelemetrySink>, Failure> {
         let mut targets =
-            telemetry::targets(&self.environment, tracing).unwrap_or_else(|message| {
-                self.notice([Notice::plain(message)]);
+            traces::targets(&self.environment, tracing).unwrap_or_else(|unsupported| {
+                self.notice([Notice::plain(unsupported.to_string())]);
                 Vec::new()
             });
         if self.world.sandbox().is_some() {

@@ -14,7 +14,7 @@ use crate::{
     ports::WhenTaken,
     reload::handover::ping,
     settings::app::AppSettings,
-    store_readiness, telemetry,
+    store_readiness,
 };
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
@@ -510,7 +510,8 @@ impl Sidecar {
             }
             channel.set_inbound(inbound.map(Arc::new));
         }
-        let sampling = telemetry::sampling(&node.environment, &configuration.tracing);
+        let sampling =
+            outrigger_telemetry::traces::sampling(&node.environment, &configuration.tracing);
         self.host.settings.sampling_rate.set(sampling);
         // The restrictions come first, so that a new component is never there without them.
         self.host.configuration.store(configuration);

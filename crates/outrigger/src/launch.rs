@@ -8,7 +8,9 @@ use outrigger_command::{
 use outrigger_node::{
     Notice,
     check::{Strictness, Subject},
-    find_resources, resources,
+    find_resources,
+    left_out::node_settings,
+    resources,
     settings::{
         Layers, Origin,
         app::AppSettings,
@@ -87,7 +89,7 @@ pub(crate) fn sidecar(layers: &Layers, environment: &Environment) -> Result<Laun
         output: LogDestination::Console,
         logs_dir: PathBuf::new(),
     };
-    let node = NodeSettings::read(layers, environment, ComponentsMode::Real)?;
+    let node = node_settings(layers, environment, ComponentsMode::Real)?;
     Ok(Launch { node, apps: vec![app], run_file: None, notices: Vec::new() })
 }
 
@@ -157,7 +159,7 @@ pub(crate) fn one_app(
     let logs_dir = logs_dir(&folder);
     let command = process(command, folder, BTreeMap::new());
     let app = AppLaunch { settings, command, output: LogDestination::Console, logs_dir };
-    let node = NodeSettings::read(layers, environment, ComponentsMode::Auto)?;
+    let node = node_settings(layers, environment, ComponentsMode::Auto)?;
     Ok(Launch { node, apps: vec![app], run_file: None, notices: Vec::new() })
 }
 
@@ -182,7 +184,7 @@ pub(crate) fn from_run_file(
     let path = &file.origin.file;
     Ok(Launch {
         apps: apps_of(layers, &file)?,
-        node: NodeSettings::read(layers, environment, ComponentsMode::Auto)?,
+        node: node_settings(layers, environment, ComponentsMode::Auto)?,
         run_file: Some(path.canonicalize().unwrap_or_else(|_| path.to_path_buf())),
         notices: issues.iter().map(Notice::from).collect(),
     })

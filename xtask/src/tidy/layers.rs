@@ -1,7 +1,7 @@
 //! Checks the crate table of `ARCHITECTURE.md` against the dependencies in the manifests.
 //!
 //! Findings: a crate that is only in the table or only in `cargo metadata`, a dependency that does not point to a lower
-//! layer, and a dependency on an engine from any crate but the node and the binary.
+//! layer, and a dependency on an engine from a crate that is not listed for it.
 
 use super::Source;
 use crate::workspace::{Dependency, Workspace};
@@ -15,6 +15,9 @@ const OUTSIDE: [&str; 4] = ["tests", "fuzz", "benches", "xtask"];
 
 /// The layer whose crates may only be dev-dependencies of other layers.
 const DEVELOPMENT_LAYER: &str = "dev";
+
+/// The crates that may depend on an engine.
+const ENGINE_USERS: &[&str] = &["settings", "node", "outrigger"];
 
 struct Edge {
     from: String,
@@ -105,9 +108,10 @@ fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
         // An engine that wraps others is tested with a real one, and the simulator runs whole nodes.
         return None;
     }
-    if to.starts_with("engine-") && !["node", "outrigger"].contains(&from.as_str()) {
+    if to.starts_with("engine-") && !ENGINE_USERS.contains(&from.as_str()) {
         return Some(format!(
-            "crate `{from}` knows the engine `{to}`; only the node and the binary may"
+            "crate `{from}` knows the engine `{to}`; only {} may",
+            ENGINE_USERS.join(", ")
         ));
     }
     let down = from_layer == DEVELOPMENT_LAYER || number(to_layer) < number(from_layer);

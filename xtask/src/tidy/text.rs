@@ -11,8 +11,10 @@ const LINES_MAX: usize = 800;
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
-const FOREIGN_WORD_HOMES: [&str; 25] = [
+const FOREIGN_WORD_HOMES: [&str; 27] = [
     "crates/server/",
+    "crates/settings/",
+    "crates/telemetry/",
     "crates/command/",
     "crates/node/",
     "crates/controller/",

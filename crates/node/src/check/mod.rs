@@ -5,12 +5,11 @@
 
 mod components;
 mod running;
-mod strictness;
 
 pub use crate::components::backend::unsupported_type;
 pub use components::written_settings;
+pub use outrigger_settings::Strictness;
 pub(crate) use running::{Watched, list_as_problem, refuse_errors};
-pub use strictness::Strictness;
 
 use crate::{
     BLOCKS,

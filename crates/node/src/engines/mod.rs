@@ -224,9 +224,9 @@ impl Engines {
             #[cfg(feature = "postgres")]
             DataLocation::Database(database) => self.open_database(&database.url, folder).await,
             #[cfg(not(feature = "postgres"))]
-            DataLocation::Database(_) => Err(ShareError::Failed(
-                super::settings::node::without_postgres().to_string().into(),
-            )),
+            DataLocation::Database(_) => {
+                Err(ShareError::Failed(crate::left_out::without_postgres().to_string().into()))
+            }
             DataLocation::Folder(_) | DataLocation::Memory => {
                 let path = folder.clone();
                 let host = Arc::clone(&self.host);

@@ -4,7 +4,7 @@ use super::{
     messages::{self, Certificate, Denial, Outcome, Request, Response, Wanted},
     reviews::Reviews,
 };
-use crate::{BLOCKS, cluster::ClusterFile, settings::pod::AdmissionSettings};
+use crate::{BLOCKS, cluster::ClusterFile, settings::cluster::AdmissionSettings};
 use outrigger_engine_raft::tls::{
     HANDSHAKE_TIMEOUT,
     enrolment::{Issued, Signer},

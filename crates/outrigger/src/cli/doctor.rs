@@ -267,7 +267,9 @@ async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding
 /// Reports a store in PostgreSQL, which this build cannot use.
 #[cfg(not(feature = "postgres"))]
 async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
-    if let Some(Err(failure)) = StoreDatabase::of(layers, &context.environment) {
+    if let Some(Err(failure)) =
+        outrigger_node::left_out::store_database(layers, &context.environment)
+    {
         findings.push(failed("PostgreSQL", "this build can use the database", failure));
     }
 }

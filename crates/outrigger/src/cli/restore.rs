@@ -246,7 +246,7 @@ async fn into_database(
     _stage: impl AsyncFnOnce(PathBuf) -> Result<Staged, Failure>,
     _context: &Context,
 ) -> Result<(Staged, String), Failure> {
-    Err(outrigger_node::settings::node::without_postgres())
+    Err(outrigger_node::left_out::without_postgres())
 }
 
 #[cfg(test)]

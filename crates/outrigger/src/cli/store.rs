@@ -11,6 +11,7 @@ use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_node::{
     backups::{FORMAT_FILE, refuse_unfinished_restore},
+    left_out::store_database,
     settings::{data_dir, flags::Flags, node::StoreDatabase},
 };
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
@@ -37,7 +38,7 @@ impl DataArgs {
     pub(super) fn database(&self, context: &Context) -> Result<Option<StoreDatabase>, Failure> {
         let (layers, _) = Flags::default().layers_in(context)?;
         let settled =
-            self.data_dir.is_none().then(|| StoreDatabase::of(&layers, &context.environment));
+            self.data_dir.is_none().then(|| store_database(&layers, &context.environment));
         settled.flatten().transpose()
     }
 
@@ -52,7 +53,7 @@ impl DataArgs {
         if self.data_dir.is_some() && folder.join(FORMAT_FILE).exists() {
             return Ok(None);
         }
-        let database = StoreDatabase::of(&layers, &context.environment).transpose()?;
+        let database = store_database(&layers, &context.environment).transpose()?;
         Ok(database.map(|database| database.beside(&folder)))
     }
 

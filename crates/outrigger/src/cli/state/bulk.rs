@@ -8,11 +8,8 @@ use outrigger_command::{
 use outrigger_kernel::{Deadline, World};
 use outrigger_node::{
     Node,
-    settings::{
-        app::AppSettings,
-        flags::Flags,
-        node::{ComponentsMode, NodeSettings},
-    },
+    left_out::node_settings,
+    settings::{app::AppSettings, flags::Flags, node::ComponentsMode},
     state_stores::OpenStateStore,
 };
 use outrigger_state::{
@@ -36,7 +33,7 @@ pub(super) async fn with_node<T>(
     let (layers, _) = flags.layers_in(&context)?;
     let launch = launch::one_app(&layers, &context.environment, &[])?;
     // An unreachable external system must not be replaced by the embedded store.
-    let settings = NodeSettings::read(&layers, &context.environment, ComponentsMode::Real)?;
+    let settings = node_settings(&layers, &context.environment, ComponentsMode::Real)?;
     let node = Node::open_enrolled(
         &[&launch.apps[0].settings.namespace],
         settings,

@@ -1,11 +1,13 @@
 //! The settings of one app's sidecar.
 
-use super::{Environment, Layers, feed::FeedSettings};
+use crate::{Environment, Layers, feed::FeedSettings, listen::address};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::Profile;
 use outrigger_gateway::GatewaySettings;
 use outrigger_server::{AdminToken, AppConnection, AppHealthCheck, Settings};
 use std::{net::IpAddr, path::PathBuf, time::Duration};
+
+pub use crate::listen::Port;
 
 /// The settings of one app. Data only.
 #[derive(Clone, Debug)]
@@ -34,17 +36,6 @@ pub struct AppSettings {
     pub folder: PathBuf,
     /// Its settings as a gateway, if it is one.
     pub gateway: Option<GatewaySettings>,
-}
-
-/// A port setting.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Port {
-    /// The number; 0 lets the system choose.
-    pub number: u16,
-    /// Whether the port was set explicitly, so that no other may be used.
-    pub explicit: bool,
-    /// The flag that changes it.
-    pub flag: &'static str,
 }
 
 /// Where the APIs of an app are served.
@@ -228,10 +219,10 @@ fn ports(layers: &Layers) -> Result<PortSettings, Failure> {
     let addresses = layers.list("listen-addresses");
     let addresses = addresses.iter().map(|text| address(layers, "listen-addresses", text));
     Ok(PortSettings {
-        http: layers.served_port("http.port"),
-        grpc: layers.served_port("grpc.port"),
-        public: layers.port("http.public-port").map(|_| layers.served_port("http.public-port")),
-        metrics: layers.switch("metrics.enabled").then(|| layers.served_port("metrics.port")),
+        http: Port::read(layers, "http.port"),
+        grpc: Port::read(layers, "grpc.port"),
+        public: layers.port("http.public-port").map(|_| Port::read(layers, "http.public-port")),
+        metrics: layers.switch("metrics.enabled").then(|| Port::read(layers, "metrics.port")),
         addresses: addresses.collect::<Result<_, _>>()?,
         public_address: one("http.public-listen-address")?,
         metrics_address: one("metrics.listen-address")?,
@@ -239,19 +230,10 @@ fn ports(layers: &Layers) -> Result<PortSettings, Failure> {
     })
 }
 
-pub(super) fn address(layers: &Layers, key: &str, text: &str) -> Result<IpAddr, Failure> {
-    let text = if text == "localhost" { "127.0.0.1" } else { text };
-    text.trim_matches(['[', ']']).parse().map_err(|_| {
-        Failure::new("OUTR-0001", Exit::Usage, format!("{text:?} is not an IP address"))
-            .at(layers.origin(key))
-            .help("use an address such as 127.0.0.1 or ::1")
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::AppSettings;
-    use crate::settings::{Layers, Origin, row};
+    use crate::{Layers, Origin, row};
 
     fn with(pairs: &[(&str, &str)]) -> Layers {
         let mut layers = Layers::default();

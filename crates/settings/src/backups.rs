@@ -1,22 +1,26 @@
 //! The schedule of backups.
 
-use super::{Layers, node::DataLocation};
+use crate::{Layers, store::DataLocation};
 use outrigger_command::failure::{Exit, Failure};
 use std::time::Duration;
 
 /// Where and when the store backs itself up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BackupSettings {
-    pub(crate) location: String,
-    pub(crate) interval: Duration,
-    pub(crate) full_interval: Duration,
-    pub(crate) retention: Duration,
+pub struct BackupSettings {
+    /// A folder, or the URL of a bucket.
+    pub location: String,
+    /// Time between backups.
+    pub interval: Duration,
+    /// Time between full backups.
+    pub full_interval: Duration,
+    /// How long backups are kept.
+    pub retention: Duration,
     /// Public keys.
-    pub(crate) recipients: Vec<String>,
+    pub recipients: Vec<String>,
 }
 
 impl BackupSettings {
-    pub(super) fn read(layers: &Layers, data: &DataLocation) -> Result<Option<Self>, Failure> {
+    pub(crate) fn read(layers: &Layers, data: &DataLocation) -> Result<Option<Self>, Failure> {
         let refused = |key, what: &str, help: &str| {
             Err(Failure::new("OUTR-0001", Exit::Usage, what).at(layers.origin(key)).help(help))
         };

@@ -1,6 +1,9 @@
 //! Binds listening ports. A port in use is either an error that names its holder, or a reason to take the next one.
 
-use crate::settings::app::{AppSettings, Port, PortSettings};
+use crate::{
+    app::{AppSettings, PortSettings},
+    listen::Port,
+};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_platform as platform;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -59,7 +62,7 @@ impl Bound {
     ///
     /// # Errors
     /// When one cannot be listened on.
-    pub(crate) fn listeners(self) -> Result<Vec<tokio::net::TcpListener>, Failure> {
+    pub fn listeners(self) -> Result<Vec<tokio::net::TcpListener>, Failure> {
         let listeners = self.sockets.into_iter().map(tokio::net::TcpListener::from_std);
         listeners.collect::<Result<_, _>>().map_err(|error| {
             Failure::new("OUTR-0005", Exit::Failed, "a port cannot be listened on").why(error)
@@ -90,7 +93,7 @@ pub fn bind(
 
 /// Keeps the system from giving `port` to an outgoing connection, which would block it for a minute after its end. Connections
 /// to it are still refused.
-pub(crate) fn hold(address: IpAddr, port: u16) -> std::io::Result<Socket> {
+pub fn hold(address: IpAddr, port: u16) -> std::io::Result<Socket> {
     bound_socket(SocketAddr::new(address, port), false)
 }
 
@@ -202,7 +205,7 @@ fn refused(port: &Port, (kind, reason): (ErrorKind, String)) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::{ReservedPorts, WhenTaken, bind};
-    use crate::settings::{
+    use crate::{
         Layers, Origin,
         app::{AppSettings, Port},
         row,

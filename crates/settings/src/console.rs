@@ -1,8 +1,8 @@
 //! The settings of the web console.
 
-use super::{
+use crate::{
     Layers,
-    app::{Port, address},
+    listen::{Port, address},
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_console::{ConsoleOptions, host_name};
@@ -10,18 +10,21 @@ use std::{net::IpAddr, path::PathBuf};
 
 /// Whether, where and how the console is served.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ConsoleSettings {
+pub struct ConsoleSettings {
     /// `None` leaves it to the command.
-    pub(crate) enabled: Option<bool>,
-    pub(crate) address: IpAddr,
-    pub(crate) port: Port,
+    pub enabled: Option<bool>,
+    /// The address to listen on.
+    pub address: IpAddr,
+    /// The port to listen on.
+    pub port: Port,
     /// The files of the certificate chain and of its key.
-    pub(crate) tls: Option<[PathBuf; 2]>,
-    pub(crate) options: ConsoleOptions,
+    pub tls: Option<[PathBuf; 2]>,
+    /// What concerns its requests.
+    pub options: ConsoleOptions,
 }
 
 impl ConsoleSettings {
-    pub(super) fn read(layers: &Layers) -> Result<Self, Failure> {
+    pub(crate) fn read(layers: &Layers) -> Result<Self, Failure> {
         let wrong = |key: &str, what: &str, help: &str| {
             Failure::new("OUTR-0001", Exit::Usage, what).at(layers.origin(key)).help(help)
         };
@@ -61,7 +64,7 @@ impl ConsoleSettings {
             .iter()
             .flat_map(|it| it.split(',').map(host_name))
             .collect();
-        let port = layers.served_port("console.port");
+        let port = Port::read(layers, "console.port");
         let enabled = layers.text("console.enabled").map(|_| layers.switch("console.enabled"));
         Ok(Self {
             enabled: enabled.or(port.explicit.then_some(true)),

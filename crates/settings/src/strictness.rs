@@ -1,6 +1,6 @@
 //! [`Strictness`]: whether a warning about the files refuses a start.
 
-use crate::settings::Layers;
+use crate::Layers;
 use outrigger_resources::{Issue, Severity};
 
 /// What becomes of a finding that may be either a slip or intended.

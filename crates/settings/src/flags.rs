@@ -1,9 +1,9 @@
 //! The catalogue as flags of a command: one clap argument per row.
 
-use super::{
+use crate::{
     Environment, Layers, Origin,
     catalogue::{CATALOGUE, Setting, ValueType},
-    read_environment, read_file,
+    sources::{read_environment, read_file},
 };
 use clap::{
     Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, error::Result as ClapResult,

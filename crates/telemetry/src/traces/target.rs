@@ -15,7 +15,7 @@ const SAMPLING_RATE: f64 = 0.0001;
 
 /// A destination for spans.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Target {
+pub enum Target {
     /// A collector, over gRPC.
     OtlpGrpc(Collector),
     /// A collector, over HTTP.
@@ -28,7 +28,7 @@ pub(crate) enum Target {
 
 /// A collector that speaks OTLP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Collector {
+pub struct Collector {
     /// `http(s)://host:port`, and the path where HTTP is spoken.
     pub endpoint: String,
     /// Sent with every batch.
@@ -37,11 +37,29 @@ pub(crate) struct Collector {
     pub timeout: Option<Duration>,
 }
 
+/// A variable of OpenTelemetry asks for an export that the runtime does not have.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnsupportedExport {
+    /// The name of an exporter.
+    #[error(
+        "traces are not exported: OTEL_TRACES_EXPORTER is {0:?}, not otlp, zipkin, console or none"
+    )]
+    Exporter(String),
+    /// The name of a protocol for OTLP.
+    #[error(
+        "traces are not exported: OTEL_EXPORTER_OTLP_PROTOCOL is {0:?}, not grpc or http/protobuf"
+    )]
+    Protocol(String),
+}
+
 /// Where spans go according to the variables and `tracing`.
 ///
 /// # Errors
-/// A message for the user, when a configured exporter or protocol is not supported.
-pub(crate) fn targets(environment: &Environment, tracing: &Tracing) -> Result<Vec<Target>, String> {
+/// When a configured exporter or protocol is not supported.
+pub fn targets(
+    environment: &Environment,
+    tracing: &Tracing,
+) -> Result<Vec<Target>, UnsupportedExport> {
     let is = |name: &str, word: &str| {
         environment.get(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
     };
@@ -54,18 +72,17 @@ pub(crate) fn targets(environment: &Environment, tracing: &Tracing) -> Result<Ve
     }
     let named = environment.get("OTEL_TRACES_EXPORTER").unwrap_or("otlp").split(',').map(str::trim);
     let named = named.filter(|name| *name != "none");
-    named.map(|name| match name {
-        "otlp" => otlp(environment),
-        "console" | "logging" => Ok(Target::Log),
-        "zipkin" => {
-            let url = environment.get("OTEL_EXPORTER_ZIPKIN_ENDPOINT");
-            Ok(Target::Zipkin(url.unwrap_or("http://localhost:9411/api/v2/spans").to_owned()))
-        }
-        other => Err(format!(
-            "traces are not exported: OTEL_TRACES_EXPORTER is {other:?}, not otlp, zipkin, console or none"
-        )),
-    })
-    .collect()
+    named
+        .map(|name| match name {
+            "otlp" => otlp(environment),
+            "console" | "logging" => Ok(Target::Log),
+            "zipkin" => {
+                let url = environment.get("OTEL_EXPORTER_ZIPKIN_ENDPOINT");
+                Ok(Target::Zipkin(url.unwrap_or("http://localhost:9411/api/v2/spans").to_owned()))
+            }
+            other => Err(UnsupportedExport::Exporter(other.to_owned())),
+        })
+        .collect()
 }
 
 fn by_variables(environment: &Environment) -> bool {
@@ -74,7 +91,7 @@ fn by_variables(environment: &Environment) -> bool {
         .any(|name| environment.get(name).is_some())
 }
 
-fn otlp(environment: &Environment) -> Result<Target, String> {
+fn otlp(environment: &Environment) -> Result<Target, UnsupportedExport> {
     let variable = |what: &str| {
         let own = environment.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{what}"));
         own.or_else(|| environment.get(&format!("OTEL_EXPORTER_OTLP_{what}")))
@@ -109,9 +126,7 @@ fn otlp(environment: &Environment) -> Result<Target, String> {
             );
             Ok(Target::OtlpHttp(collector(endpoint)))
         }
-        other => Err(format!(
-            "traces are not exported: OTEL_EXPORTER_OTLP_PROTOCOL is {other:?}, not grpc or http/protobuf"
-        )),
+        other => Err(UnsupportedExport::Protocol(other.to_owned())),
     }
 }
 
@@ -145,7 +160,7 @@ fn by_configuration(tracing: &Tracing) -> Vec<Target> {
 
 /// Which traces to sample: by the sampler's variables, else `tracing.samplingRate`, else all if variables name a
 /// collector and 1 in 10,000 if not. Only a sampler that is not `parentbased_` overrides the callers' decisions.
-pub(crate) fn sampling(environment: &Environment, tracing: &Tracing) -> Sampling {
+pub fn sampling(environment: &Environment, tracing: &Tracing) -> Sampling {
     let sampler = environment.get("OTEL_TRACES_SAMPLER").unwrap_or_default();
     let ratio = || environment.get("OTEL_TRACES_SAMPLER_ARG").and_then(|text| text.parse().ok());
     let share = match sampler.trim_start_matches("parentbased_") {

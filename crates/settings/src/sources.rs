@@ -1,9 +1,9 @@
 //! Reads settings from the settings file and from environment variables.
 
-use super::{
+use crate::{
     Layers, Origin,
     catalogue::{CATALOGUE, Setting, ValueType},
-    secrets,
+    typos::typos,
 };
 use outrigger_command::{
     Environment,
@@ -26,7 +26,7 @@ pub fn read_environment(layers: &mut Layers, environment: &Environment) -> Resul
             }
         }
     }
-    layers.typos.extend(secrets::typos(environment));
+    layers.typos.extend(typos(environment));
     let known = |name: &str| CATALOGUE.iter().any(|setting| setting.variable() == name);
     let stray =
         environment.pairs().find(|(name, _)| name.starts_with("OUTRIGGER__") && !known(name));
@@ -140,7 +140,7 @@ fn search(environment: &Environment) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::{CATALOGUE, Environment, read_environment, read_file};
-    use crate::settings::{Layers, Origin};
+    use crate::{Layers, Origin};
 
     fn from_file(text: &str) -> Result<Layers, outrigger_command::failure::Failure> {
         from_bytes(text.as_bytes())

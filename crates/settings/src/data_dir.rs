@@ -1,6 +1,6 @@
 //! Chooses the data folder: the one named, else one per user, so that runtimes started in any two terminals share it.
 
-use super::Environment;
+use crate::Environment;
 use outrigger_command::failure::{Exit, Failure};
 use std::path::{Path, PathBuf};
 

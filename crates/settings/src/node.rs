@@ -1,22 +1,20 @@
 //! The settings that all apps of one process share.
 
-use super::{
-    Environment, Layers,
-    app::Port,
+use crate::{
+    Environment, Layers, Strictness,
     backups::BackupSettings,
-    cluster::{self, ClusterSettings},
+    cluster::ClusterSettings,
     console::ConsoleSettings,
-    data_dir,
     feed::FeedSettings,
+    listen::{self, Port},
     pod::PodSettings,
 };
-use crate::check::Strictness;
 use outrigger_calls::without_secrets;
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_connectors::build_features::POSTGRES;
 use outrigger_coordination::nodes::{Detection, HeartbeatSettings};
-use outrigger_engine_raft::tls::Credentials;
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
+
+pub use crate::store::{DataLocation, StoreDatabase, StoreHost};
 
 /// The settings of a node. Data only.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,33 +22,33 @@ pub struct NodeSettings {
     /// Where the data is stored.
     pub data: DataLocation,
     /// The cluster that the data folder is to be a node of.
-    pub(crate) cluster: ClusterSettings,
+    pub cluster: ClusterSettings,
     /// How a Kubernetes pod gets its certificate for the store.
-    pub(crate) pod: Option<PodSettings>,
+    pub pod: Option<PodSettings>,
     /// Which backend serves component types of external systems.
     pub components: ComponentsMode,
     /// The path of the companion, if it is not to be searched.
-    pub(crate) components_program: Option<PathBuf>,
+    pub components_program: Option<PathBuf>,
     /// Whether apps that bring no components get a store, a broker and the like.
     pub default_components: bool,
     /// The controller, if the resources come from it.
-    pub(crate) feed: Option<FeedSettings>,
+    pub feed: Option<FeedSettings>,
     /// Whether a secret that cannot be resolved is an error. With the controller it always is.
-    pub(crate) requires_secrets: bool,
+    pub requires_secrets: bool,
     /// Whether HTTP metrics have each request's path as a label, unless the configuration says otherwise.
     pub paths_as_labels: bool,
     /// Whether a warning about the files refuses a start or a reload.
-    pub(crate) strictness: Strictness,
+    pub strictness: Strictness,
     /// Whether to start although work waits for a component that is gone.
-    pub(crate) allows_leftovers: bool,
+    pub allows_leftovers: bool,
     /// Whether the backlog of another namespace needs a token.
-    pub(crate) has_private_backlog: bool,
+    pub has_private_backlog: bool,
     /// Whether readiness waits for the store.
-    pub(crate) is_ready_with_store: bool,
+    pub is_ready_with_store: bool,
     /// Whether an app id without a namespace finds only apps of the caller's namespace.
-    pub(crate) has_strict_app_ids: bool,
+    pub has_strict_app_ids: bool,
     /// The schedule of backups.
-    pub(crate) backups: Option<BackupSettings>,
+    pub backups: Option<BackupSettings>,
     /// Whether to follow changes of resource files.
     pub reload: bool,
     /// Time between full comparisons of resources.
@@ -66,16 +64,16 @@ pub struct NodeSettings {
     /// The port for direct calls of the runtimes that share the store; 0 for any free one.
     pub direct_port: u16,
     /// The apps' identities towards other hosts.
-    pub(crate) identity: IdentitySettings,
+    pub identity: IdentitySettings,
     /// The web console.
-    pub(crate) console: ConsoleSettings,
+    pub console: ConsoleSettings,
     /// The room in the store for counts.
-    pub(crate) history_bytes: u64,
+    pub history_bytes: u64,
 }
 
 /// The apps' identities towards other hosts, and the port for those hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct IdentitySettings {
+pub struct IdentitySettings {
     /// Whether identities are enabled; `None` if not set.
     pub enabled: Option<bool>,
     /// Where certificates come from.
@@ -94,7 +92,7 @@ pub(crate) struct IdentitySettings {
 
 /// Where certificates come from.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum IdentitySource {
+pub enum IdentitySource {
     /// Not set; the authority in the data folder, if identity is on at all.
     Unset,
     /// The authority in the data folder.
@@ -147,8 +145,8 @@ impl IdentitySettings {
             trust_domain: layers.owned("identity.trust-domain").unwrap_or_default(),
             ttl: time("identity.certificate-ttl"),
             skew: time("identity.clock-skew"),
-            port: layers.served_port("peer.port"),
-            address: super::app::address(
+            port: Port::read(layers, "peer.port"),
+            address: listen::address(
                 layers,
                 "peer.listen-address",
                 layers.text("peer.listen-address").unwrap_or_default(),
@@ -172,156 +170,6 @@ pub fn authority_at(text: &str, origin: &str) -> Result<(String, u16), Failure> 
             .at(origin)
             .help("give https://host:port of the runtime that has it (its --dapr-internal-grpc-port), or local")
     })
-}
-
-/// Where the data is stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DataLocation {
-    /// In memory; lost at exit.
-    Memory,
-    /// In this folder.
-    Folder(PathBuf),
-    /// In the data folder of another host.
-    Host(StoreHost),
-    /// In a PostgreSQL database.
-    Database(StoreDatabase),
-}
-
-/// A PostgreSQL database that stores the data.
-#[derive(Clone, PartialEq, Eq)]
-pub struct StoreDatabase {
-    /// The connection string.
-    pub url: String,
-    /// The folder with the sockets of the local processes that share the database.
-    pub folder: PathBuf,
-}
-
-impl StoreDatabase {
-    /// The database in the settings, if they name one.
-    pub fn of(layers: &Layers, environment: &Environment) -> Option<Result<Self, Failure>> {
-        let url = layers.text("data.store").filter(|store| is_postgres(store))?;
-        Some(Self::read(url, layers, environment))
-    }
-
-    fn read(url: &str, layers: &Layers, environment: &Environment) -> Result<Self, Failure> {
-        if cfg!(not(feature = "postgres")) {
-            return Err(without_postgres());
-        }
-        let (rest, _) = url.split_once('?').unwrap_or((url, ""));
-        let place = rest.rsplit_once('@').map_or(rest, |(_, place)| place);
-        let place = place.rsplit_once("//").map_or(place, |(_, place)| place);
-        let name: String =
-            place.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
-        let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
-        Ok(Self { url: url.to_owned(), folder: stores.join(format!("postgres_{name}")) })
-    }
-
-    /// The same database, for a runtime with the data folder `data`.
-    pub fn beside(self, data: &std::path::Path) -> Self {
-        let folder = data.join("stores").join(self.folder.file_name().unwrap_or_default());
-        Self { folder, ..self }
-    }
-}
-
-/// The refusal of a store in PostgreSQL by a build that has left it out.
-pub fn without_postgres() -> Failure {
-    Failure::new("OUTR-0012", Exit::Usage, "a store in PostgreSQL is not available")
-        .at("--store")
-        .why(POSTGRES.cause())
-        .help(POSTGRES.remedy())
-}
-
-impl fmt::Debug for StoreDatabase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Omit the URL, which may hold a password.
-        write!(f, "StoreDatabase({})", self.folder.display())
-    }
-}
-
-/// The host that has the data folder, the hosts that may hold a database, or the nodes of a cluster.
-#[derive(Clone, PartialEq, Eq)]
-pub struct StoreHost {
-    /// The addresses, each as `host:port`.
-    pub addresses: Vec<String>,
-    /// The credentials, for a cluster.
-    pub secret: Option<Credentials>,
-    /// The join token, needed for the first start.
-    pub token: Option<String>,
-    /// Allowed clock skew.
-    pub skew: Duration,
-    /// The local folder for this store's certificate and sockets.
-    pub folder: PathBuf,
-}
-
-impl StoreHost {
-    /// Parses `outrigger://host[:port]`, or several addresses with commas.
-    fn read(
-        text: &str,
-        secret: Option<Credentials>,
-        layers: &Layers,
-        environment: &Environment,
-    ) -> Result<Self, Failure> {
-        let origin = layers.origin("data.store");
-        if layers.switch("data.ephemeral") {
-            let what = "data is in memory or in a store, not in both";
-            return Err(Failure::new("OUTR-0001", Exit::Usage, what)
-                .at(origin)
-                .help("give --store or --ephemeral"));
-        }
-        let unusable = || {
-            // A connection string such as `host=db password=..` is not quoted at all.
-            let shown = without_secrets(text);
-            let shown = if shown.contains('=') { "(hidden)" } else { &shown };
-            Failure::new("OUTR-0001", Exit::Usage, format!("{shown:?} is not a store"))
-                .at(&origin)
-                .help("give outrigger://HOST:PORT, where PORT is the port for other hosts (50002 unless it was changed), or postgres://USER@HOST/DATABASE")
-        };
-        let addresses =
-            text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;
-        let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
-        let folder_of = |address: &String| stores.join(folder_name(address));
-        // The certificate is found again if the list has changed.
-        let known = addresses.iter().map(folder_of).find(|folder| folder.exists());
-        Ok(Self {
-            folder: known.unwrap_or_else(|| folder_of(&addresses[0])),
-            addresses,
-            secret,
-            token: layers.owned("identity.join-token"),
-            skew: layers.duration("identity.clock-skew").unwrap_or_default(),
-        })
-    }
-
-    /// Links the names of the other addresses to the folder, so that it is found after its own address has left the list.
-    pub(crate) fn link_folder(&self) {
-        let Some(own) = self.folder.file_name() else { return };
-        for address in &self.addresses {
-            // A name that exists stays as it is.
-            drop(std::os::unix::fs::symlink(own, self.folder.with_file_name(folder_name(address))));
-        }
-    }
-}
-
-/// The name of the local folder for the store at `address`.
-fn folder_name(address: &str) -> String {
-    let (host, port) = cluster::host_and_port(address);
-    format!("{}_{port}", host.replace(':', "-"))
-}
-
-impl fmt::Display for StoreHost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "outrigger://{}", self.addresses.join(","))
-    }
-}
-
-impl fmt::Debug for StoreHost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Omit the token.
-        write!(f, "StoreHost({self})")
-    }
-}
-
-fn is_postgres(store: &str) -> bool {
-    store.starts_with("postgres://") || store.starts_with("postgresql://")
 }
 
 /// Which backend serves component types of external systems.
@@ -352,21 +200,7 @@ impl NodeSettings {
             _ => mode,
         };
         let cluster = ClusterSettings::read(layers)?;
-        let data = match (layers.text("data.store"), layers.switch("data.ephemeral")) {
-            (Some(url), false) if is_postgres(url) => {
-                DataLocation::Database(StoreDatabase::read(url, layers, environment)?)
-            }
-            (Some(store), _) => DataLocation::Host(StoreHost::read(
-                store,
-                cluster.credentials(),
-                layers,
-                environment,
-            )?),
-            (None, true) => DataLocation::Memory,
-            (None, false) => {
-                DataLocation::Folder(data_dir::choose(layers.text("data.dir"), environment)?)
-            }
-        };
+        let data = DataLocation::read(layers, cluster.credentials(), environment)?;
         let second = Duration::from_secs(1);
         Ok(Self {
             pod: PodSettings::read(layers, &data, environment)?,
@@ -400,7 +234,7 @@ impl NodeSettings {
                     ..HeartbeatSettings::default()
                 },
             },
-            direct_port: layers.served_port("peer.direct-port").number,
+            direct_port: Port::read(layers, "peer.direct-port").number,
             identity: IdentitySettings::read(layers)?,
             console: ConsoleSettings::read(layers)?,
             history_bytes: layers.bytes("history.size").unwrap_or_default(),

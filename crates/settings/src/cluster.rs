@@ -1,16 +1,16 @@
 //! The settings of a cluster's node, and the tokens that admit a new node, or one host without data.
 
-use super::{Layers, pod::AdmissionSettings};
+use crate::{Layers, listen};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::uri::Authority;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_raft::tls::{Credentials, HostKey};
-use outrigger_identity::HostCredential;
+use outrigger_identity::{HOST_TTL, HostCredential};
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::IpAddr, time::Duration};
 
 /// The default port of a node's address.
-pub(crate) const PORT: u16 = 50002;
+pub const PORT: u16 = 50002;
 const TOKEN_PREFIX: &str = "outrigger-cluster_";
 const HOST_TOKEN_PREFIX: &str = "outrigger-host_";
 const SECRET_CHARS_MIN: usize = 32;
@@ -22,7 +22,7 @@ pub struct Secret(pub String);
 
 impl Secret {
     /// The credentials of a process that knows this secret, and perhaps the `previous` one.
-    pub(crate) fn with(&self, previous: Option<&Self>) -> Credentials {
+    pub fn with(&self, previous: Option<&Self>) -> Credentials {
         let previous = previous.map(|secret| secret.0.clone());
         Credentials::Secret { current: self.0.clone(), previous }
     }
@@ -36,7 +36,7 @@ impl fmt::Debug for Secret {
 
 /// The cluster settings given for this start. The data folder of a node stores the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClusterSettings {
+pub struct ClusterSettings {
     /// Where the other nodes reach this one.
     pub address: Option<String>,
     /// The address to listen on, if it differs from `address`.
@@ -47,11 +47,13 @@ pub(crate) struct ClusterSettings {
     pub join: Vec<String>,
     /// Whether `join` comes from a token, which means that the cluster exists.
     pub has_token: bool,
+    /// The secret that all members share.
     pub secret: Option<Secret>,
     /// The secret that `secret` replaces.
     pub previous_secret: Option<Secret>,
     /// The credentials in a host's token, which is given in place of the secret.
     pub host: Option<Credentials>,
+    /// How long a node waits for the leader before it calls an election; `None` if not set.
     pub election_timeout: Option<Duration>,
     /// Set if the node gives certificates to Kubernetes pods.
     pub admission: Option<AdmissionSettings>,
@@ -67,9 +69,8 @@ impl ClusterSettings {
             .duration("cluster.election-timeout")
             .filter(|_| layers.is_set("cluster.election-timeout"));
         let listen = given("peer.listen-address").filter(|_| layers.is_set("peer.listen-address"));
-        let listen = listen
-            .map(|text| super::app::address(layers, "peer.listen-address", text))
-            .transpose()?;
+        let listen =
+            listen.map(|text| listen::address(layers, "peer.listen-address", text)).transpose()?;
         let voters = given("cluster.voters").and_then(|count| count.parse().ok());
         let mut settings = Self { listen, election_timeout, voters, ..Self::default() };
         if let Some(text) = given("cluster.address") {
@@ -143,14 +144,34 @@ impl ClusterSettings {
     }
 
     /// The credentials that the settings give, if any.
-    pub(crate) fn credentials(&self) -> Option<Credentials> {
+    pub fn credentials(&self) -> Option<Credentials> {
         let secret = self.secret.as_ref().map(|secret| secret.with(self.previous_secret.as_ref()));
         secret.or_else(|| self.host.clone())
     }
 
     /// Whether the settings ask for the data folder to be a cluster node.
-    pub(crate) fn asks_for_node(&self) -> bool {
+    pub fn asks_for_node(&self) -> bool {
         self.address.is_some() || !self.join.is_empty()
+    }
+}
+
+/// How a node gives certificates to Kubernetes pods.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdmissionSettings {
+    /// The namespace in which the nodes run.
+    pub own_namespace: String,
+    /// The lifetime of a pod's certificate.
+    pub certificate_ttl: Duration,
+}
+
+impl AdmissionSettings {
+    fn read(layers: &Layers) -> Option<Self> {
+        let (shortest, longest) = HOST_TTL;
+        let ttl = layers.duration("identity.certificate-ttl").unwrap_or_default();
+        layers.switch("cluster.admit-pods").then(|| Self {
+            own_namespace: layers.owned("namespace").unwrap_or_default(),
+            certificate_ttl: ttl.clamp(shortest, longest),
+        })
     }
 }
 
@@ -211,7 +232,7 @@ pub fn addresses(text: &str) -> Option<Vec<String>> {
 }
 
 /// Splits a result of [`address`] into host and port.
-pub(crate) fn host_and_port(address: &str) -> (String, u16) {
+pub fn host_and_port(address: &str) -> (String, u16) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or(PORT))
 }

@@ -1,6 +1,6 @@
 //! Where a sidecar in Kubernetes gets its resources.
 
-use super::{Environment, Layers, read_environment};
+use crate::{Environment, Layers, read_environment};
 use http::Uri;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kubernetes::feed::{CONFIGURATIONS, FOLDER};
@@ -11,18 +11,21 @@ const HTTPS_PORT: u16 = 443;
 
 /// The controller, and what to ask it for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FeedSettings {
-    pub(crate) host: String,
-    pub(crate) port: u16,
+pub struct FeedSettings {
+    /// The controller's host name.
+    pub host: String,
+    /// The controller's port.
+    pub port: u16,
     /// The root of its certificate, in PEM format.
-    pub(crate) root: String,
-    pub(crate) token_file: PathBuf,
+    pub root: String,
+    /// The file with the token of the pod's service account.
+    pub token_file: PathBuf,
     /// Where the resources are put.
-    pub(crate) folder: PathBuf,
+    pub folder: PathBuf,
     /// The names of the app's Configurations.
-    pub(crate) configurations: Vec<String>,
+    pub configurations: Vec<String>,
     /// Whether the app gets the secret store `kubernetes`.
-    pub(crate) has_secret_store: bool,
+    pub has_secret_store: bool,
 }
 
 impl FeedSettings {
@@ -68,14 +71,14 @@ impl FeedSettings {
     }
 
     /// What the injection has put into `environment`, if anything.
-    pub(crate) fn of_pod(environment: &Environment) -> Option<Self> {
+    pub fn of_pod(environment: &Environment) -> Option<Self> {
         let mut layers = Layers::default();
         read_environment(&mut layers, environment).ok()?;
         Self::read(&layers).ok()?
     }
 
     /// The files of the app's Configurations.
-    pub(crate) fn configuration_files(&self) -> Vec<PathBuf> {
+    pub fn configuration_files(&self) -> Vec<PathBuf> {
         self.configurations.iter().map(|name| self.folder.join(CONFIGURATIONS).join(name)).collect()
     }
 }

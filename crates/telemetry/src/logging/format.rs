@@ -1,6 +1,6 @@
 //! Formats a log event as one line of text or JSON.
 
-use super::{LineFormat, LogSettings};
+use super::{LineFormat, LogSettings, scopes::scope};
 use outrigger_kernel::{Wall, World, markers::Marker};
 use std::{fmt, sync::Arc};
 use tracing::{
@@ -178,11 +178,6 @@ impl Visit for Fields {
     fn record_bool(&mut self, field: &Field, value: bool) {
         self.keep(field, value.into());
     }
-}
-
-/// `outrigger_events::deliver` is the scope `events.deliver`.
-fn scope(target: &str) -> String {
-    target.strip_prefix("outrigger_").unwrap_or(target).replace("::", ".")
 }
 
 fn level_name(level: Level) -> &'static str {

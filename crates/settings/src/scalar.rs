@@ -1,6 +1,6 @@
 //! Validation and parsing of setting values. They are spelt as everywhere else: [`spellings`].
 
-use super::catalogue::{Setting, ValueType};
+use crate::catalogue::{Setting, ValueType};
 use outrigger_resources::spellings;
 use std::time::Duration;
 
@@ -20,9 +20,30 @@ const LEVELS: [(&str, &str); 9] = [
 /// The value of `limits.body-size` that lifts the limit.
 const NO_LIMIT: &str = "-1";
 
+/// What a setting would have accepted in place of a wrong value.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Expected {
+    #[error("it must be true or false")]
+    Switch,
+    #[error("it must be a whole number")]
+    Number,
+    #[error("it must be a size such as 4Mi, 64Ki or 65536")]
+    Size,
+    #[error("a port is at most 65535")]
+    Port,
+    #[error("{reason}; write 5, 500ms or 1m30s")]
+    Duration { reason: &'static str },
+    #[error("it must be between {least} and {most}")]
+    Between { least: &'static str, most: &'static str },
+    #[error("it must be debug, info, warn or error")]
+    Level,
+    #[error("it must be one of {}", .0.join(", "))]
+    OneOf(&'static [&'static str]),
+}
+
 impl Setting {
     /// What `text` stands for, if it is one of the zero or negative values to which Dapr gives a meaning of its own.
-    pub(super) fn special(&self, text: &str) -> Option<&'static str> {
+    pub(crate) fn special(&self, text: &str) -> Option<&'static str> {
         let magnitude = text.trim().strip_prefix('-');
         let is_negative = magnitude.is_some();
         let magnitude = magnitude.unwrap_or(text);
@@ -44,43 +65,41 @@ impl Setting {
         }
     }
 
-    /// Validates `text`; the error says what was expected. Empty text is always valid, and unsets the setting.
-    pub(super) fn check(&self, text: &str) -> Result<(), String> {
+    /// Validates `text`. Empty text is always valid, and unsets the setting.
+    pub(crate) fn check(&self, text: &str) -> Result<(), Expected> {
         if text.is_empty() {
             return Ok(());
         }
         match self.value_type {
             ValueType::Text | ValueType::Path | ValueType::List => Ok(()),
-            ValueType::Switch => {
-                spellings::switch(text).map(drop).map_err(|_| "it must be true or false".to_owned())
-            }
+            ValueType::Switch => spellings::switch(text).map(drop).map_err(|_| Expected::Switch),
             ValueType::Number => number(text).map(drop),
             ValueType::Bytes => spellings::size(text)
                 .ok()
                 .filter(|_| !text.trim().starts_with('-'))
                 .map(drop)
-                .ok_or_else(|| "it must be a size such as 4Mi, 64Ki or 65536".to_owned()),
+                .ok_or(Expected::Size),
             ValueType::Port => match number(text)? {
                 ..=65_535 => Ok(()),
-                _ => Err("a port is at most 65535".to_owned()),
+                _ => Err(Expected::Port),
             },
             ValueType::Seconds | ValueType::Millis => {
                 let time = self.duration(text)?;
                 let bounds = self.bounds;
                 let Some((least, most)) = bounds else { return Ok(()) };
                 let within = self.duration(least)? <= time && time <= self.duration(most)?;
-                within.then_some(()).ok_or_else(|| format!("it must be between {least} and {most}"))
+                if within { Ok(()) } else { Err(Expected::Between { least, most }) }
             }
             // A filter by module.
             ValueType::Level if text.contains([',', '=']) => Ok(()),
             ValueType::Level | ValueType::OneOf(_) if self.word(text).is_some() => Ok(()),
-            ValueType::Level => Err("it must be debug, info, warn or error".to_owned()),
-            ValueType::OneOf(words) => Err(format!("it must be one of {}", words.join(", "))),
+            ValueType::Level => Err(Expected::Level),
+            ValueType::OneOf(words) => Err(Expected::OneOf(words)),
         }
     }
 
     /// The canonical form of `text`, for settings with a fixed set of words. Case is ignored.
-    pub(super) fn word(&self, text: &str) -> Option<&'static str> {
+    pub(crate) fn word(&self, text: &str) -> Option<&'static str> {
         let is_meant = |word: &str| word.eq_ignore_ascii_case(text.trim());
         match self.value_type {
             ValueType::OneOf(words) => words.iter().copied().find(|word| is_meant(word)),
@@ -92,21 +111,20 @@ impl Setting {
     }
 
     /// Parses a duration; a plain number is in the setting's unit.
-    pub(super) fn duration(&self, text: &str) -> Result<Duration, String> {
+    pub(crate) fn duration(&self, text: &str) -> Result<Duration, Expected> {
         let millis = self.value_type == ValueType::Millis;
         let unit = if millis { Duration::from_millis(1) } else { Duration::from_secs(1) };
-        spellings::duration_or(text, unit)
-            .map_err(|bad| format!("{}; write 5, 500ms or 1m30s", bad.reason))
+        spellings::duration_or(text, unit).map_err(|bad| Expected::Duration { reason: bad.reason })
     }
 }
 
-fn number(text: &str) -> Result<i64, String> {
-    spellings::whole(text).map_err(|_| "it must be a whole number".to_owned())
+fn number(text: &str) -> Result<i64, Expected> {
+    spellings::whole(text).map_err(|_| Expected::Number)
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::{Layers, Origin, row};
+    use crate::{Layers, Origin, row};
     use std::time::Duration;
 
     #[test]

@@ -3,6 +3,9 @@
 //! From this one table come the flags of `run` and `sidecar`, the keys of `outrigger.yaml`, the variables
 //! `OUTRIGGER__SECTION__NAME`, the output of `outrigger config` and the reference page. Adding a setting is adding a row.
 
+/// The variable in which the controller gives a pod the roots of the store.
+pub const ROOT_VARIABLE: &str = "OUTRIGGER_STORE_ROOT";
+
 /// The type of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueType {
@@ -439,7 +442,7 @@ pub static CATALOGUE: &[Setting] = &[
     path("pod.token-file", "pod-token-file")
         .env(&["OUTRIGGER_POD_TOKEN_FILE"])
         .help("File with this pod's service account token for the audience outrigger; the controller sets it."),
-    text("pod.store-root", "store-root").env(&[super::pod::ROOT_VARIABLE]).help(
+    text("pod.store-root", "store-root").env(&[ROOT_VARIABLE]).help(
         "The public root of the cluster, which a pod has in place of --cluster-secret; the controller sets it.",
     ),
     millis("cluster.election-timeout", "election-timeout").default("400ms").between("100ms", "10s").help(
@@ -477,6 +480,13 @@ pub static CATALOGUE: &[Setting] = &[
     path("runtime.path", "runtime-path").inert(),
     seconds("bindings.options-timeout", "app-binding-options-timeout").inert(),
 ];
+
+/// The catalogue row of `key`. Panics if there is none, so use it only for keys written in the code.
+pub fn row(key: &str) -> &'static Setting {
+    find(key).unwrap_or_else(|| {
+        unreachable!("no setting {key}: the catalogue has it, or the code is wrong")
+    })
+}
 
 #[cfg(test)]
 mod tests {

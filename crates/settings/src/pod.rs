@@ -1,30 +1,34 @@
-//! The settings of a Kubernetes pod that proves its identity with a token, and of a node that admits such pods.
+//! The settings of a Kubernetes pod that proves its identity with a token.
 
-use super::{Environment, Layers, data_dir, feed::FeedSettings, node::DataLocation};
+use crate::{Environment, Layers, data_dir, feed::FeedSettings, store::DataLocation};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_raft::tls::enrolment;
-use outrigger_identity::HOST_TTL;
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
-pub(crate) const ROOT_VARIABLE: &str = "OUTRIGGER_STORE_ROOT";
+pub use crate::catalogue::ROOT_VARIABLE;
+
 /// The pod's files within the data folder.
-pub(crate) const FOLDER: &str = "pod";
+pub const FOLDER: &str = "pod";
 const ROOT_SEPARATOR: &str = ".";
 
+/// How a pod gets its certificate from the nodes of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PodSettings {
-    pub(crate) token_file: PathBuf,
-    pub(crate) nodes: Vec<String>,
+pub struct PodSettings {
+    /// The file with the token of the pod's service account.
+    pub token_file: PathBuf,
+    /// The addresses of the nodes.
+    pub nodes: Vec<String>,
     /// The roots of the nodes when the pod was created.
-    pub(crate) roots: Vec<Vec<u8>>,
+    pub roots: Vec<Vec<u8>>,
     /// Knows the current roots.
-    pub(crate) controller: Option<FeedSettings>,
-    pub(crate) folder: PathBuf,
+    pub controller: Option<FeedSettings>,
+    /// Where the pod keeps its certificate.
+    pub folder: PathBuf,
 }
 
 impl PodSettings {
-    pub(super) fn read(
+    pub(crate) fn read(
         layers: &Layers,
         data: &DataLocation,
         environment: &Environment,
@@ -52,29 +56,13 @@ impl PodSettings {
     }
 }
 
-pub(crate) fn write_roots(roots: &[Vec<u8>]) -> String {
+/// Encodes root certificates as the value of [`ROOT_VARIABLE`].
+pub fn write_roots(roots: &[Vec<u8>]) -> String {
     Vec::from_iter(roots.iter().map(|root| URL_SAFE_NO_PAD.encode(root))).join(ROOT_SEPARATOR)
 }
 
-pub(crate) fn read_roots(text: &str) -> Option<Vec<Vec<u8>>> {
+/// The reverse of [`write_roots`]; `None` if `text` is damaged.
+pub fn read_roots(text: &str) -> Option<Vec<Vec<u8>>> {
     let roots = text.trim().split(ROOT_SEPARATOR).map(|root| URL_SAFE_NO_PAD.decode(root).ok());
     roots.collect::<Option<Vec<_>>>().filter(|roots| enrolment::client(roots).is_ok())
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AdmissionSettings {
-    /// The namespace in which the nodes run.
-    pub(crate) own_namespace: String,
-    pub(crate) certificate_ttl: Duration,
-}
-
-impl AdmissionSettings {
-    pub(super) fn read(layers: &Layers) -> Option<Self> {
-        let (shortest, longest) = HOST_TTL;
-        let ttl = layers.duration("identity.certificate-ttl").unwrap_or_default();
-        layers.switch("cluster.admit-pods").then(|| Self {
-            own_namespace: layers.owned("namespace").unwrap_or_default(),
-            certificate_ttl: ttl.clamp(shortest, longest),
-        })
-    }
 }

@@ -1,61 +1,14 @@
-//! Settings: data only, in four layers, each value with its origin.
-//!
-//! `default < outrigger.yaml < OUTRIGGER__SECTION__NAME < flag`. A [`Layers`] holds raw text by key and remembers what set
-//! it, so that an error can name the flag, the variable or the file, and `outrigger config` can show where each value
-//! comes from. [`app::AppSettings`] and [`node::NodeSettings`] are the typed views that the rest of the crate uses.
-//!
-//! The invariant: no socket, clock or client lives in here; two equal settings make two equal runtimes.
+//! [`Layers`]: the raw text of every setting by its key, checked against the catalogue, and with its origin.
 
-pub mod app;
-pub(crate) mod backups;
-pub mod catalogue;
-pub mod cluster;
-pub(crate) mod console;
-pub mod data_dir;
-pub(crate) mod feed;
-pub mod flags;
-pub mod node;
-pub(crate) mod pod;
-mod scalar;
-pub(crate) mod secrets;
-mod sources;
-
-use app::Port;
-use catalogue::{CATALOGUE, Setting};
+use crate::{
+    catalogue::{CATALOGUE, Setting, row},
+    origin::Origin,
+    scalar::Expected,
+    typos::NearMiss,
+};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::spellings;
-use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
-
-pub use outrigger_command::Environment;
-pub use sources::read_environment;
-pub(crate) use sources::read_file;
-
-/// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// A settings file.
-    File(PathBuf),
-    /// A variable.
-    Variable(String),
-    /// A flag of the command line.
-    Flag(String),
-    /// A multi-app file; the text names the entry.
-    RunFile(String),
-    /// The name that the program was started under.
-    Program(&'static str),
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => write!(f, "file {}", path.display()),
-            Self::Variable(name) => write!(f, "variable {name}"),
-            Self::Flag(name) => write!(f, "flag --{name}"),
-            Self::RunFile(entry) => f.write_str(entry),
-            Self::Program(name) => write!(f, "started as {name}"),
-        }
-    }
-}
+use std::{collections::BTreeMap, time::Duration};
 
 /// A raw value and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +24,7 @@ pub struct Entry {
 pub struct Layers {
     entries: BTreeMap<&'static str, Entry>,
     /// Misspelt variables of secrets. They are judged once all layers are there, as a later one may set the secret.
-    typos: Vec<secrets::NearMiss>,
+    pub(crate) typos: Vec<NearMiss>,
 }
 
 impl Layers {
@@ -86,7 +39,7 @@ impl Layers {
         origin: Origin,
     ) -> Result<(), Failure> {
         for value in &mut values {
-            if secrets::opens_when_empty(setting)
+            if opens_when_empty(setting)
                 && matches!(origin, Origin::Flag(_))
                 && value.trim().is_empty()
             {
@@ -114,7 +67,7 @@ impl Layers {
     }
 
     /// Refuses a secret that is not set because its variable is misspelt.
-    fn check_secrets(&self) -> Result<(), Failure> {
+    pub(crate) fn check_secrets(&self) -> Result<(), Failure> {
         let lost = self.typos.iter().find(|typo| !self.is_set(typo.setting.key));
         lost.map_or(Ok(()), |typo| Err(typo.refusal()))
     }
@@ -197,13 +150,6 @@ impl Layers {
         u16::try_from(number).ok().filter(|port| *port != 0)
     }
 
-    /// The port `key` as a port to listen on.
-    pub(crate) fn served_port(&self, key: &str) -> Port {
-        let number = self.port(key).unwrap_or_default();
-        let explicit = self.is_set(key);
-        Port { number, explicit, flag: row(key).flag }
-    }
-
     /// The number `key`.
     pub fn number(&self, key: &str) -> Option<i64> {
         spellings::whole(self.text(key)?).ok()
@@ -227,14 +173,13 @@ impl Layers {
     }
 }
 
-/// The catalogue row of `key`. Panics if there is none, so use it only for keys written in the code.
-pub fn row(key: &str) -> &'static Setting {
-    catalogue::find(key).unwrap_or_else(|| {
-        unreachable!("no setting {key}: the catalogue has it, or the code is wrong")
-    })
+/// Whether `setting` is a token without which an API is open. Scripts pass the other secrets empty on purpose, as `--join` on
+/// the first node.
+fn opens_when_empty(setting: &Setting) -> bool {
+    setting.secret && (setting.key.starts_with("api.") || setting.key.starts_with("app."))
 }
 
-fn invalid_value(setting: &Setting, value: &str, origin: &Origin, reason: &str) -> Failure {
+fn invalid_value(setting: &Setting, value: &str, origin: &Origin, reason: &Expected) -> Failure {
     let shown = if setting.secret { "(hidden)" } else { value };
     Failure::new("OUTR-0001", Exit::Usage, format!("{} cannot be {shown:?}: {reason}", setting.key))
         .at(origin)
@@ -243,7 +188,7 @@ fn invalid_value(setting: &Setting, value: &str, origin: &Origin, reason: &str) 
 
 #[cfg(test)]
 mod tests {
-    use super::{CATALOGUE, Layers, Origin, row};
+    use super::{CATALOGUE, Expected, Layers, Origin, row};
     use std::time::Duration;
 
     #[test]
@@ -286,8 +231,12 @@ mod tests {
 
     #[test]
     fn a_wrong_secret_is_not_shown() {
-        let failure =
-            super::invalid_value(row("api.token"), "s3cret", &Origin::Flag("x".into()), "no");
+        let failure = super::invalid_value(
+            row("api.token"),
+            "s3cret",
+            &Origin::Flag("x".into()),
+            &Expected::Number,
+        );
         assert!(!failure.to_string().contains("s3cret"));
     }
 }

@@ -5,7 +5,7 @@
 //!                             \ full: dropped and counted
 //! ```
 //!
-//! Nothing is exported, and no task runs, unless that is configured ([`target`]).
+//! Nothing is exported, and no task runs, unless that is configured ([`targets`]).
 
 mod otlp;
 mod target;
@@ -28,8 +28,7 @@ use std::{
     },
     time::Duration,
 };
-pub(crate) use target::targets;
-pub(crate) use target::{Target, sampling};
+pub use target::{Collector, Target, UnsupportedExport, sampling, targets};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use zipkin::Zipkin;
@@ -41,7 +40,7 @@ const BATCH_WAIT: Duration = Duration::from_secs(1);
 
 /// The exporters of a process. Apps that name the same targets share one.
 #[derive(Debug, Default)]
-pub(crate) struct Exporters(Mutex<Vec<Arc<Exporter>>>);
+pub struct Exporters(Mutex<Vec<Arc<Exporter>>>);
 
 impl Exporters {
     /// The sink of an app that names `targets`. An app that names none follows the first app before it that does, so that its
@@ -49,7 +48,7 @@ impl Exporters {
     ///
     /// # Errors
     /// When an address or a header of a target is invalid.
-    pub(crate) fn sink_for(
+    pub fn sink_for(
         &self,
         targets: Vec<Target>,
         world: &Arc<dyn World>,
@@ -68,7 +67,7 @@ impl Exporters {
     }
 
     /// Stops accepting spans, and waits at most `timeout` until the queued ones are exported.
-    pub(crate) async fn close(&self, timeout: Duration, world: &dyn World) {
+    pub async fn close(&self, timeout: Duration, world: &dyn World) {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         join_all(all.iter().map(|one| one.close(timeout, world))).await;
     }

@@ -7,6 +7,7 @@
 //! Not here: the output of apps (see [`outrigger_command::supervise`]) and the answers of commands, which are data on stdout.
 
 mod format;
+mod scopes;
 
 use format::Formatter;
 use outrigger_command::{
@@ -120,7 +121,7 @@ pub fn install(settings: &LogSettings, world: Arc<dyn World>) -> Result<(), Fail
 /// The filter that the environment names, else that of `level`.
 fn filter(settings: &LogSettings, level: &str) -> Result<EnvFilter, Failure> {
     let filter = settings.filter.clone().unwrap_or_else(|| directives(level));
-    EnvFilter::try_new(&filter).map_err(|error| {
+    EnvFilter::try_new(scopes::with_aliases(&filter)).map_err(|error| {
         Failure::new("OUTR-0001", Exit::Usage, format!("{filter:?} is not a log filter"))
             .why(error)
             .help("use a level (debug, info, warn, error) or directives such as info,outrigger_events=debug")
