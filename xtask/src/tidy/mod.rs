@@ -3,10 +3,13 @@
 //! Each rule is a function that returns findings; a finding names the file, the line if known, and the remedy. All
 //! rules run before the task fails, so one run shows every finding.
 
+mod bindings;
+pub(crate) mod circles;
 mod layers;
 mod modules;
 mod pages;
 mod text;
+mod tokens;
 mod versions;
 
 use crate::{shell, tree::Tree};
@@ -39,10 +42,12 @@ pub(crate) fn run() -> Result<()> {
         .collect();
     findings.extend(layers::check(&sources)?);
     findings.extend(modules::forgotten(&sources));
+    findings.extend(circles::check(&tree));
     findings.extend(pages::check(&tree));
     findings.extend(versions::check(&tree));
     for source in &sources {
         findings.extend(text::check(source));
+        findings.extend(bindings::check(source));
     }
     for line in text::size_report(&sources) {
         shell::say(&line);
