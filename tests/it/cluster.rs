@@ -6,6 +6,7 @@ mod faults;
 mod orchestrated;
 mod relay;
 mod restarts;
+mod sockets;
 
 use crate::remote_store::{COMPONENTS, app, invoked, refusal, set};
 use anyhow::{Context, Result, ensure};

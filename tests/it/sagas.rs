@@ -407,11 +407,11 @@ fn a_schedule_that_comes_back_makes_up_for_no_time_at_which_it_was_off() -> Resu
     eventually("some times", || (off.elapsed().as_secs() >= 9).then_some(()));
     let count = app.bodies("/do/tick").len();
     // Not the time of the reload's log line: the schedule may have begun a while before that.
-    let date = std::process::Command::new("date").args(["-u", "+%FT%T"]).output()?;
-    let switched_on = String::from_utf8(date.stdout)?;
+    let switched_on = jiff::Timestamp::now();
     put(&on)?;
     let time = app.wait_for("/do/tick", count + 1).remove(count);
-    assert!(time.as_str().map(|it| &it[..19]) >= Some(switched_on.trim()), "{time}");
+    let time: jiff::Timestamp = time.as_str().unwrap_or_default().parse()?;
+    assert!(time.as_second() >= switched_on.as_second(), "{time}");
     Ok(())
 }
 

@@ -107,8 +107,7 @@ fn inject_faults(
             2 => cut.set(Some((members[at].address.clone(), nodes[at].pid()))),
             _ => nodes[at].kill()?,
         }
-        // On an overloaded machine, the usual wait has been too short.
-        wait::within(Duration::from_secs(90), "a write", || {
+        wait::eventually("a write", || {
             super::set(&nodes[(at + 1) % 3], "probe", &json!(round)).ok()
         });
         failovers.extend((at == leader).then(|| since.elapsed()));

@@ -1,47 +1,77 @@
 //! A network between nodes that can be cut: each listens on 127.0.0.1, and is reached through a relay on 127.0.0.2.
+//!
+//! A cut must not slow down the connections that it leaves alone, or the other nodes cannot elect a leader.
 
-use anyhow::Result;
+use super::sockets::{has_open, inode_of};
+use anyhow::{Context, Result};
 use std::{
-    collections::{HashMap, HashSet},
-    fs,
     io::{Read, Write},
     net::{Shutdown, TcpListener, TcpStream},
-    path::PathBuf,
     sync::{Arc, Mutex},
     thread,
     time::Duration,
 };
 
+/// How often a connection that is cut looks whether it still is.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+
 /// The node that is cut off, if any. Its connections stay open, and nothing passes.
 #[derive(Clone, Default)]
 pub(super) struct Cut(Arc<Mutex<Option<Isolated>>>);
 
+#[derive(Clone, PartialEq)]
 struct Isolated {
     address: String,
     pid: u32,
-    /// Whether a connection comes from that process.
-    ports: HashMap<Ports, bool>,
 }
-
-/// The client's port and the relay's.
-type Ports = (u16, u16);
 
 impl Cut {
     /// Cuts off the node with this address and process, or none.
     pub(super) fn set(&self, node: Option<(String, u32)>) {
-        *self.0.lock().expect("no panic") =
-            node.map(|(address, pid)| Isolated { address, pid, ports: HashMap::new() });
+        *self.0.lock().expect("no panic") = node.map(|(address, pid)| Isolated { address, pid });
     }
 
-    fn blocks(&self, source: Ports, target: &str) -> bool {
-        let Some(node) = &mut *self.0.lock().expect("no panic") else { return false };
-        if node.address != target && !node.ports.contains_key(&source) {
-            let known = std::mem::replace(&mut node.ports, ports(node.pid));
-            node.ports.extend(known);
+    fn isolated(&self) -> Option<Isolated> {
+        self.0.lock().expect("no panic").clone()
+    }
+}
+
+/// A connection through a relay.
+#[derive(Clone)]
+struct Link {
+    cut: Cut,
+    /// The address of the relay.
+    target: String,
+    /// The inode of the client's socket.
+    source: u32,
+    /// The last node that was isolated and is at neither end.
+    unrelated: Option<Isolated>,
+}
+
+impl Link {
+    fn wait_while_cut(&mut self) {
+        while let Some(node) = self.cut.isolated()
+            && self.unrelated.as_ref() != Some(&node)
+        {
+            if node.address == self.target || has_open(node.pid, self.source) {
+                while self.cut.isolated().as_ref() == Some(&node) {
+                    thread::sleep(POLL_PAUSE);
+                }
+            } else {
+                self.unrelated = Some(node);
+            }
         }
-        // The kernel's list skips sockets while others open and close. One connection left open would keep a leader
-        // elected.
-        node.address == target || *node.ports.entry(source).or_insert(true)
+    }
+
+    fn copy(mut self, mut from: TcpStream, mut to: TcpStream) {
+        let mut bytes = [0; 16 * 1024];
+        while let Ok(length @ 1..) = from.read(&mut bytes) {
+            self.wait_while_cut();
+            if to.write_all(&bytes[..length]).is_err() {
+                break;
+            }
+        }
+        drop(to.shutdown(Shutdown::Both));
     }
 }
 
@@ -49,6 +79,10 @@ impl Cut {
 pub(super) fn start(behind: String, cut: Cut) -> Result<String> {
     let address = behind.replace("127.0.0.1", "127.0.0.2");
     let listener = TcpListener::bind(&address)?;
+    // Otherwise the relay would refuse every connection without a word.
+    let trial = TcpStream::connect(&address)?;
+    inode_of(trial.local_addr()?, trial.peer_addr()?).context("the kernel lacks sock_diag")?;
+    drop(listener.accept()?);
     thread::Builder::new().spawn(move || {
         listener.incoming().flatten().for_each(|client| drop(connect(client, &behind, &cut)));
     })?;
@@ -57,41 +91,13 @@ pub(super) fn start(behind: String, cut: Cut) -> Result<String> {
 
 fn connect(client: TcpStream, behind: &str, cut: &Cut) -> Result<()> {
     let relay = client.local_addr()?;
-    let target = relay.to_string();
-    let source = (client.peer_addr()?.port(), relay.port());
+    let source = inode_of(client.peer_addr()?, relay)?;
+    let link = Link { cut: cut.clone(), target: relay.to_string(), source, unrelated: None };
     let server = TcpStream::connect(behind)?;
-    for (mut from, mut to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
+    for (from, to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
         to.set_nodelay(true)?;
-        let cut = cut.clone();
-        let target = target.clone();
-        thread::Builder::new().spawn(move || {
-            let mut bytes = [0; 16 * 1024];
-            while let Ok(length @ 1..) = from.read(&mut bytes) {
-                while cut.blocks(source, &target) {
-                    thread::sleep(Duration::from_millis(50));
-                }
-                if to.write_all(&bytes[..length]).is_err() {
-                    break;
-                }
-            }
-            drop(to.shutdown(Shutdown::Both));
-        })?;
+        let link = link.clone();
+        thread::Builder::new().spawn(move || link.copy(from, to))?;
     }
     Ok(())
-}
-
-/// All connections to relays, and whether each is of this process.
-fn ports(pid: u32) -> HashMap<Ports, bool> {
-    let sockets = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-    let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let files: HashSet<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
-    let socket = |line: &str| {
-        // The local port, the remote address, and "established".
-        let (port, rest) = line.split_once(": ")?.1.get(9..)?.split_at(4);
-        (rest.starts_with(" 0200007F") && rest.get(15..17)? == "01").then_some(())?;
-        let file = PathBuf::from(format!("socket:[{}]", line.split_whitespace().nth(9)?));
-        let number = |digits| u16::from_str_radix(digits, 16).ok();
-        Some(((number(port)?, number(rest.get(10..14)?)?), files.contains(&file)))
-    };
-    sockets.lines().filter_map(socket).collect()
 }
