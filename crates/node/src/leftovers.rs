@@ -45,7 +45,7 @@ async fn search(
 ) -> (Vec<Leftover>, bool) {
     let world = &*host.world;
     let mut searches = Vec::new();
-    for block in BLOCKS.iter() {
+    for block in BLOCKS.queues() {
         let search = block.leftovers(host, components, Deadline::after(world, time));
         searches.push(within(world, Deadline::after(world, time + MARGIN), search));
     }
@@ -201,7 +201,7 @@ pub(crate) async fn keep_listed(host: Arc<Host>) {
             listed.extend(found.iter().map(|it| problems::report(&host, problem(&host, it))));
             let mut attempts = vec![world.sleep(pause)];
             for leftover in found.iter().filter(|it| matches!(it.waits, Waits::Since(_))) {
-                attempts.extend(BLOCKS.iter().map(|block| block.pass_on(&host, leftover)));
+                attempts.extend(BLOCKS.queues().map(|block| block.pass_on(&host, leftover)));
             }
             join_all(attempts).await;
         };

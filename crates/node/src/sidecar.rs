@@ -131,7 +131,7 @@ impl Sidecar {
         }
         // Without the store, components that need it report the error.
         if let Ok(space) = node.engines.space(Backend::Engine) {
-            BLOCKS.iter().for_each(|block| block.open(&host, &space));
+            BLOCKS.lifecycle().for_each(|block| block.open(&host, &space));
         }
         if !settings.profile.zone.is_empty() {
             // Outgoing calls count as coming from this zone.
@@ -279,7 +279,7 @@ impl Sidecar {
             if let Some(store) = sidecar.held_store() {
                 let attached = join_all(
                     BLOCKS
-                        .iter()
+                        .lifecycle()
                         .map(|block| block.attach_on_hold(&sidecar.host, verdicts.clone())),
                 );
                 let deadline = Deadline::after(&*sidecar.world, SUBSCRIBE_TIMEOUT);
@@ -287,14 +287,15 @@ impl Sidecar {
                 sidecar.become_ready();
                 store.until_released().await;
             }
-            let settled =
-                join_all(BLOCKS.iter().map(|block| block.attach(&sidecar.host, verdicts.clone())));
+            let settled = join_all(
+                BLOCKS.lifecycle().map(|block| block.attach(&sidecar.host, verdicts.clone())),
+            );
             // An app that does not return its subscriptions still counts as ready.
             let deadline = Deadline::after(&*sidecar.world, SUBSCRIBE_TIMEOUT);
             drop(within(&*sidecar.world, deadline, settled).await);
             sidecar.start_blocks(&verdicts);
             let deadline = Deadline::after(&*sidecar.world, STARTING_MAX);
-            while BLOCKS.iter().any(|block| block.is_starting(&sidecar.host))
+            while BLOCKS.lifecycle().any(|block| block.is_starting(&sidecar.host))
                 && !deadline.expired(sidecar.world.mono())
             {
                 sidecar.world.sleep(STARTING_POLL).await;
@@ -321,7 +322,7 @@ impl Sidecar {
             return;
         }
         state.registration = register(&self.host.directory, &self.settings, self.channel.as_ref());
-        let detaching = join_all(BLOCKS.iter().map(|block| block.detach(&self.host)));
+        let detaching = join_all(BLOCKS.lifecycle().map(|block| block.detach(&self.host)));
         self.apply_weight(&state);
         drop(state);
         self.announce();
@@ -332,13 +333,13 @@ impl Sidecar {
     fn start_blocks(&self, verdicts: &HealthWatch) {
         let state = self.state();
         if state.attached && !state.leaving {
-            BLOCKS.iter().for_each(|block| block.start(&self.host, verdicts.clone()));
+            BLOCKS.lifecycle().for_each(|block| block.start(&self.host, verdicts.clone()));
         }
     }
 
     /// Stops new deliveries to the app, and lets the ones in flight finish within `grace`.
     pub(super) async fn stop_intake(&self, grace: Duration) {
-        join_all(BLOCKS.iter().map(|block| block.drain(&self.host, grace))).await;
+        join_all(BLOCKS.lifecycle().map(|block| block.drain(&self.host, grace))).await;
     }
 
     /// The app's registry entry; `None` once it is draining.
@@ -533,14 +534,14 @@ impl Sidecar {
         loaded: &Loaded,
     ) {
         let is_attached = self.use_resources(node, built, configuration, loaded);
-        join_all(BLOCKS.iter().map(|block| block.reload(&self.host, is_attached))).await;
+        join_all(BLOCKS.lifecycle().map(|block| block.reload(&self.host, is_attached))).await;
     }
 
     /// Makes the app unready, and starts no more jobs and binding events. Calls that arrive are still served.
     pub(super) fn withdraw(&self) {
         let mut state = self.state();
         state.leaving = true;
-        BLOCKS.iter().for_each(|block| block.withdraw(&self.host));
+        BLOCKS.lifecycle().for_each(|block| block.withdraw(&self.host));
         self.host.health.set_ready(false);
         drop(state);
         self.announce();
@@ -563,7 +564,7 @@ impl Sidecar {
     pub(super) async fn close(&self) {
         self.state().health = None;
         self.host.health.set_outbound_ready(false);
-        join_all(BLOCKS.iter().map(|block| block.close(&self.host))).await;
+        join_all(BLOCKS.lifecycle().map(|block| block.close(&self.host))).await;
         self.stop.cancel();
         self.serving.close();
         self.serving.wait().await;
@@ -571,7 +572,7 @@ impl Sidecar {
 
     /// The last step, after [`Sidecar::close`] has ended or was given up.
     pub(super) async fn closed(&self) {
-        join_all(BLOCKS.iter().map(|block| block.closed(&self.host))).await;
+        join_all(BLOCKS.lifecycle().map(|block| block.closed(&self.host))).await;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -72,7 +72,7 @@ pub(crate) async fn signal(
         let mut kinds = BTreeMap::<_, u64>::new();
         let mut is_busy = false;
         for reader in readers(host, AppName::from_storage_name(app)).await? {
-            let busy = try_join_all(host.blocks.iter().map(|block| block.is_busy(&reader, app)));
+            let busy = try_join_all(host.blocks.scaling().map(|block| block.is_busy(&reader, app)));
             let (counts, busy) = try_join(of(&reader, app), busy).await?;
             for (kind, count) in counts {
                 *kinds.entry(kind).or_default() += count;
@@ -117,13 +117,13 @@ fn reader_of(range: &Space, host: &Host, app: AppName<'_>) -> Arc<Host> {
         telemetry: Arc::new(NoTelemetry),
         on_shutdown: Box::new(|_| {}),
     });
-    host.blocks.iter().for_each(|block| block.open(&reader, range));
+    host.blocks.lifecycle().for_each(|block| block.open(&reader, range));
     reader
 }
 
 /// The backlog of the app with this storage name, by kind.
 async fn of(host: &Arc<Host>, app: &str) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
-    let asked = try_join_all(host.blocks.iter().map(|block| block.backlog(host, app)));
+    let asked = try_join_all(host.blocks.scaling().map(|block| block.backlog(host, app)));
     Ok(in_time(host, asked).await?.into_iter().flatten().collect())
 }
 

@@ -11,7 +11,9 @@ use crate::{
     ownership::{Owned, Ownership, StoredRow},
     policies,
     problems::{self, Apps, ListedProblem},
-    registry, unsupported,
+    registry,
+    roles::{Diagnostics, Lifecycle, Roles, Storage},
+    unsupported,
 };
 use futures_util::future::join;
 use outrigger_kernel::BoxFuture;
@@ -50,10 +52,17 @@ impl Block for Base {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        Ok(Ownership::of_app("idempotency-keys", row.text()?))
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
+impl Lifecycle for Base {
     fn open(&self, host: &Host, space: &Space) {
         idempotency::open(host, space);
         crate::hold::open(host, space);
@@ -62,7 +71,15 @@ impl Block for Base {
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(idempotency::finish(host))
     }
+}
 
+impl Storage for Base {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("idempotency-keys", row.text()?))
+    }
+}
+
+impl Diagnostics for Base {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         problems::own_problems(host)
     }

@@ -87,7 +87,7 @@ pub(crate) fn hide(host: &Arc<Host>) {
         FoldedPath::all(head.uri.path()).try_fold(false, |found, path| {
             let found = found || path.has_form_of_callback(&head.method);
             host.blocks
-                .iter()
+                .callbacks()
                 .try_fold(found, |found, block| Some(found || block.is_callback(&host, &path)?))
         })
     });

@@ -338,7 +338,7 @@ impl Host {
 
     /// Replaces the components, and counts the new ones in the metrics.
     pub fn use_components(self: &Arc<Self>, components: Arc<Components>) {
-        self.blocks.iter().for_each(|block| block.use_components(self, &components));
+        self.blocks.lifecycle().for_each(|block| block.use_components(self, &components));
         if let Some(app) = &self.app {
             app.set_request_filter(
                 components.app_pipeline.clone().map(|pipeline| pipeline as Arc<dyn RequestFilter>),

@@ -10,7 +10,8 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | [`Block`], [`Blocks`] | how a block describes itself, and the stages in which it takes part |
+//! | [`Block`], [`Blocks`] | how a block describes itself, and the list of them |
+//! | [`roles`] | the traits through which the runtime calls a block: lifecycle, storage, diagnostics and more |
 //! | [`Host`], [`Components`] | the state of one app, from which its requests are served |
 //! | `listener` | connections, limits and drain |
 //! | [`http`], [`grpc`] | the pipeline that all requests share, and the context of a handler |
@@ -64,6 +65,7 @@ pub mod quotes;
 mod random_id;
 pub mod recovery;
 pub mod registry;
+pub mod roles;
 pub mod scoping;
 mod telemetry;
 mod type_map;

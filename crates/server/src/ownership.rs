@@ -165,5 +165,5 @@ impl Ownership {
     }
 }
 
-/// The answer of [`Block::ownership`](crate::Block::ownership).
+/// The answer of [`Storage::ownership`](crate::roles::Storage::ownership).
 pub type Owned = Result<Ownership, Corrupt>;

@@ -1,8 +1,8 @@
 //! Quotes: an app's text that is kept apart from the record that it is about, such as an error message or a path in statistics.
 //!
 //! Any such text can have a person's data, and deleting the record does not reach it. So a block keeps an app's text in the record
-//! itself where it can, as a dead letter has its reason. Every other copy has to go in [`Block::erase_quotes`](crate::Block::erase_quotes)
-//! or [`Block::forget_quotes`](crate::Block::forget_quotes). Nobody can tell which quotes are personal, so all of them go.
+//! itself where it can, as a dead letter has its reason. Every other copy has to go in [`Erasure::erase_quotes`](crate::roles::Erasure::erase_quotes)
+//! or [`Erasure::forget_quotes`](crate::roles::Erasure::forget_quotes). Nobody can tell which quotes are personal, so all of them go.
 
 use bytes::Bytes;
 use outrigger_kernel::Deadline;

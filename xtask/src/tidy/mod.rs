@@ -8,6 +8,7 @@ pub(crate) mod circles;
 mod layers;
 mod modules;
 mod pages;
+mod roles;
 mod text;
 mod tokens;
 mod versions;
@@ -43,6 +44,7 @@ pub(crate) fn run() -> Result<()> {
     findings.extend(layers::check(&sources)?);
     findings.extend(modules::forgotten(&sources));
     findings.extend(circles::check(&tree));
+    findings.extend(roles::unlisted(&tree));
     findings.extend(pages::check(&tree));
     findings.extend(versions::check(&tree));
     for source in &sources {

@@ -15,6 +15,7 @@ use outrigger_server::{
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
     registry::forward::local_hosts,
+    roles::{Callbacks, Diagnostics, Lifecycle, Roles, Scaling, Storage},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -39,14 +40,19 @@ impl Block for ActorsBlock {
         }
     }
 
-    fn ownership(&self, row: StoredRow<'_>) -> Owned {
-        crate::ownership::of(row)
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            callbacks: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::REMINDERS.number()]
-    }
-
+impl Lifecycle for ActorsBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Opened(space.clone()));
     }
@@ -84,14 +90,36 @@ impl Block for ActorsBlock {
             }
         })
     }
+}
 
+impl Callbacks for ActorsBlock {
     fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
         let may_host = || {
             !host.settings.ask_for_actors || Service::of(host).is_none_or(|it| it.may_have_types())
         };
         Some(path.as_str().starts_with("actors/") && path.is_reserved() && may_host())
     }
+}
 
+impl Storage for ActorsBlock {
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::REMINDERS.number()]
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::reminders::repair_times(space, latest))
+    }
+}
+
+impl Diagnostics for ActorsBlock {
     fn add_metadata(&self, host: &Host, metadata: &mut pb::GetMetadataResponse) {
         let Some(service) = Service::of(host) else { return };
         let count = |(r#type, report): (String, crate::ports::Report)| pb::ActiveActorsCount {
@@ -146,7 +174,9 @@ impl Block for ActorsBlock {
         }
         Box::pin(async { Ok(samples) })
     }
+}
 
+impl Scaling for ActorsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(Opened(space)) = host.part().get() else { return Ok(Vec::new()) };
@@ -156,13 +186,5 @@ impl Block for ActorsBlock {
                 .into_iter()
                 .collect())
         })
-    }
-
-    fn repair_times<'a>(
-        &self,
-        space: &'a Space,
-        latest: Wall,
-    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
-        Box::pin(crate::reminders::repair_times(space, latest))
     }
 }

@@ -8,6 +8,7 @@ use outrigger_server::{
     metrics::{Declared, Sample},
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, Severity},
+    roles::{Diagnostics, Lifecycle, Roles, Storage},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -52,6 +53,23 @@ impl Block for BackupsBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
+    }
+}
+
+impl Lifecycle for BackupsBlock {
+    fn open(&self, host: &Host, space: &Space) {
+        host.part().get_or_init(|| Store(space.clone()));
+    }
+}
+
+impl Storage for BackupsBlock {
     fn ownership(&self, _: StoredRow<'_>) -> Owned {
         Ok(Ownership::of_store())
     }
@@ -59,11 +77,9 @@ impl Block for BackupsBlock {
     fn read_by_all(&self) -> Option<KeyRange> {
         Some(KeyRange::prefix(vec![FIRST_TABLE_BYTE]))
     }
+}
 
-    fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Store(space.clone()));
-    }
-
+impl Diagnostics for BackupsBlock {
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,
@@ -131,7 +147,7 @@ async fn after_restore(
         return Ok(Vec::new());
     };
     let mut counts = BTreeMap::<_, usize>::new();
-    for recovery in Vec::from_iter(host.blocks.iter().filter_map(Block::recovery)) {
+    for recovery in Vec::from_iter(host.blocks.recovery()) {
         for work in recovery.unfinished(space, COUNTED_MAX).await? {
             *counts.entry((work.app, work.kind)).or_default() += 1;
         }

@@ -3,8 +3,11 @@
 use crate::api::{self, InputBindings};
 use outrigger_kernel::BoxFuture;
 use outrigger_server::{
-    Block, Description, FoldedPath, HealthWatch, Host, calls::presence::unless_on_standby,
-    factory::Factory, problems::ListedProblem,
+    Block, Description, FoldedPath, HealthWatch, Host,
+    calls::presence::unless_on_standby,
+    factory::Factory,
+    problems::ListedProblem,
+    roles::{Callbacks, ComponentTypes, Diagnostics, Erasure, Lifecycle, Roles},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -24,12 +27,31 @@ impl Block for BindingsBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            callbacks: Some(&Self),
+            erasure: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
+    }
+}
+
+impl ComponentTypes for BindingsBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&api::factory::BindingFactory]
     }
+}
 
+impl Lifecycle for BindingsBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         Box::pin(async { InputBindings::of(host).refresh(host) })
+    }
+
+    fn is_starting(&self, host: &Host) -> bool {
+        InputBindings::of(host).is_starting()
     }
 
     fn start(&self, host: &Arc<Host>, health: HealthWatch) {
@@ -37,15 +59,21 @@ impl Block for BindingsBlock {
         InputBindings::of(host).start(host, health);
     }
 
-    fn is_starting(&self, host: &Host) -> bool {
-        InputBindings::of(host).is_starting()
-    }
-
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         let host = Arc::clone(host);
         Box::pin(async move { InputBindings::of(&host).detach(&*host.world).await })
     }
 
+    fn withdraw(&self, host: &Host) {
+        InputBindings::of(host).leave();
+    }
+
+    fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
+        Box::pin(InputBindings::of(host).stop(&*host.world, grace))
+    }
+}
+
+impl Callbacks for BindingsBlock {
     fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
         let components = host.components.load();
         Some(
@@ -56,21 +84,17 @@ impl Block for BindingsBlock {
                 .any(|it| path.is(&it.route)),
         )
     }
+}
 
+impl Erasure for BindingsBlock {
     fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         api::problems::forget_quotes(host);
         Box::pin(async {})
     }
+}
 
+impl Diagnostics for BindingsBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         crate::api::problems::problems(host)
-    }
-
-    fn withdraw(&self, host: &Host) {
-        InputBindings::of(host).leave();
-    }
-
-    fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
-        Box::pin(InputBindings::of(host).stop(&*host.world, grace))
     }
 }

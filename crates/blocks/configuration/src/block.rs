@@ -7,6 +7,7 @@ use outrigger_server::{
     factory::{Assembly, Factory},
     ownership::{Owned, Owner, Ownership, StoredRow},
     problems::ListedProblem,
+    roles::{Callbacks, ComponentTypes, Diagnostics, Lifecycle, Roles, Storage},
 };
 use std::sync::Arc;
 
@@ -28,14 +29,19 @@ impl Block for ConfigurationBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        Ok(Ownership::new("configuration", row.text()?, Owner::Anyone))
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            callbacks: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::CURRENT.number()]
-    }
-
+impl ComponentTypes for ConfigurationBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&api::factory::ConfigurationFactory]
     }
@@ -45,7 +51,9 @@ impl Block for ConfigurationBlock {
         assembly.notices.extend(notice);
         Ok(())
     }
+}
 
+impl Lifecycle for ConfigurationBlock {
     fn use_components(&self, host: &Arc<Host>, components: &Components) {
         api::flags::connect(components, &host.world);
         api::flags::hidden::preload(components);
@@ -54,11 +62,9 @@ impl Block for ConfigurationBlock {
         }
         api::Feeds::of(host).use_components(components);
     }
+}
 
-    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
-        api::flags::hidden::problems(host)
-    }
-
+impl Callbacks for ConfigurationBlock {
     fn is_callback(
         &self,
         host: &outrigger_server::Host,
@@ -73,5 +79,21 @@ impl Block for ConfigurationBlock {
                 .any(|it| it.eq_ignore_ascii_case(name))
         };
         Some(store.is_some_and(is_known))
+    }
+}
+
+impl Storage for ConfigurationBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::new("configuration", row.text()?, Owner::Anyone))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::CURRENT.number()]
+    }
+}
+
+impl Diagnostics for ConfigurationBlock {
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        api::flags::hidden::problems(host)
     }
 }

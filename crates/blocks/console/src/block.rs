@@ -8,6 +8,7 @@ use outrigger_server::{
     Block, Blocks, Description, Host,
     http::{AdminAudit, Exchange, OperatorTokens, route::Role},
     ownership::{Owned, Ownership, StoredRow},
+    roles::{Erasure, Lifecycle, Roles, Storage},
 };
 
 /// The block of the console.
@@ -26,24 +27,39 @@ impl Block for ConsoleBlock {
         }
     }
 
-    fn ownership(&self, _: StoredRow<'_>) -> Owned {
-        Ok(Ownership::of_store())
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            erasure: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn erase_quotes<'a>(
-        &self,
-        space: &'a Space,
-        blocks: &'static Blocks,
-    ) -> BoxFuture<'a, Result<(), StoreFault>> {
-        Box::pin(crate::quotes::erase(space, blocks))
-    }
-
+impl Lifecycle for ConsoleBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Tokens::new(space.clone()));
         host.part().get_or_init(|| OperatorTokens(|x, secret| Box::pin(opens(x, secret))));
         host.part().get_or_init(|| {
             AdminAudit(|host, operation, request| Box::pin(record_admin(host, operation, request)))
         });
+    }
+}
+
+impl Storage for ConsoleBlock {
+    fn ownership(&self, _: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_store())
+    }
+}
+
+impl Erasure for ConsoleBlock {
+    fn erase_quotes<'a>(
+        &self,
+        space: &'a Space,
+        blocks: &'static Blocks,
+    ) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(crate::quotes::erase(space, blocks))
     }
 }
 

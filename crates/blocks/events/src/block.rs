@@ -20,6 +20,7 @@ use outrigger_server::{
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem},
+    roles::{Callbacks, ComponentTypes, Diagnostics, Lifecycle, Queues, Roles, Scaling, Storage},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -41,18 +42,27 @@ impl Block for EventsBlock {
         }
     }
 
-    fn ownership(&self, row: StoredRow<'_>) -> Owned {
-        crate::ownership::of(row)
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            callbacks: Some(&Self),
+            queues: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::MESSAGES.number(), crate::tables::LATER.number()]
-    }
-
+impl ComponentTypes for EventsBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&api::factory::PubsubFactory]
     }
+}
 
+impl Lifecycle for EventsBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.clone()));
     }
@@ -63,23 +73,6 @@ impl Block for EventsBlock {
                 broker.shared.directory.get_or_init(|| Arc::clone(&host.directory));
             }
         }
-    }
-
-    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
-        Subscriptions::of(host).has_route(path)
-    }
-
-    fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
-        api::queues::abandoned(old, new)
-    }
-
-    fn leftovers<'a>(
-        &self,
-        host: &'a Arc<Host>,
-        components: &'a Components,
-        _: Deadline,
-    ) -> FromStore<'a, Leftover> {
-        Box::pin(api::leftovers::find(host, components))
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
@@ -143,6 +136,52 @@ impl Block for EventsBlock {
         }
         Box::pin(async {})
     }
+}
+
+impl Callbacks for EventsBlock {
+    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
+        Subscriptions::of(host).has_route(path)
+    }
+}
+
+impl Queues for EventsBlock {
+    fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
+        api::queues::abandoned(old, new)
+    }
+
+    fn leftovers<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        components: &'a Components,
+        _: Deadline,
+    ) -> FromStore<'a, Leftover> {
+        Box::pin(api::leftovers::find(host, components))
+    }
+}
+
+impl Storage for EventsBlock {
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::MESSAGES.number(), crate::tables::LATER.number()]
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::later::repair_times(space, latest, crate::api::has_date))
+    }
+}
+
+impl Diagnostics for EventsBlock {
+    fn add_metadata(&self, host: &Host, metadata: &mut GetMetadataResponse) {
+        metadata.subscriptions = Subscriptions::of(host).list();
+        metadata.subscriptions.extend(Subscriptions::without_port(host));
+    }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         api::external_problems::problems(host)
@@ -164,23 +203,12 @@ impl Block for EventsBlock {
             Ok(Findings::read(&Readers::of(host), apps).await?.gauges(host.world.wall()))
         })
     }
+}
 
+impl Scaling for EventsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(
             async move { Ok(vec![("events", problems::backlog(&Readers::of(host), app).await?)]) },
         )
-    }
-
-    fn add_metadata(&self, host: &Host, metadata: &mut GetMetadataResponse) {
-        metadata.subscriptions = Subscriptions::of(host).list();
-        metadata.subscriptions.extend(Subscriptions::without_port(host));
-    }
-
-    fn repair_times<'a>(
-        &self,
-        space: &'a Space,
-        latest: Wall,
-    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
-        Box::pin(crate::later::repair_times(space, latest, crate::api::has_date))
     }
 }

@@ -8,6 +8,7 @@ use outrigger_server::{
     Block, Description, Host,
     ownership::{Mobility, Owned, Owner, Ownership, StoredRow},
     problems::ListedProblem,
+    roles::{Diagnostics, Lifecycle, Roles, Storage},
 };
 use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
@@ -53,15 +54,17 @@ impl Block for GatewayBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        let name = row.text()?;
-        if row.table == crate::tables::KEYS.number() {
-            return Ok(Ownership::new("api-keys", name.clone(), Owner::Namespace(name))
-                .with(Mobility::Credentials));
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
         }
-        Ok(Ownership::of_app("gateway", name))
     }
+}
 
+impl Lifecycle for GatewayBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Keys::new(space, &host.namespace));
         host.part().get_or_init(|| Store(space.clone()));
@@ -100,7 +103,20 @@ impl Block for GatewayBlock {
             serving.wait().await;
         })
     }
+}
 
+impl Storage for GatewayBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        let name = row.text()?;
+        if row.table == crate::tables::KEYS.number() {
+            return Ok(Ownership::new("api-keys", name.clone(), Owner::Namespace(name))
+                .with(Mobility::Credentials));
+        }
+        Ok(Ownership::of_app("gateway", name))
+    }
+}
+
+impl Diagnostics for GatewayBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         let components = host.components.load();
         let Some(gateway) = Gateway::among(&components) else { return Vec::new() };

@@ -18,6 +18,7 @@ use outrigger_server::{
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, Severity, most_urgent},
     registry::forward::other_processes,
+    roles::{Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
@@ -103,26 +104,19 @@ impl Block for InsightBlock {
         }
     }
 
-    fn ownership(&self, row: StoredRow<'_>) -> Owned {
-        crate::ownership::of(row)
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            erasure: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn erase_quotes<'a>(
-        &self,
-        space: &'a Space,
-        _: &'static Blocks,
-    ) -> BoxFuture<'a, Result<(), StoreFault>> {
-        Box::pin(crate::quotes::erase(space))
-    }
-
-    fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let Ok(insight) = Insight::of(host) else { return };
-            insight.recorder.spans.clear();
-            insight.slos.clear_cache().await;
-        })
-    }
-
+impl Lifecycle for InsightBlock {
     fn open(&self, host: &Host, space: &Space) {
         let process = host.metrics.node();
         let bytes = process.part().get().map_or(0, |HistorySize(bytes)| *bytes);
@@ -168,7 +162,33 @@ impl Block for InsightBlock {
             running.take_if(|_| hosts.is_empty());
         })
     }
+}
 
+impl Storage for InsightBlock {
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+}
+
+impl Erasure for InsightBlock {
+    fn erase_quotes<'a>(
+        &self,
+        space: &'a Space,
+        _: &'static Blocks,
+    ) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(crate::quotes::erase(space))
+    }
+
+    fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Ok(insight) = Insight::of(host) else { return };
+            insight.recorder.spans.clear();
+            insight.slos.clear_cache().await;
+        })
+    }
+}
+
+impl Diagnostics for InsightBlock {
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,
@@ -186,13 +206,6 @@ impl Block for InsightBlock {
         })
     }
 
-    fn is_busy<'a>(&self, host: &'a Host, app: &'a str) -> BoxFuture<'a, Result<bool, StoreFault>> {
-        Box::pin(async move {
-            let Ok(insight) = Insight::of(host) else { return Ok(false) };
-            busy::is_busy(&insight.recorder.space, app).await
-        })
-    }
-
     fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(async move {
             let dropped = Insight::of(host)
@@ -203,6 +216,15 @@ impl Block for InsightBlock {
                 .flat_map(metrics::of_slo)
                 .chain(dropped)
                 .collect())
+        })
+    }
+}
+
+impl Scaling for InsightBlock {
+    fn is_busy<'a>(&self, host: &'a Host, app: &'a str) -> BoxFuture<'a, Result<bool, StoreFault>> {
+        Box::pin(async move {
+            let Ok(insight) = Insight::of(host) else { return Ok(false) };
+            busy::is_busy(&insight.recorder.space, app).await
         })
     }
 }

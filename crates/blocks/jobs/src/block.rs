@@ -9,7 +9,7 @@ use outrigger_server::{
     calls::presence::unless_on_standby,
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
-    recovery::Recovery,
+    roles::{Callbacks, Diagnostics, Lifecycle, Roles, Scaling, Storage},
 };
 use outrigger_work::{Drain, RETRY_DELAY};
 use std::{
@@ -39,14 +39,20 @@ impl Block for JobsBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        Ok(Ownership::of_app("jobs", row.text()?))
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            callbacks: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            recovery: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::JOBS.number()]
-    }
-
+impl Lifecycle for JobsBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Jobs::new(space.clone(), &host.storage_name()));
     }
@@ -69,13 +75,6 @@ impl Block for JobsBlock {
         running.run_until(Some(stop.drop_guard()));
     }
 
-    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
-        Some(
-            path.as_str().starts_with("job/")
-                && !Running::of(host).has_had_no_job.load(Ordering::Relaxed),
-        )
-    }
-
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         self.withdraw(host);
         Box::pin(async {})
@@ -85,6 +84,39 @@ impl Block for JobsBlock {
         Running::of(host).run_until(None);
     }
 
+    fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
+        Box::pin(Running::of(host).tasks.finish(&*host.world, grace))
+    }
+}
+
+impl Callbacks for JobsBlock {
+    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
+        Some(
+            path.as_str().starts_with("job/")
+                && !Running::of(host).has_had_no_job.load(Ordering::Relaxed),
+        )
+    }
+}
+
+impl Storage for JobsBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("jobs", row.text()?))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::JOBS.number()]
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::operations::repair_times(space, latest))
+    }
+}
+
+impl Diagnostics for JobsBlock {
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,
@@ -95,28 +127,14 @@ impl Block for JobsBlock {
             api::problems::problems(&jobs.space, apps, &running_apps(host)).await
         })
     }
+}
 
+impl Scaling for JobsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(jobs) = host.part::<Jobs>().get() else { return Ok(vec![("jobs", 0)]) };
             Ok(vec![("jobs", api::problems::backlog(&jobs.space, app).await?)])
         })
-    }
-
-    fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
-        Box::pin(Running::of(host).tasks.finish(&*host.world, grace))
-    }
-
-    fn recovery(&self) -> Option<&'static dyn Recovery> {
-        Some(&Self)
-    }
-
-    fn repair_times<'a>(
-        &self,
-        space: &'a Space,
-        latest: Wall,
-    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
-        Box::pin(crate::operations::repair_times(space, latest))
     }
 }
 

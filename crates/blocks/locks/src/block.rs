@@ -2,7 +2,11 @@
 
 use crate::{api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_server::{Block, Description, factory::Factory};
+use outrigger_server::{
+    Block, Description,
+    factory::Factory,
+    roles::{ComponentTypes, Roles},
+};
 
 /// The block of locks, sessions, barriers and groups.
 #[derive(Debug)]
@@ -21,6 +25,12 @@ impl Block for LocksBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles { component_types: Some(&Self), ..Roles::default() }
+    }
+}
+
+impl ComponentTypes for LocksBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&api::factory::LockFactory]
     }

@@ -18,6 +18,7 @@ use outrigger_server::{
     placement::{Isolation, Placement},
     problems::{Apps, ListedProblem},
     registry::versions::ListedRuntime,
+    roles::{Diagnostics, Lifecycle, Roles, Storage},
 };
 use std::sync::Arc;
 
@@ -39,6 +40,17 @@ impl Block for NamespacesBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
+    }
+}
+
+impl Lifecycle for NamespacesBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.whole()));
         host.part().get_or_init(|| FindRanges(|host, app| Box::pin(ranges_of(host, app))));
@@ -65,11 +77,15 @@ impl Block for NamespacesBlock {
         }
         Box::pin(async {})
     }
+}
 
+impl Storage for NamespacesBlock {
     fn ownership(&self, _: StoredRow<'_>) -> Owned {
         Ok(Ownership::of_store())
     }
+}
 
+impl Diagnostics for NamespacesBlock {
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,

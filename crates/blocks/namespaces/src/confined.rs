@@ -39,12 +39,12 @@ impl Rights {
         let mut read_only =
             vec![KeyRange::prefix(PROBES), NAMESPACES.range(&(namespace.to_owned(),))];
         read_only.extend(Revocations::ranges());
-        read_only.extend(blocks.iter().flat_map(|block| block.read_by_all()));
+        read_only.extend(blocks.storage().flat_map(|block| block.read_by_all()));
         let row = known.catalog.get(namespace).filter(|row| row.range != COMMON);
         if let Some(row) = row {
             read_only.push(USAGE.range(&(row.range,)));
             for grant in row.grants.iter().filter(|it| it.to == namespace && it.calls().is_some()) {
-                let ranges = blocks.iter().flat_map(|block| block.read_by_callers(&grant.from));
+                let ranges = blocks.storage().flat_map(|block| block.read_by_callers(&grant.from));
                 read_only.extend(
                     ranges
                         .chain([Registry::range()])

@@ -23,7 +23,9 @@ pub async fn erase(
     catalog::drop_unfinished(store, may_cancel).await?;
     for range in catalog::spaces(store).await? {
         for block in blocks.iter().filter(|it| !spared.contains(&it.describe().name)) {
-            block.erase_quotes(&range, blocks).await?;
+            if let Some(erasure) = block.roles().erasure {
+                erasure.erase_quotes(&range, blocks).await?;
+            }
         }
         let key = QUOTES_ERASED.key(&());
         let signal = Write::Put { key, value: ().encode_record(), expires_at: None };
@@ -75,7 +77,7 @@ async fn follow(range: Space, host: Weak<Host>) {
         };
         if revision != followed {
             let Some(host) = host.upgrade() else { return };
-            let blocks = Vec::from_iter(host.blocks.iter());
+            let blocks = Vec::from_iter(host.blocks.erasure());
             for block in blocks {
                 block.forget_quotes(&host).await;
             }

@@ -64,18 +64,20 @@ impl Rows {
         self.blocks.iter().find(|(tables, _)| tables.contains(&table)).map(|(_, block)| *block)
     }
 
-    /// See [`Block::pin_revision`].
+    /// See [`Storage::pin_revision`](outrigger_server::roles::Storage::pin_revision).
     pub(crate) fn pin_revision(&self, entry: &Entry) -> Result<Option<Bytes>, Corrupt> {
         let row = StoredRow::new(&entry.key, &entry.value.bytes)?;
-        let Some(block) = self.block_of(row.table) else { return Ok(None) };
-        block.pin_revision(row, entry.value.revision)
+        let storage = self.block_of(row.table).and_then(|block| block.roles().storage);
+        let Some(storage) = storage else { return Ok(None) };
+        storage.pin_revision(row, entry.value.revision)
     }
 
     fn ownership(&self, entry: &Entry) -> Ownership {
         let known = StoredRow::new(&entry.key, &entry.value.bytes).and_then(|row| {
-            match self.block_of(row.table) {
-                Some(block) => block.ownership(row),
-                None => Ok(of_runtime(entry)),
+            let Some(block) = self.block_of(row.table) else { return Ok(of_runtime(entry)) };
+            match block.roles().storage {
+                Some(storage) => storage.ownership(row),
+                None => Ok(Ownership::new(block.describe().name, String::new(), Owner::Anyone)),
             }
         });
         // A bound host can write any bytes, and they count for its quota all the same.

@@ -9,6 +9,7 @@ use outrigger_server::{
     calls::presence::StandbyKnown,
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, Severity},
+    roles::{Diagnostics, Lifecycle, Roles, Storage},
     storage_name,
 };
 use std::{sync::Arc, time::Duration};
@@ -38,15 +39,17 @@ impl Block for RolloutsBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        let namespace = row.text()?;
-        Ok(Ownership::of_app("rollouts", storage_name(&namespace, &row.text()?)))
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn read_by_callers(&self, namespace: &str) -> Option<KeyRange> {
-        Some(crate::store::of_namespace(namespace))
-    }
-
+impl Lifecycle for RolloutsBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Rollouts(space.clone()));
         host.part().get_or_init(StandbyKnown::default);
@@ -76,7 +79,20 @@ impl Block for RolloutsBlock {
         host.part().get().iter().for_each(|Following(stop)| stop.cancel());
         Box::pin(async {})
     }
+}
 
+impl Storage for RolloutsBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        let namespace = row.text()?;
+        Ok(Ownership::of_app("rollouts", storage_name(&namespace, &row.text()?)))
+    }
+
+    fn read_by_callers(&self, namespace: &str) -> Option<KeyRange> {
+        Some(crate::store::of_namespace(namespace))
+    }
+}
+
+impl Diagnostics for RolloutsBlock {
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,

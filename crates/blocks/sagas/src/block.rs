@@ -12,7 +12,7 @@ use outrigger_server::{
     Block, Description, FromStore, Host,
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
-    recovery::Recovery,
+    roles::{Diagnostics, Lifecycle, Roles, Storage},
 };
 use outrigger_workflow::Workflows;
 use std::{sync::Arc, time::Duration};
@@ -35,10 +35,18 @@ impl Block for SagasBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        Ok(Ownership::of_app("workflows", row.text()?))
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            recovery: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
+impl Lifecycle for SagasBlock {
     fn open(&self, host: &Host, space: &Space) {
         // Announcements are encrypted in any other.
         let space = Workflows::of(host).map_or(space, Workflows::space);
@@ -70,16 +78,20 @@ impl Block for SagasBlock {
         Duties::of(host).into_iter().for_each(|duties| duties.sagas.close());
         Box::pin(async {})
     }
+}
 
+impl Storage for SagasBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("workflows", row.text()?))
+    }
+}
+
+impl Diagnostics for SagasBlock {
     fn stored_problems<'a>(
         &self,
         host: &'a Arc<Host>,
         apps: &'a Apps,
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(api::problems(host, apps))
-    }
-
-    fn recovery(&self) -> Option<&'static dyn Recovery> {
-        Some(&Self)
     }
 }

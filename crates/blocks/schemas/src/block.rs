@@ -3,7 +3,10 @@
 use crate::{Checker, Registry, api, command::Command};
 use outrigger_command::CommandSet;
 use outrigger_keyspace::Space;
-use outrigger_server::{Block, Description, Host};
+use outrigger_server::{
+    Block, Description, Host,
+    roles::{Lifecycle, Roles},
+};
 use std::sync::Arc;
 
 /// The block of the schema registry.
@@ -22,6 +25,12 @@ impl Block for SchemasBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles { lifecycle: Some(&Self), ..Roles::default() }
+    }
+}
+
+impl Lifecycle for SchemasBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Arc::new(Checker::new(Registry::new(space.clone()))));
     }

@@ -1,7 +1,11 @@
 //! The description of the block.
 
 use crate::api;
-use outrigger_server::{Block, Description, factory::Factory};
+use outrigger_server::{
+    Block, Description,
+    factory::Factory,
+    roles::{ComponentTypes, Roles},
+};
 
 /// The block of secret stores.
 #[derive(Debug)]
@@ -19,6 +23,12 @@ impl Block for SecretsBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles { component_types: Some(&Self), ..Roles::default() }
+    }
+}
+
+impl ComponentTypes for SecretsBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&api::factory::SecretFactory]
     }

@@ -8,6 +8,7 @@ use outrigger_server::{
     factory::{Assembly, Factory},
     hold::held_store,
     problems::{ListedProblem, Severity, command_line},
+    roles::{ComponentTypes, Diagnostics, Lifecycle, Roles},
 };
 use outrigger_state::api::factory::StoreFactory;
 use std::{
@@ -152,6 +153,17 @@ impl Block for ShardsBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
+    }
+}
+
+impl ComponentTypes for ShardsBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&StoreFactory(api::factory::ShardedType)]
     }
@@ -159,14 +171,18 @@ impl Block for ShardsBlock {
     fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
         api::factory::check_shards_apart(assembly)
     }
+}
 
+impl Lifecycle for ShardsBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         for (name, component) in host.components.load().of::<ShardedComponent>() {
             component.running.get_or_init(|| component.start(name, host));
         }
         Box::pin(async {})
     }
+}
 
+impl Diagnostics for ShardsBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         host.components
             .load()

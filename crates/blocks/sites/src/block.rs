@@ -15,6 +15,7 @@ use outrigger_server::{
     factory::Factory,
     ownership::{Mobility, Owned, Owner, Ownership, StoredRow},
     problems::{ListedProblem, Severity, command_line},
+    roles::{ComponentTypes, Diagnostics, Lifecycle, Roles, Storage},
 };
 use outrigger_state::{Store, api::factory::StoreFactory};
 use outrigger_work::{Slot, Slots};
@@ -287,18 +288,24 @@ impl Block for SitesBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        Ok(Ownership::new("site", row.text()?, Owner::Anyone).with(Mobility::Fixed))
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            diagnostics: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::VERSIONS.number()]
-    }
-
+impl ComponentTypes for SitesBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&StoreFactory(api::factory::ReplicatedType)]
     }
+}
 
+impl Lifecycle for SitesBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         for ReplicatedComponent { shared, running, .. } in
             host.components.load().of().values().map(|it| &**it)
@@ -329,7 +336,19 @@ impl Block for SitesBlock {
             drop(within(&*host.world, Deadline::after(&*host.world, WATCHED_EVERY), stopped).await)
         })
     }
+}
 
+impl Storage for SitesBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::new("site", row.text()?, Owner::Anyone).with(Mobility::Fixed))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::VERSIONS.number()]
+    }
+}
+
+impl Diagnostics for SitesBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         host.components
             .load()

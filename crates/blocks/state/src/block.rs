@@ -18,7 +18,7 @@ use outrigger_server::{
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem},
-    recovery::Recovery,
+    roles::{ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Roles, Scaling, Storage},
 };
 use std::sync::Arc;
 
@@ -40,27 +40,22 @@ impl Block for StateBlock {
         }
     }
 
-    fn ownership(&self, row: StoredRow<'_>) -> Owned {
-        crate::ownership::of(row)
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            queues: Some(&Self),
+            storage: Some(&Self),
+            erasure: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            recovery: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn pin_revision(&self, row: StoredRow<'_>, revision: u64) -> Result<Option<Bytes>, Corrupt> {
-        crate::etag::pinned(&row, revision)
-    }
-
-    fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        api::counters::forget_hot_keys(host);
-        Box::pin(async {})
-    }
-
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![
-            crate::tables::ENTRIES.number(),
-            crate::tables::COUNTERS.number(),
-            crate::tables::PENDING.number(),
-        ]
-    }
-
+impl ComponentTypes for StateBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&StoreFactory(PlainType), &CacheFactory]
     }
@@ -71,11 +66,30 @@ impl Block for StateBlock {
         }
         factory::actor_store::place(assembly)
     }
+}
 
+impl Lifecycle for StateBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Marks::open(space));
     }
 
+    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
+        let components = host.components.load();
+        cached::start_all(host, &components);
+        if let Some(space) = space(host) {
+            api::queues::publishers(&components).for_each(|(_, it)| it.register_in(space));
+            drain::record_destinations(space, host, &components);
+        }
+        Box::pin(async {})
+    }
+
+    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        host.part().get().into_iter().for_each(|marks: &Marks| marks.closed.cancel());
+        Box::pin(cached::close_all(host))
+    }
+}
+
+impl Queues for StateBlock {
     fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
         api::queues::abandoned(old, new)
     }
@@ -97,24 +111,36 @@ impl Block for StateBlock {
             }
         })
     }
+}
 
-    fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
-        let components = host.components.load();
-        cached::start_all(host, &components);
-        if let Some(space) = space(host) {
-            api::queues::publishers(&components).for_each(|(_, it)| it.register_in(space));
-            drain::record_destinations(space, host, &components);
-        }
+impl Storage for StateBlock {
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+
+    fn pin_revision(&self, row: StoredRow<'_>, revision: u64) -> Result<Option<Bytes>, Corrupt> {
+        crate::etag::pinned(&row, revision)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![
+            crate::tables::ENTRIES.number(),
+            crate::tables::COUNTERS.number(),
+            crate::tables::PENDING.number(),
+        ]
+    }
+}
+
+impl Erasure for StateBlock {
+    fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        api::counters::forget_hot_keys(host);
         Box::pin(async {})
     }
+}
 
-    fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        host.part().get().into_iter().for_each(|marks: &Marks| marks.closed.cancel());
-        Box::pin(cached::close_all(host))
-    }
-
-    fn recovery(&self) -> Option<&'static dyn Recovery> {
-        Some(&Self)
+impl Diagnostics for StateBlock {
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        api::problems::problems(host)
     }
 
     fn stored_problems<'a>(
@@ -140,7 +166,9 @@ impl Block for StateBlock {
                 .collect())
         })
     }
+}
 
+impl Scaling for StateBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(space) = space(host) else { return Ok(Vec::new()) };
@@ -150,10 +178,6 @@ impl Block for StateBlock {
             let kinds = [("writes", writes), ("outboxes", outboxes)];
             Ok(kinds.into_iter().filter(|(_, count)| *count > 0).collect())
         })
-    }
-
-    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
-        api::problems::problems(host)
     }
 }
 

@@ -5,6 +5,7 @@ use outrigger_command::CommandSet;
 use outrigger_server::{
     Block, Description,
     ownership::{Owned, StoredRow},
+    roles::{Roles, Storage},
 };
 
 /// The block of event streams.
@@ -23,6 +24,12 @@ impl Block for StreamsBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles { storage: Some(&Self), ..Roles::default() }
+    }
+}
+
+impl Storage for StreamsBlock {
     fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
         let broker = row.text()?;
         Ok(outrigger_events::ownership_of_topic(&broker, &row.text()?))

@@ -13,7 +13,7 @@ use outrigger_server::{
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     quotes::{self, ERASED},
-    recovery::Recovery,
+    roles::{Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -50,28 +50,20 @@ impl Block for TransactionsBlock {
         }
     }
 
-    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
-        Ok(Ownership::of_app("transactions", row.text()?))
+    fn roles(&self) -> Roles {
+        Roles {
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            erasure: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            recovery: Some(&Self),
+            ..Roles::default()
+        }
     }
+}
 
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![TRANSACTIONS.number()]
-    }
-
-    fn erase_quotes<'a>(
-        &self,
-        space: &'a Space,
-        _: &'static Blocks,
-    ) -> BoxFuture<'a, Result<(), StoreFault>> {
-        Box::pin(quotes::erase_in(
-            space,
-            &TRANSACTIONS,
-            TRANSACTIONS.range(&()),
-            erase_quotes,
-            |_, _| None,
-        ))
-    }
-
+impl Lifecycle for TransactionsBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.clone()));
     }
@@ -93,7 +85,43 @@ impl Block for TransactionsBlock {
             }
         })
     }
+}
 
+impl Storage for TransactionsBlock {
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("transactions", row.text()?))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![TRANSACTIONS.number()]
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::restored::repair_times(space, latest))
+    }
+}
+
+impl Erasure for TransactionsBlock {
+    fn erase_quotes<'a>(
+        &self,
+        space: &'a Space,
+        _: &'static Blocks,
+    ) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(quotes::erase_in(
+            space,
+            &TRANSACTIONS,
+            TRANSACTIONS.range(&()),
+            erase_quotes,
+            |_, _| None,
+        ))
+    }
+}
+
+impl Diagnostics for TransactionsBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         api::foreign_branches(host)
     }
@@ -105,24 +133,14 @@ impl Block for TransactionsBlock {
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(api::problems(host, apps))
     }
+}
 
+impl Scaling for TransactionsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async {
             let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
             let open = crate::recovery::unsettled(space, app).await?.len() as u64;
             Ok((open > 0).then_some(("transactions", open)).into_iter().collect())
         })
-    }
-
-    fn recovery(&self) -> Option<&'static dyn Recovery> {
-        Some(&Self)
-    }
-
-    fn repair_times<'a>(
-        &self,
-        space: &'a Space,
-        latest: Wall,
-    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
-        Box::pin(crate::restored::repair_times(space, latest))
     }
 }

@@ -12,7 +12,7 @@ use outrigger_server::{
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
-    recovery::Recovery,
+    roles::{ComponentTypes, Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -34,26 +34,27 @@ impl Block for WorkflowBlock {
         }
     }
 
+    fn roles(&self) -> Roles {
+        Roles {
+            component_types: Some(&Self),
+            lifecycle: Some(&Self),
+            storage: Some(&Self),
+            erasure: Some(&Self),
+            diagnostics: Some(&Self),
+            scaling: Some(&Self),
+            recovery: Some(&Self),
+            ..Roles::default()
+        }
+    }
+}
+
+impl ComponentTypes for WorkflowBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&vault::StorageFactory]
     }
+}
 
-    fn ownership(&self, row: StoredRow<'_>) -> Owned {
-        crate::row_owners::of(row)
-    }
-
-    fn erase_quotes<'a>(
-        &self,
-        space: &'a Space,
-        _: &'static Blocks,
-    ) -> BoxFuture<'a, Result<(), StoreFault>> {
-        Box::pin(crate::batch::erase_quotes(space))
-    }
-
-    fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::INSTANCES.number()]
-    }
-
+impl Lifecycle for WorkflowBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
         prepare_engines(host);
@@ -91,6 +92,40 @@ impl Block for WorkflowBlock {
     fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(join_all(engines(host).map(Workflows::close)).map(drop))
     }
+}
+
+impl Storage for WorkflowBlock {
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::row_owners::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::INSTANCES.number()]
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::restored::repair_times(space, latest))
+    }
+}
+
+impl Erasure for WorkflowBlock {
+    fn erase_quotes<'a>(
+        &self,
+        space: &'a Space,
+        _: &'static Blocks,
+    ) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(crate::batch::erase_quotes(space))
+    }
+}
+
+impl Diagnostics for WorkflowBlock {
+    fn add_metadata(&self, host: &Host, metadata: &mut pb::GetMetadataResponse) {
+        api::metadata::add(host, metadata);
+    }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         let Some(workflows) = Workflows::of(host) else { return Vec::new() };
@@ -116,7 +151,9 @@ impl Block for WorkflowBlock {
             api::problems::gauges(workflows, apps, running_apps(host)).await
         })
     }
+}
 
+impl Scaling for WorkflowBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(vec![("workflows", 0)]) };
@@ -126,22 +163,6 @@ impl Block for WorkflowBlock {
             }
             Ok(vec![("workflows", count)])
         })
-    }
-
-    fn add_metadata(&self, host: &Host, metadata: &mut pb::GetMetadataResponse) {
-        api::metadata::add(host, metadata);
-    }
-
-    fn recovery(&self) -> Option<&'static dyn Recovery> {
-        Some(&Self)
-    }
-
-    fn repair_times<'a>(
-        &self,
-        space: &'a Space,
-        latest: Wall,
-    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
-        Box::pin(crate::restored::repair_times(space, latest))
     }
 }
 

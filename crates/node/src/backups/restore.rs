@@ -13,7 +13,6 @@ use outrigger_events::stored_blobs;
 use outrigger_kernel::{Retimed, Wall, World};
 use outrigger_keyspace::{Committed, Space, StoreFault};
 use outrigger_namespaces::{catalog, tables::prefix_of};
-use outrigger_server::Block;
 use outrigger_work::AHEAD_MAX;
 use std::{
     fs::{self, File},
@@ -193,7 +192,7 @@ impl Staged {
             if !options.resumes {
                 revoke_leases(range).await?;
             }
-            for recovery in BLOCKS.iter().filter_map(Block::recovery) {
+            for recovery in BLOCKS.recovery() {
                 if !options.resumes {
                     recovery.suspend(range).await?;
                 }
@@ -242,7 +241,7 @@ pub async fn repair_times(space: &Space) -> Result<u64, StoreFault> {
     let mut count = 0;
     for range in catalog::spaces(space).await? {
         repair_group_times(&range).await?;
-        for block in BLOCKS.iter() {
+        for block in BLOCKS.storage() {
             count += block.repair_times(&range, space.now().plus(AHEAD_MAX)).await?;
         }
     }

@@ -134,7 +134,7 @@ pub(super) async fn build(
         ping: Arc::default(),
     };
     builder.add_all(&components, &bodies).await?;
-    BLOCKS.iter().try_for_each(|block| block.assembled(&mut builder.assembly))?;
+    BLOCKS.component_types().try_for_each(|block| block.assembled(&mut builder.assembly))?;
     if builder.assembly.built.of::<ConfigurationComponent>().is_empty() {
         builder.assembly.notices.extend(policies.flagged().map(|(fallback, flag)| format!(
             "the fallback {fallback} ignores its flag {flag}: flags are kept in a configuration store, and there is none"

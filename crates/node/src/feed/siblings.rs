@@ -163,7 +163,7 @@ async fn respond(node: &Node, feed: &Feed, components: &Components, question: Qu
 async fn is_drained(node: &Node, components: &Components, name: &str) -> bool {
     let none = Components::default();
     let mut own =
-        Vec::from_iter(BLOCKS.iter().flat_map(|it| it.abandoned_queues(components, &none)));
+        Vec::from_iter(BLOCKS.queues().flat_map(|it| it.abandoned_queues(components, &none)));
     own.retain(|queue| {
         let adopted = components.of::<Adopts>().get(queue.component());
         queue.component() == name || adopted.is_some_and(|it| it.name == name)

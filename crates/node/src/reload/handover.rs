@@ -39,7 +39,7 @@ pub(super) async fn prepare(
     let trials = Vec::from_iter(changed.map(|it| try_out(world, it, old, new)));
     try_join_all(trials).await?;
 
-    let queues = Vec::from_iter(BLOCKS.iter().flat_map(|block| block.abandoned_queues(old, new)));
+    let queues = Vec::from_iter(BLOCKS.queues().flat_map(|block| block.abandoned_queues(old, new)));
     let awaited = queues
         .iter()
         .filter(|queue| queue.is_ordered() && !is_revoked(queue.component(), new, loaded));

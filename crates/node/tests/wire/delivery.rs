@@ -12,7 +12,7 @@ use outrigger_proto::runtime::v1::{
     subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseType,
     topic_event_response::TopicEventResponseStatus,
 };
-use outrigger_server::{Block, trace::SpanKind};
+use outrigger_server::{roles::Lifecycle, trace::SpanKind};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming, transport::Channel};

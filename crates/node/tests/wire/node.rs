@@ -12,9 +12,10 @@ use outrigger_resources::{Configuration, TopicScopes};
 use outrigger_schemas::SchemasBlock;
 use outrigger_secrets::{EnvSecrets, FileSecrets, api::SecretComponent};
 use outrigger_server::{
-    AppConnection, Block, ComponentPolicy, Components, Host, HostParts, Listener, Registered,
-    Settings, Shutdown, Surface,
+    AppConnection, ComponentPolicy, Components, Host, HostParts, Listener, Registered, Settings,
+    Shutdown, Surface,
     metrics::Metrics,
+    roles::Lifecycle,
     serve_grpc, serve_http,
     trace::{FinishedSpan, TelemetrySink},
 };

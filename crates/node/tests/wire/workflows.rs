@@ -11,7 +11,7 @@ use outrigger_proto::workflows::{
     self as pb, task_hub_sidecar_service_client::TaskHubSidecarServiceClient as Client,
     work_item::Request as Item, workflow_action::WorkflowActionType,
 };
-use outrigger_server::Block;
+use outrigger_server::roles::{Diagnostics, Lifecycle};
 use outrigger_workflow::{Start, Until, WorkflowBlock, Workflows};
 use std::sync::Arc;
 use tonic::{Code, Status, Streaming, transport::Channel};

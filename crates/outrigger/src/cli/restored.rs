@@ -13,10 +13,7 @@ use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::catalog;
 use outrigger_node::BLOCKS;
-use outrigger_server::{
-    Block,
-    recovery::{CACHE_WRITE, LOST, Recovery, Ruling, Unfinished},
-};
+use outrigger_server::recovery::{CACHE_WRITE, LOST, Recovery, Ruling, Unfinished};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, process::ExitCode};
 
@@ -179,7 +176,7 @@ impl Selection {
         let mut found = Vec::new();
         let mut left_out = BTreeSet::new();
         for range in catalog::spaces(space).await.map_err(store_failed)? {
-            for recovery in BLOCKS.iter().filter_map(Block::recovery) {
+            for recovery in BLOCKS.recovery() {
                 let all = recovery.unfinished(&range, usize::MAX).await.map_err(store_failed)?;
                 for work in all {
                     if self.matches(&work, given_namespace(context)) {

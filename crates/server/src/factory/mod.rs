@@ -95,7 +95,7 @@ impl Blocks {
     /// The factory that has exactly this text among its types.
     #[must_use]
     pub fn factory_naming(&self, text: &str) -> Option<&'static dyn Factory> {
-        let mut all = self.iter().flat_map(|block| block.factories()).copied();
+        let mut all = self.component_types().flat_map(|block| block.factories()).copied();
         all.find(|factory| factory.types().iter().any(|known| known.eq_ignore_ascii_case(text)))
     }
 }

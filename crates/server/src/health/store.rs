@@ -69,7 +69,7 @@ async fn runtimes(host: &Host) -> Vec<ListedRuntime> {
     // The status is wanted most during an outage, so it then has only what is in memory.
     if !host.is_store_away() {
         let deadline = Deadline::after(&*host.world, READ_TIMEOUT);
-        for block in host.blocks.iter() {
+        for block in host.blocks.diagnostics() {
             let read = within(&*host.world, deadline, block.runtimes_elsewhere(host)).await;
             if let Ok(Ok(found)) = read {
                 runtimes.extend(found);

@@ -73,7 +73,8 @@ async fn metrics(host: &Arc<Host>) -> String {
     // A scrape must be quick above all in an outage.
     let timeout = if host.is_store_away() { Duration::from_millis(50) } else { GAUGES_TIMEOUT };
     let deadline = Deadline::after(world, timeout);
-    let asked = host.blocks.iter().map(|block| within(world, deadline, block.gauges(host, &apps)));
+    let asked =
+        host.blocks.diagnostics().map(|block| within(world, deadline, block.gauges(host, &apps)));
     let samples = join_all(asked).await.into_iter().flatten().flatten().flatten().collect();
     let mut text = host.metrics.node().text();
     write_samples(&mut text, samples);

@@ -94,7 +94,7 @@ pub(super) fn get(host: &Host) -> pb::GetMetadataResponse {
         resiliencies: components.resiliencies.iter().map(named).collect(),
         ..pb::GetMetadataResponse::default()
     };
-    host.blocks.iter().for_each(|block| block.add_metadata(host, &mut metadata));
+    host.blocks.diagnostics().for_each(|block| block.add_metadata(host, &mut metadata));
     metadata
 }
 

@@ -74,7 +74,7 @@ pub(super) async fn all(host: &Arc<Host>) -> ProblemList {
 /// The problems that only this process knows of.
 pub(super) fn of_process(host: &Arc<Host>) -> Vec<ListedProblem> {
     let of_app = |host: &Arc<Host>| {
-        host.blocks.iter().flat_map(|block| block.own_problems(host)).collect::<Vec<_>>()
+        host.blocks.diagnostics().flat_map(|block| block.own_problems(host)).collect::<Vec<_>>()
     };
     local_hosts(host).iter().flat_map(of_app).collect()
 }
@@ -83,14 +83,17 @@ pub(super) fn of_process(host: &Arc<Host>) -> Vec<ListedProblem> {
 async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
     let timeout = if host.is_store_away() { Duration::ZERO } else { STORE_TIMEOUT };
     let deadline = Deadline::after(&*host.world, timeout);
-    let asked = host
-        .blocks
-        .iter()
-        .map(|block| within(&*host.world, deadline, block.stored_problems(host, apps)));
+    let mut names = Vec::new();
+    let mut asked = Vec::new();
+    for block in host.blocks.iter() {
+        let Some(diagnostics) = block.roles().diagnostics else { continue };
+        names.push(block.describe().name);
+        asked.push(within(&*host.world, deadline, diagnostics.stored_problems(host, apps)));
+    }
     let mut problems = Vec::new();
     let mut unchecked = Vec::new();
     let mut cause = String::new();
-    for (block, answer) in host.blocks.descriptions().zip(join_all(asked).await) {
+    for (name, answer) in names.into_iter().zip(join_all(asked).await) {
         cause = match answer {
             Ok(Ok(found)) => {
                 problems.extend(found);
@@ -99,7 +102,7 @@ async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
             Ok(Err(fault)) => fault.to_string(),
             Err(_) => "the store does not answer in time".to_owned(),
         };
-        unchecked.push(block.name);
+        unchecked.push(name);
     }
     if !unchecked.is_empty() {
         let what = format!("these blocks were not checked: {}", unchecked.join(", "));

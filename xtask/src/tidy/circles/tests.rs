@@ -83,7 +83,7 @@ fn a_method_belongs_to_the_module_of_its_impl() {
 fn tree(edges: &[&str], list: &str) -> Tree {
     let module = |name: &str| {
         let targets = edges.iter().filter_map(|edge| edge.strip_prefix(name));
-        let imports = Vec::from_iter(targets.map(|to| format!("use super::{to}::Item;")));
+        let imports = Vec::from_iter(targets.map(|to| format!("use super::{to}::Item as _;")));
         format!("mod {name} {{ {} }}", imports.join(" "))
     };
     let parent = ["a", "b", "c", "d"].map(module).join("\n");

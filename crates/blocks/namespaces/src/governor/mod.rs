@@ -23,7 +23,7 @@ use outrigger_keyspace::{
     CommitError, CommitId, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot,
     Space, Status, StoreFault, Transaction, Watch, Write, accepted,
 };
-use outrigger_server::{Block, Blocks};
+use outrigger_server::{Blocks, roles::Storage};
 use rate::Pacer;
 use std::{
     collections::HashMap,
@@ -104,7 +104,7 @@ impl Governor {
         let catalog = CatalogFollower::new(store, stop);
         Arc::new(Self {
             common: Meter::new(COMMON, Arc::clone(&catalog), blocks),
-            intake_tables: blocks.iter().flat_map(Block::intake_tables).collect(),
+            intake_tables: blocks.storage().flat_map(Storage::intake_tables).collect(),
             accounts: Mutex::default(),
             catalog,
             blocks,
@@ -191,7 +191,7 @@ impl Governor {
         Ok(())
     }
 
-    /// Whether `transaction` only begins something: it adds rows to [intake tables](Block::intake_tables), and changes none that exists.
+    /// Whether `transaction` only begins something: it adds rows to [intake tables](Storage::intake_tables), and changes none that exists.
     async fn is_intake(&self, transaction: &Transaction) -> Result<bool, ReadError> {
         let mut adds = false;
         let mut keys = Vec::new();
