@@ -3,7 +3,7 @@
 use crate::{Environment, Layers, feed::FeedSettings, listen::address};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::Profile;
-use outrigger_gateway::GatewaySettings;
+use outrigger_gateway::{BadNetwork, GatewaySettings};
 use outrigger_server::{AdminToken, AppConnection, AppHealthCheck, Settings};
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -104,8 +104,11 @@ impl AppSettings {
             .ok()
             .or_else(|| Some(([127, 0, 0, 1], given.trim_start_matches(':').parse().ok()?).into()));
         let proxies = layers.list("gateway.trusted-proxies");
-        let proxies =
-            proxies.iter().flat_map(|it| it.split(',')).map(str::parse).collect::<Result<_, _>>();
+        let proxies = proxies
+            .iter()
+            .flat_map(|it| it.split(','))
+            .map(str::parse)
+            .collect::<Result<_, BadNetwork>>();
         let gateway = GatewaySettings {
             listen: listen.ok_or_else(|| {
                 wrong(
@@ -114,7 +117,8 @@ impl AppSettings {
                 )
             })?,
             tls_dir: layers.text("gateway.tls-dir").unwrap_or_default().into(),
-            trusted_proxies: proxies.map_err(|why| wrong("gateway.trusted-proxies", why))?,
+            trusted_proxies: proxies
+                .map_err(|why| wrong("gateway.trusted-proxies", why.to_string()))?,
         };
         let mut own =
             Self { channel: None, gateway: Some(gateway), ..Self::read(layers, "gateway", false)? };

@@ -5,7 +5,6 @@ use crate::{
     identity::Identity,
     refusal::Refusal,
     rule::{Backend, Rule},
-    serve::Exchange,
     upload::{self, Content},
 };
 use futures_util::{StreamExt, stream};
@@ -13,8 +12,10 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 use http_body_util::{BodyStream, StreamBody};
 use outrigger_calls::{Body, CanonicalPath, Timeouts, body, marks};
 use outrigger_kernel::Deadline;
-use outrigger_server::{FoldedPath, Upgrading, calls::outside::OutsideCall, http::Reply};
-use std::time::Duration;
+use outrigger_server::{
+    FoldedPath, Host, Upgrading, calls::outside::OutsideCall, http::Reply, trace::Trace,
+};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// How soon a response must begin, unless the rule says otherwise.
@@ -22,9 +23,12 @@ pub(crate) const RESPOND_WITHIN: Duration = Duration::from_secs(30);
 
 /// A request that has passed its rule.
 pub(crate) struct Forward<'a> {
-    pub(crate) x: &'a Exchange<'a>,
+    pub(crate) host: &'a Arc<Host>,
+    pub(crate) trace: &'a Trace,
+    pub(crate) is_grpc: bool,
+    pub(crate) identity: Option<&'a Identity>,
     pub(crate) rule: &'a Rule,
-    pub(crate) backend: &'a str,
+    pub(crate) backend: &'a Backend,
     pub(crate) head: &'a mut Parts,
     pub(crate) path: CanonicalPath,
 }
@@ -54,37 +58,30 @@ fn later_body() -> (oneshot::Sender<Body>, Body) {
 }
 
 impl Forward<'_> {
-    pub(crate) async fn answer(
-        self,
-        backend: &Backend,
-        content: Body,
-        upgrading: Option<Upgrading>,
-        identity: Option<&Identity>,
-    ) -> Result<Reply, Refusal> {
+    /// Leaves large claims out of the head, if the rule asks for that or the backend is known to refuse them. Otherwise returns the
+    /// head without them, if that differs, for a second attempt.
+    pub(crate) fn fit_claims(&mut self) -> Option<Shortened> {
         let target_bytes = self.path.as_str().len() + self.head.uri.query().map_or(0, str::len);
-        let mut shortened =
-            identity.and_then(|it| Shortened::of(&self.head.headers, target_bytes, it));
-        let is_asked_for = || self.rule.policies.iter().any(|it| it.options.omits_large_claims);
-        if let Some(known) =
-            shortened.take_if(|it| is_asked_for() || backend.head_limit.refuses(it.full_bytes))
-        {
-            self.head.headers = known.headers;
+        let shortened = Shortened::of(&self.head.headers, target_bytes, self.identity?)?;
+        let is_asked_for = self.rule.policies.iter().any(|it| it.options.omits_large_claims);
+        if is_asked_for || self.backend.head_limit.refuses(shortened.full_bytes) {
+            self.head.headers = shortened.headers;
+            return None;
         }
-        let transcoder = self.rule.transcoder();
-        if let Some(composition) = &backend.composition {
-            return Box::pin(composition.answer(self, identity)).await;
-        } else if let Some(transcoder) = transcoder
-            && !self.x.is_grpc
-        {
-            return Box::pin(self.transcode(transcoder, backend, content)).await;
-        } else if let Some(upgrading) = upgrading {
-            return Box::pin(self.upgrade(upgrading)).await;
-        }
-        let host = self.x.host;
-        let content = if self.x.is_grpc {
+        Some(shortened)
+    }
+
+    /// Sends the request as it is. `shortened` is what [`Self::fit_claims`] has returned.
+    pub(crate) async fn pass(
+        &mut self,
+        content: Body,
+        shortened: Option<Shortened>,
+    ) -> Result<Reply, Refusal> {
+        let host = self.host;
+        let content = if self.is_grpc {
             upload::of_messages(content, self.rule.own_body_bytes_max())
         } else {
-            upload::pass(host, self.backend, content, self.rule.body_bytes_max(host)).await?
+            upload::pass(host, &self.backend.name, content, self.rule.body_bytes_max(host)).await?
         };
         let (body, whole, ending) = match content {
             Content::Whole(whole) => (body::full(whole.clone()), Some(whole), None),
@@ -97,11 +94,12 @@ impl Forward<'_> {
         }
         let timeouts = call.timeouts;
         let sent = self.send(call).await;
+        // If the gateway has ended the body, that is the cause of the failure.
         let reply =
             sent.map_err(|refusal| ending.and_then(|it| it.get().cloned()).unwrap_or(refusal))?;
         match shortened {
             Some(shortened) if is_refusal_of_head(&self.head.method, &reply) => {
-                Box::pin(self.send_shortened(backend, shortened, whole, timeouts, reply)).await
+                Box::pin(self.send_shortened(shortened, whole, timeouts, reply)).await
             }
             _ => Ok(reply),
         }
@@ -110,14 +108,13 @@ impl Forward<'_> {
     /// Repeats a request whose head the backend has `refused`, if its body is still `whole`.
     async fn send_shortened(
         &self,
-        backend: &Backend,
         shortened: Shortened,
         whole: Option<bytes::Bytes>,
         timeouts: Timeouts,
         refused: Reply,
     ) -> Result<Reply, Refusal> {
         // Only gRPC names the size as the cause. A client could provoke a 431 in other ways, and so cost others their claims.
-        let is_certain = self.x.is_grpc && refused.status().is_success();
+        let is_certain = self.is_grpc && refused.status().is_success();
         let reply = match whole {
             Some(whole) => {
                 // It may hold the app's only place for a call.
@@ -130,14 +127,14 @@ impl Forward<'_> {
             }
             None => {
                 tracing::warn!(
-                    backend = self.backend,
+                    backend = self.backend.name.as_str(),
                     "a streamed request was refused, probably for its headers: set jwt.omitLargeClaims"
                 );
                 refused
             }
         };
         if is_certain || reply.status().is_success() {
-            backend.head_limit.note_refusal(self.backend, shortened.full_bytes);
+            self.backend.head_limit.note_refusal(&self.backend.name, shortened.full_bytes);
         }
         Ok(reply)
     }
@@ -149,9 +146,8 @@ impl Forward<'_> {
         same_body: impl FnOnce() -> Body,
     ) -> Result<Reply, Refusal> {
         let target_bytes = call.path.as_str().len() + call.query.map_or(0, str::len);
-        let identity = self.x.visitor.identity();
         let Some(shortened) =
-            identity.and_then(|it| Shortened::of(&call.headers, target_bytes, it))
+            self.identity.and_then(|it| Shortened::of(&call.headers, target_bytes, it))
         else {
             return self.send(call).await;
         };
@@ -172,7 +168,7 @@ impl Forward<'_> {
     }
 
     pub(crate) fn timeouts(&self, is_stream: bool) -> Timeouts {
-        let host = self.x.host;
+        let host = self.host;
         let spec = &self.rule.spec;
         let mut timeouts = Timeouts::stream(host.settings.stream_idle_timeout);
         if let Some(time) = spec.timeout.filter(|it| !it.is_zero()) {
@@ -189,17 +185,17 @@ impl Forward<'_> {
     /// The request as it is.
     pub(crate) fn call(&self, headers: HeaderMap, body: Body) -> OutsideCall<'_> {
         OutsideCall {
-            backend: self.backend,
+            backend: &self.backend.name,
             operation: &self.rule.name,
             method: self.head.method.clone(),
             path: &self.path,
             query: self.head.uri.query(),
             headers,
             names_host: self.rule.spec.filters.hostname.is_some()
-                || self.rule.resolved.services.contains_key(self.backend),
-            is_grpc: self.x.is_grpc,
+                || self.rule.resolved.services.contains_key(&self.backend.name),
+            is_grpc: self.is_grpc,
             body,
-            timeouts: self.timeouts(self.x.is_grpc),
+            timeouts: self.timeouts(self.is_grpc),
         }
     }
 
@@ -207,8 +203,8 @@ impl Forward<'_> {
         &'a self,
         call: OutsideCall<'a>,
     ) -> impl Future<Output = Result<Reply, Refusal>> + use<'a> {
-        let host = self.x.host;
-        let trace = &self.x.trace;
+        let host = self.host;
+        let trace = self.trace;
         async move {
             if is_of_runtime(call.path) {
                 return Err(Refusal::no_route());
@@ -224,7 +220,8 @@ impl Forward<'_> {
         }
     }
 
-    async fn upgrade(self, upgrading: Upgrading) -> Result<Reply, Refusal> {
+    /// Asks the backend for a WebSocket, and relays its frames if it agrees.
+    pub(crate) async fn upgrade(&mut self, upgrading: Upgrading) -> Result<Reply, Refusal> {
         let protocol = HeaderValue::from_static("websocket");
         let mut headers = std::mem::take(&mut self.head.headers);
         headers.insert(marks::UPGRADE, protocol.clone());
@@ -233,7 +230,7 @@ impl Forward<'_> {
             .into_iter()
             .flatten()
             .find(|it| !it.is_zero());
-        let world = &*self.x.host.world;
+        let world = &*self.host.world;
         let timeouts = Timeouts::stream(Duration::MAX)
             .answer_by(Deadline::after(world, wait.unwrap_or(RESPOND_WITHIN)));
         let call = OutsideCall { method: Method::GET, timeouts, ..self.call(headers, frames) };

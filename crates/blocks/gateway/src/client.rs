@@ -36,28 +36,33 @@ fn bits(address: IpAddr) -> u128 {
     }
 }
 
-impl FromStr for Network {
-    type Err = String;
+/// A text that is no [`Network`].
+#[derive(Debug, thiserror::Error)]
+#[error("{text:?} is neither an address nor a range such as 10.0.0.0/8")]
+pub struct BadNetwork {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (address, length) = text
-            .trim()
-            .split_once('/')
-            .map_or((text.trim(), None), |(it, length)| (it, Some(length)));
-        let read = || {
-            let address: IpAddr = address.parse().ok()?;
-            let all: u32 = if address.is_ipv4() { 32 } else { 128 };
-            Some(Self {
-                start: bits(address),
-                rest: all.checked_sub(length.map_or(Some(all), |it| it.parse().ok())?)?,
-            })
-        };
-        read()
-            .ok_or_else(|| format!("{text:?} is neither an address nor a range such as 10.0.0.0/8"))
+impl FromStr for Network {
+    type Err = BadNetwork;
+
+    fn from_str(text: &str) -> Result<Self, BadNetwork> {
+        Self::read(text.trim()).ok_or_else(|| BadNetwork { text: text.to_owned() })
     }
 }
 
 impl Network {
+    fn read(text: &str) -> Option<Self> {
+        let mut parts = text.splitn(2, '/');
+        let address: IpAddr = parts.next()?.parse().ok()?;
+        let all_bits: u32 = if address.is_ipv4() { 32 } else { 128 };
+        let prefix_bits = match parts.next() {
+            Some(length) => length.parse().ok()?,
+            None => all_bits,
+        };
+        Some(Self { start: bits(address), rest: all_bits.checked_sub(prefix_bits)? })
+    }
+
     pub(crate) fn any_has(all: &[Self], address: IpAddr) -> bool {
         all.iter().any(|it| it.has(address))
     }

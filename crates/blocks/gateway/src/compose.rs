@@ -1,12 +1,12 @@
-//! [`Composition`]: several calls under one deadline and the client's identity, whose JSON responses make one.
+//! Answers a request by a [`Composition`]: several calls under one deadline and the client's identity, whose JSON responses make one.
 
 use crate::{
     api::codes,
     backend::{Forward, RESPOND_WITHIN},
-    filters::header_value,
-    identity::Identity,
-    matching::canonical,
+    headers::header_value,
+    path::canonical,
     refusal::Refusal,
+    rule::Composition,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
@@ -23,119 +23,109 @@ use outrigger_server::{
 };
 use percent_encoding::percent_decode_str;
 use serde_json::json;
-use std::{collections::BTreeMap, sync::Arc};
-
-#[derive(Debug)]
-pub(crate) struct Composition {
-    spec: spec::Composition,
-    path: matchit::Router<()>,
-}
+use std::collections::BTreeMap;
 
 fn failed(part: &spec::Part, status: StatusCode) -> Refusal {
     Refusal { status, ..Refusal::new(&codes::PART, format!("the part {} has failed", part.name)) }
 }
 
-impl Composition {
-    pub(crate) fn new(spec: &spec::Composition) -> Result<Arc<Self>, String> {
-        let mut path = matchit::Router::new();
-        path.insert(&spec.path, ())
-            .map_err(|why| format!("{} is no path with parameters in braces: {why}", spec.path))?;
-        Ok(Arc::new(Self { spec: spec.clone(), path }))
+/// The variable `request`.
+fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Refusal> {
+    let found = composition.path.at(forward.path.as_str()).map_err(|_| Refusal::no_route())?;
+    if ![Method::GET, Method::HEAD].contains(&forward.head.method) {
+        let refusal = Refusal::new(&codes::REQUEST, "only GET is served here")
+            .header(header::ALLOW, "GET, HEAD");
+        return Err(Refusal { status: StatusCode::METHOD_NOT_ALLOWED, ..refusal });
     }
-
-    /// The variable `request`.
-    fn request(&self, forward: &Forward<'_>, identity: Option<&Identity>) -> Result<Json, Refusal> {
-        let found = self.path.at(forward.path.as_str()).map_err(|_| Refusal::no_route())?;
-        if ![Method::GET, Method::HEAD].contains(&forward.head.method) {
-            let refusal = Refusal::new(&codes::REQUEST, "only GET is served here")
-                .header(header::ALLOW, "GET, HEAD");
-            return Err(Refusal { status: StatusCode::METHOD_NOT_ALLOWED, ..refusal });
-        }
-        let params: BTreeMap<_, _> = found
-            .params
-            .iter()
-            .map(|(name, it)| (name, percent_decode_str(it).decode_utf8_lossy()))
-            .collect();
-        let mut query = BTreeMap::<_, String>::new();
-        for (name, value) in Query(forward.head.uri.query().unwrap_or_default()).pairs() {
-            query.entry(name).and_modify(|it| it.push(',')).or_default().push_str(&value);
-        }
-        let headers: BTreeMap<_, _> = forward
-            .head
-            .headers
-            .iter()
-            .map(|(name, it)| (name.as_str(), String::from_utf8_lossy(it.as_bytes())))
-            .collect();
-        Ok(json!({"params": params, "query": query, "headers": headers, "claims": identity.map(|it| &it.claims)}).into())
+    let params: BTreeMap<_, _> = found
+        .params
+        .iter()
+        .map(|(name, it)| (name, percent_decode_str(it).decode_utf8_lossy()))
+        .collect();
+    let mut query = BTreeMap::<_, String>::new();
+    for (name, value) in Query(forward.head.uri.query().unwrap_or_default()).pairs() {
+        query.entry(name).and_modify(|it| it.push(',')).or_default().push_str(&value);
     }
+    let headers: BTreeMap<_, _> = forward
+        .head
+        .headers
+        .iter()
+        .map(|(name, it)| (name.as_str(), String::from_utf8_lossy(it.as_bytes())))
+        .collect();
+    let claims = forward.identity.map(|it| &it.claims);
+    Ok(json!({"params": params, "query": query, "headers": headers, "claims": claims}).into())
+}
 
-    pub(crate) async fn answer(
-        &self,
-        forward: Forward<'_>,
-        identity: Option<&Identity>,
-    ) -> Result<Reply, Refusal> {
-        let request = self.request(&forward, identity)?;
-        let is_of_whole = |name: &str| {
-            ["if-", "range", "accept-encoding", "content-", names::IDEMPOTENCY_KEY]
-                .iter()
-                .any(|it| name.starts_with(it))
-        };
-        remove_headers(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
-        forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
-        let time = forward.rule.spec.timeout.filter(|it| !it.is_zero()).unwrap_or(RESPOND_WITHIN);
-        let deadline = Deadline::after(&*forward.x.host.world, time);
-        let forward = &forward;
-        let scope = |parts: &BTreeMap<String, Json>| {
-            Json::Object(
-                [
-                    ("request".to_owned(), request.clone()),
-                    ("parts".to_owned(), Json::Object(parts.clone())),
-                ]
-                .into(),
-            )
-        };
-        let mut waiting = self.spec.parts.iter().collect::<Vec<_>>();
-        let mut running = FuturesUnordered::new();
-        let mut parts = BTreeMap::new();
-        let mut missing = Vec::new();
-        loop {
-            for part in
-                waiting.extract_if(.., |it| it.after.iter().all(|name| parts.contains_key(name)))
-            {
-                let target = part.get.path(&scope(&parts));
-                running.push(async move { (part, get(forward, part, target, deadline).await) });
+pub(crate) async fn answer(
+    composition: &Composition,
+    forward: &mut Forward<'_>,
+) -> Result<Reply, Refusal> {
+    let request = request(composition, forward)?;
+    // These headers are about the composed response, and would mean something else for a part.
+    let is_of_whole = |name: &str| {
+        ["if-", "range", "accept-encoding", "content-", names::IDEMPOTENCY_KEY]
+            .iter()
+            .any(|it| name.starts_with(it))
+    };
+    remove_headers(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
+    forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
+    let time = forward.rule.spec.timeout.filter(|it| !it.is_zero()).unwrap_or(RESPOND_WITHIN);
+    let deadline = Deadline::after(&*forward.host.world, time);
+    let forward = &*forward;
+    let scope = |parts: &BTreeMap<String, Json>| {
+        Json::Object(
+            [
+                ("request".to_owned(), request.clone()),
+                ("parts".to_owned(), Json::Object(parts.clone())),
+            ]
+            .into(),
+        )
+    };
+    let mut waiting = composition.spec.parts.iter().collect::<Vec<_>>();
+    let mut running = FuturesUnordered::new();
+    let mut parts = BTreeMap::new();
+    let mut missing = Vec::new();
+    loop {
+        // A part starts as soon as those that it comes after have ended.
+        for part in
+            waiting.extract_if(.., |it| it.after.iter().all(|name| parts.contains_key(name)))
+        {
+            let target = part.get.path(&scope(&parts));
+            running.push(async move { (part, get(forward, part, target, deadline).await) });
+        }
+        let Some((part, result)) = running.next().await else { break };
+        let value = match result {
+            Ok(value) => value,
+            Err(_) if part.is_optional => {
+                missing.push(&*part.name);
+                Json::NULL
             }
-            let Some((part, result)) = running.next().await else { break };
-            let value = match result {
-                Err(refusal) if !part.is_optional => return Err(refusal),
-                result => result.inspect_err(|_| missing.push(&*part.name)).unwrap_or(Json::NULL),
-            };
-            parts.insert(part.name.clone(), value);
-        }
-        let result = match &self.spec.result {
-            Some(result) => result.value(&scope(&parts)).map_err(|why| {
-                tracing::warn!(
-                    route = &*forward.rule.name,
-                    why,
-                    "the result of a composition cannot be made"
-                );
-                Refusal::new(&codes::PART, "the parts do not make a response")
-            })?,
-            None => Json::Object(parts),
+            Err(refusal) => return Err(refusal),
         };
-        let mut reply = Reply::new(body::full(result.to_string()));
-        reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
-        // Its parts may be private. A route can replace this.
-        reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        missing.sort_unstable();
-        reply.headers_mut().extend(
-            header_value(&missing.join(", "))
-                .into_iter()
-                .filter(|it| !it.is_empty())
-                .map(|it| (HeaderName::from_static(names::DEGRADED), it)),
-        );
-        Ok(reply)
+        parts.insert(part.name.clone(), value);
     }
+    let result = match &composition.spec.result {
+        Some(result) => result.value(&scope(&parts)).map_err(|why| {
+            tracing::warn!(
+                route = &*forward.rule.name,
+                why,
+                "the result of a composition cannot be made"
+            );
+            Refusal::new(&codes::PART, "the parts do not make a response")
+        })?,
+        None => Json::Object(parts),
+    };
+    let mut reply = Reply::new(body::full(result.to_string()));
+    reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+    // Its parts may be private. A route can replace this.
+    reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    missing.sort_unstable();
+    if let Ok(degraded) = header_value(&missing.join(", "))
+        && !degraded.is_empty()
+    {
+        reply.headers_mut().insert(HeaderName::from_static(names::DEGRADED), degraded);
+    }
+    Ok(reply)
 }
 
 async fn get(
@@ -144,7 +134,7 @@ async fn get(
     target: Result<String, String>,
     deadline: Deadline,
 ) -> Result<Json, Refusal> {
-    let host = forward.x.host;
+    let host = forward.host;
     let bad = || failed(part, StatusCode::BAD_GATEWAY);
     let lacking = || {
         Refusal::new(

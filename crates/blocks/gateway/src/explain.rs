@@ -1,11 +1,12 @@
 //! What `outrigger route` shows: the rules in the order of their precedence, and which of them a request gets.
 
 use crate::{
-    Table, filters,
-    matching::{Asked, Entry, patterns},
+    matching::{Asked, Entry, Mismatch, patterns},
+    path,
     refusal::Refusal,
-    serve::{choose, spelling},
-    table::Site,
+    routing,
+    rule::{Backend, filters},
+    table::{Site, Table},
 };
 use http::{HeaderMap, Method, Uri};
 use outrigger_calls::CanonicalPath;
@@ -40,6 +41,11 @@ pub struct Explained {
     pub rules: Vec<ListedRule>,
 }
 
+/// The URL that is to be explained leads to no port of the table.
+#[derive(Debug, thiserror::Error)]
+#[error("no listener has that port and scheme")]
+pub struct NoListener;
+
 fn listed(
     address: &SocketAddr,
     site: &Site,
@@ -70,7 +76,7 @@ fn listed(
         .map(str::to_owned)
         .chain([path])
         .chain(values);
-    let weighted = |it: &crate::rule::Backend| {
+    let weighted = |it: &Backend| {
         if rule.backends.len() > 1 {
             format!("{} ({})", it.name, it.weight)
         } else {
@@ -103,6 +109,16 @@ fn listed(
     }
 }
 
+fn verdict_of(mismatch: Mismatch<'_>) -> String {
+    match mismatch {
+        Mismatch::Path => "another path".to_owned(),
+        Mismatch::Protocol => "another protocol".to_owned(),
+        Mismatch::Method => "another method".to_owned(),
+        Mismatch::Header(name) => format!("another header {name}"),
+        Mismatch::QueryParameter(name) => format!("another query parameter {name}"),
+    }
+}
+
 fn answered(line: String) -> Explained {
     Explained { outcome: vec![line], ..Explained::default() }
 }
@@ -110,7 +126,9 @@ fn answered(line: String) -> Explained {
 /// What the rule of `entry` makes of a request.
 fn outcome(
     entry: &Entry,
-    (method, url, host): (&Method, &Uri, &str),
+    method: &Method,
+    url: &Uri,
+    host: &str,
     path: CanonicalPath,
     mut headers: HeaderMap,
 ) -> Result<Explained, Refusal> {
@@ -126,7 +144,8 @@ fn outcome(
             url.authority().cloned().unwrap_or(http::uri::Authority::from_static("localhost"));
         let reply = filters::redirect(
             to,
-            (&authority, url.scheme_str() == Some("https")),
+            &authority,
+            url.scheme_str() == Some("https"),
             &path,
             url.query(),
         );
@@ -186,6 +205,18 @@ impl Table {
         all
     }
 
+    fn address_for(&self, url: &Uri) -> Option<&SocketAddr> {
+        let mut addresses = self.ports.keys();
+        if let Some(port) = url.port_u16() {
+            return addresses.find(|it| it.port() == port);
+        }
+        if self.ports.len() == 1 {
+            return addresses.next();
+        }
+        let is_secure = url.scheme_str() == Some("https");
+        addresses.find(|it| self.ports[it].values().any(|site| site.is_secure() == is_secure))
+    }
+
     /// What becomes of a request that passes the policy. Without a port in `url`, the first listener for its scheme is meant.
     ///
     /// # Errors
@@ -195,22 +226,10 @@ impl Table {
         method: &Method,
         url: &Uri,
         headers: HeaderMap,
-    ) -> Result<Explained, String> {
+    ) -> Result<Explained, NoListener> {
         let host = url.host().unwrap_or("localhost").to_ascii_lowercase();
-        let is_secure = url.scheme_str() == Some("https");
-        let has_scheme =
-            |it: &&SocketAddr| self.ports[it].values().any(|it| it.is_secure() == is_secure);
-        let mut ports = self
-            .ports
-            .keys()
-            .filter(|it| url.port_u16().map_or(has_scheme(it), |port| it.port() == port));
-        let address = ports.next().or(self
-            .ports
-            .keys()
-            .next()
-            .filter(|_| self.ports.len() == 1 && url.port().is_none()));
-        let address = address.ok_or("no listener has that port and scheme")?;
-        let (site, path) = match (self.site(address, &host), spelling::parse(url.path())) {
+        let address = self.address_for(url).ok_or(NoListener)?;
+        let (site, path) = match (self.site(address, &host), path::parse(url.path())) {
             (_, Err(why)) => return Ok(answered(format!("400: {why}"))),
             (None, _) => {
                 return Ok(answered(format!("404: no listener at {address} has the host {host}")));
@@ -228,13 +247,13 @@ impl Table {
             headers: &headers,
             is_grpc,
         };
-        let chosen = choose(site, &asked, &mut Vec::new(), true)
-            .and_then(|entry| spelling::refuse_bypass(site, &asked, &path, entry).map(|()| entry));
+        let chosen = routing::choose(site, &asked, &mut Vec::new(), true)
+            .and_then(|entry| routing::refuse_bypass(site, &asked, &path, entry).map(|()| entry));
         let mut rules = Vec::new();
         for (pattern, paths) in patterns(&host).filter_map(|it| site.hosts.0.get_key_value(it)) {
             rules.extend(paths.all.iter().map(|entry| {
                 let verdict = match entry.mismatch(&asked) {
-                    Some((what, name)) => format!("another {what} {name}").trim_end().to_owned(),
+                    Some(mismatch) => verdict_of(mismatch),
                     None if chosen.as_ref().is_ok_and(|it| std::ptr::eq(*it, &**entry)) => {
                         "wins".to_owned()
                     }
@@ -243,8 +262,7 @@ impl Table {
                 listed(address, site, pattern, entry, verdict)
             }));
         }
-        let explained =
-            chosen.and_then(|entry| outcome(entry, (method, url, &host), path, headers));
+        let explained = chosen.and_then(|entry| outcome(entry, method, url, &host, path, headers));
         Ok(Explained {
             rules,
             ..explained

@@ -3,7 +3,7 @@
 use crate::{
     backend::Forward,
     client::{CLIENT_CERTIFICATE, is_reserved, is_spelling_of},
-    matching::canonical,
+    path::canonical,
     refusal::Refusal,
     rule::{Backend, Rule},
     upload,
@@ -20,6 +20,9 @@ use outrigger_transcoding::{Call, Status, Transcoder};
 /// What stands before the name of gRPC metadata in a header, as in grpc-gateway.
 const METADATA: &str = "grpc-metadata-";
 const TRAILER: &str = "grpc-trailer-";
+/// Status codes of gRPC.
+const INVALID_ARGUMENT: u32 = 3;
+const UNAVAILABLE: u32 = 14;
 
 /// The response of a call that has not ended yet.
 struct Messages {
@@ -33,7 +36,10 @@ impl Messages {
     /// The next JSON; `None` after the last.
     async fn next(&mut self) -> Result<Option<Vec<u8>>, Status> {
         while let Some(frame) = self.body.frame().await {
-            match frame.map_err(|_| Status::new(14, "the response has ended early"))?.into_data() {
+            match frame
+                .map_err(|_| Status::new(UNAVAILABLE, "the response has ended early"))?
+                .into_data()
+            {
                 Ok(data) => match self.call.push(&data)? {
                     json if json.is_empty() => {}
                     json => return Ok(Some(json)),
@@ -95,7 +101,7 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
     if let Some((name, _)) =
         headers.iter().find(|(name, it)| name.as_str().ends_with("-bin") && !is_base64(it))
     {
-        return Err(Status::new(3, format!("the metadata {name} is not in Base64")));
+        return Err(Status::new(INVALID_ARGUMENT, format!("the metadata {name} is not in Base64")));
     }
     headers.extend(
         [(header::CONTENT_TYPE, "application/grpc"), (header::TE, "trailers")]
@@ -104,68 +110,65 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
     Ok(headers)
 }
 
-impl Forward<'_> {
-    pub(crate) async fn transcode(
-        self,
-        transcoder: &Transcoder,
-        backend: &Backend,
-        content: Body,
-    ) -> Result<Reply, Refusal> {
-        let content =
-            upload::read(self.x.host, content, self.rule.body_bytes_max(self.x.host)).await?;
-        let call = transcoder.call(
-            &self.head.method,
-            self.path.as_str(),
-            self.head.uri.query().unwrap_or_default(),
-            &content,
-        );
-        let headers = metadata(std::mem::take(&mut self.head.headers), self.rule, backend);
-        let (call, headers) = match call.and_then(|call| Ok((call, headers?))) {
-            Ok(both) => both,
-            Err(status) => return Ok(json(status.http(), body::full(status.json()))),
-        };
-        let path = &canonical(&call.path).map_err(|_| Refusal::no_route())?;
-        let timeouts = self.timeouts(call.is_stream);
-        let timeouts = if call.is_stream { timeouts } else { timeouts.announced() };
-        let message = body::full(call.message.clone());
-        let sent = OutsideCall {
-            method: Method::POST,
-            path,
-            query: None,
-            is_grpc: true,
-            timeouts,
-            ..self.call(headers, message)
-        };
-        let same_body = || body::full(call.message.clone());
-        let (head, body) = self.send_or_shorten(sent, same_body).await?.into_parts();
-        if head.status != StatusCode::OK && !head.headers.contains_key(GRPC_STATUS) {
-            let status = Status::of_http(head.status);
-            let content = if call.is_stream { status.line() } else { status.json() };
-            return Ok(json(status.http(), body::full(content)));
-        }
-        let mut shown = prefixed(METADATA, &head.headers);
-        let is_stream = call.is_stream;
-        let mut messages = Messages { call, body, ending: head.headers };
-        let mut reply = match messages.next().await {
-            Err(status) => json(
-                status.http(),
-                body::full(if is_stream { status.line() } else { status.json() }),
-            ),
-            Ok(None) => json(StatusCode::OK, body::empty()),
-            Ok(Some(first)) if is_stream => {
-                let mut reply = json(StatusCode::OK, lines(first, messages));
-                reply.headers_mut().extend(shown);
-                return Ok(reply);
-            }
-            Ok(Some(only)) => match messages.next().await {
-                Ok(_) => json(StatusCode::OK, body::full(only)),
-                Err(status) => json(status.http(), body::full(status.json())),
-            },
-        };
-        shown.extend(prefixed(TRAILER, &messages.ending));
-        reply.headers_mut().extend(shown);
-        Ok(reply)
+pub(crate) async fn answer(
+    forward: &mut Forward<'_>,
+    transcoder: &Transcoder,
+    content: Body,
+) -> Result<Reply, Refusal> {
+    let content =
+        upload::read(forward.host, content, forward.rule.body_bytes_max(forward.host)).await?;
+    let call = transcoder.call(
+        &forward.head.method,
+        forward.path.as_str(),
+        forward.head.uri.query().unwrap_or_default(),
+        &content,
+    );
+    let headers =
+        metadata(std::mem::take(&mut forward.head.headers), forward.rule, forward.backend);
+    let (call, headers) = match call.and_then(|call| Ok((call, headers?))) {
+        Ok(both) => both,
+        Err(status) => return Ok(json(status.http(), body::full(status.json()))),
+    };
+    let path = &canonical(&call.path).map_err(|_| Refusal::no_route())?;
+    let timeouts = forward.timeouts(call.is_stream);
+    let timeouts = if call.is_stream { timeouts } else { timeouts.announced() };
+    let message = body::full(call.message.clone());
+    let sent = OutsideCall {
+        method: Method::POST,
+        path,
+        query: None,
+        is_grpc: true,
+        timeouts,
+        ..forward.call(headers, message)
+    };
+    let same_body = || body::full(call.message.clone());
+    let (head, body) = forward.send_or_shorten(sent, same_body).await?.into_parts();
+    if head.status != StatusCode::OK && !head.headers.contains_key(GRPC_STATUS) {
+        let status = Status::of_http(head.status);
+        let content = if call.is_stream { status.line() } else { status.json() };
+        return Ok(json(status.http(), body::full(content)));
     }
+    let mut shown = prefixed(METADATA, &head.headers);
+    let is_stream = call.is_stream;
+    let mut messages = Messages { call, body, ending: head.headers };
+    let mut reply = match messages.next().await {
+        Err(status) => {
+            json(status.http(), body::full(if is_stream { status.line() } else { status.json() }))
+        }
+        Ok(None) => json(StatusCode::OK, body::empty()),
+        Ok(Some(first)) if is_stream => {
+            let mut reply = json(StatusCode::OK, lines(first, messages));
+            reply.headers_mut().extend(shown);
+            return Ok(reply);
+        }
+        Ok(Some(only)) => match messages.next().await {
+            Ok(_) => json(StatusCode::OK, body::full(only)),
+            Err(status) => json(status.http(), body::full(status.json())),
+        },
+    };
+    shown.extend(prefixed(TRAILER, &messages.ending));
+    reply.headers_mut().extend(shown);
+    Ok(reply)
 }
 
 fn lines(first: Vec<u8>, messages: Messages) -> Body {

@@ -1,7 +1,6 @@
 //! API keys: stored as hashes, and checked in memory, so that known keys go on working without the store.
 
 use crate::{
-    api::codes,
     identity::Identity,
     tables::{KEYS, StoredKey},
 };
@@ -9,10 +8,7 @@ use arc_swap::ArcSwapOption;
 use aws_lc_rs::digest::{SHA256, digest};
 use outrigger_kernel::{Deadline, namespace_or_default};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
-use outrigger_server::{
-    Host,
-    errors::{Fault, malformed},
-};
+use outrigger_server::Host;
 use outrigger_work::{Scan, until_done};
 use serde_json::json;
 use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
@@ -24,19 +20,43 @@ const KEYS_MAX: usize = 50_000;
 /// The shortest pause between two reads of all keys.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The identity of each key and when it ends, by its hash.
-type Known = HashMap<Vec<u8>, (Arc<Identity>, Option<u64>)>;
+/// A key in memory.
+struct KnownKey {
+    identity: Arc<Identity>,
+    expires_ms: Option<u64>,
+}
 
 /// The keys of one namespace.
 pub(crate) struct Keys {
     space: Space,
     namespace: (String,),
-    known: ArcSwapOption<Known>,
+    /// By their hashes. `None` until they have been read.
+    known: ArcSwapOption<HashMap<Vec<u8>, KnownKey>>,
 }
 
-pub(crate) fn fault(failure: StoreFault) -> Fault {
-    Fault::new(&codes::KEY_STORE, format!("the API keys cannot be reached: {failure}"))
-        .of_store(&failure)
+/// Why keys cannot be listed or changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("this runtime has no store")]
+    NoStore,
+    #[error("the API keys cannot be reached: {0}")]
+    Store(#[from] StoreFault),
+    #[error("the system has no random bytes")]
+    NoRandomness,
+    #[error("a namespace has at most 50,000 API keys: revoke some")]
+    TooMany,
+    #[error("there is an API key called {name} already")]
+    Exists { name: String },
+    #[error("there is no API key called {name}")]
+    NotFound { name: String },
+}
+
+/// What a secret from a client is worth.
+pub(crate) enum KeyCheck {
+    Valid(Arc<Identity>),
+    Invalid,
+    /// The keys have not been read yet.
+    Unknown,
 }
 
 impl Keys {
@@ -45,8 +65,8 @@ impl Keys {
         Arc::new(Self { space: space.clone(), namespace, known: ArcSwapOption::empty() })
     }
 
-    pub(crate) fn of(host: &Host) -> Result<&Arc<Self>, Fault> {
-        host.part().get().ok_or_else(|| Fault::new(&codes::KEY_STORE, "this runtime has no store"))
+    pub(crate) fn of(host: &Host) -> Result<&Arc<Self>, KeyError> {
+        host.part().get().ok_or(KeyError::NoStore)
     }
 
     pub(crate) async fn all(&self) -> Result<Vec<(String, StoredKey)>, StoreFault> {
@@ -61,26 +81,27 @@ impl Keys {
         name: &str,
         stored: StoredKey,
         deadline: Deadline,
-    ) -> Result<String, Fault> {
+    ) -> Result<String, KeyError> {
         let mut random = [0; 32];
-        aws_lc_rs::rand::fill(&mut random)
-            .map_err(|_| Fault::new(&codes::KEY_STORE, "the system has no random bytes"))?;
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| KeyError::NoRandomness)?;
         let secret =
             random.iter().fold(PREFIX.to_owned(), |text, byte| format!("{text}{byte:02x}"));
         let stored =
             &StoredKey { hash: digest(&SHA256, secret.as_bytes()).as_ref().to_vec(), ..stored };
-        if self.all().await.map_err(fault)?.len() >= KEYS_MAX {
-            return Err(malformed("a namespace has at most 50,000 API keys: revoke some"));
+        if self.all().await?.len() >= KEYS_MAX {
+            return Err(KeyError::TooMany);
         }
-        let is_new = self.replace(name, Some(stored), deadline).await?;
-        is_new.then_some(secret).ok_or_else(|| {
-            Fault::new(&codes::KEY_EXISTS, format!("there is an API key called {name} already"))
-        })
+        if !self.replace(name, Some(stored), deadline).await? {
+            return Err(KeyError::Exists { name: name.to_owned() });
+        }
+        Ok(secret)
     }
 
-    /// Returns whether there was one.
-    pub(crate) async fn revoke(&self, name: &str, deadline: Deadline) -> Result<bool, Fault> {
-        self.replace(name, None, deadline).await
+    pub(crate) async fn revoke(&self, name: &str, deadline: Deadline) -> Result<(), KeyError> {
+        if !self.replace(name, None, deadline).await? {
+            return Err(KeyError::NotFound { name: name.to_owned() });
+        }
+        Ok(())
     }
 
     /// Stores a key that is absent, or deletes one that is there. Returns whether it did.
@@ -89,7 +110,7 @@ impl Keys {
         name: &str,
         new: Option<&StoredKey>,
         deadline: Deadline,
-    ) -> Result<bool, Fault> {
+    ) -> Result<bool, StoreFault> {
         let key = &(self.namespace.0.clone(), name.to_owned());
         let body = |tx: Tx| async move {
             match (tx.get(&KEYS, key).await?, new) {
@@ -102,7 +123,9 @@ impl Keys {
             }
             Ok::<_, TransactError<StoreFault>>(true)
         };
-        Ok(self.space.transact(deadline, body).await.map_err(|it| fault(it.into_error()))?.0)
+        let (is_replaced, _) =
+            self.space.transact(deadline, body).await.map_err(TransactError::into_error)?;
+        Ok(is_replaced)
     }
 
     /// Keeps the keys in memory up to date.
@@ -118,8 +141,8 @@ impl Keys {
                 let identity = before
                     .as_ref()
                     .and_then(|it| it.get(&hash))
-                    .map_or_else(new, |(it, _)| Arc::clone(it));
-                (hash, (identity, expires_ms))
+                    .map_or_else(new, |it| Arc::clone(&it.identity));
+                (hash, KnownKey { identity, expires_ms })
             };
             self.known.store(Some(Arc::new(all.into_iter().map(known).collect())));
             world.sleep(PAUSE).await;
@@ -127,12 +150,14 @@ impl Keys {
         }
     }
 
-    /// Who has `secret`, if it is valid. `None` until the keys have been read.
-    pub(crate) fn check(&self, secret: &[u8]) -> Option<Option<Arc<Identity>>> {
+    pub(crate) fn check(&self, secret: &[u8]) -> KeyCheck {
         let known = self.known.load();
-        let found = known.as_ref()?.get(digest(&SHA256, secret).as_ref());
-        let is_valid =
-            |(_, end): &&(_, Option<u64>)| end.is_none_or(|end| self.space.world().wall().0 < end);
-        Some(found.filter(is_valid).map(|(identity, _)| Arc::clone(identity)))
+        let Some(known) = &*known else { return KeyCheck::Unknown };
+        match known.get(digest(&SHA256, secret).as_ref()) {
+            Some(key) if key.expires_ms.is_none_or(|end| self.space.world().wall().0 < end) => {
+                KeyCheck::Valid(Arc::clone(&key.identity))
+            }
+            _ => KeyCheck::Invalid,
+        }
     }
 }

@@ -9,17 +9,24 @@
 //! The invariants: the path that is matched is the path that is sent; no client reaches a callback, or sets a header of the runtime; a
 //! request sees one table of routes from its start to its end.
 //!
+//! A file uses only files of its own row and the rows below.
+//!
 //! | file | what |
 //! |---|---|
-//! | `table.rs`, `rule.rs`, `matching.rs` | the routes as they are compiled, and which rule a request gets |
-//! | `ports.rs`, `tls/` | listening, and certificates |
-//! | `serve.rs`, `serve/`, `client.rs`, `upload.rs`, `download.rs`, `refusal.rs` | the way of a request: who has sent it, its bodies, and how it is refused |
-//! | `filters.rs`, `cors.rs`, `session.rs`, `compression.rs` | what a rule changes |
-//! | `policy/`, `identity.rs`, `claims.rs`, `keys.rs`, `guards.rs` | who may use a rule, and whether another rule lets clients around that |
+//! | `block.rs`, `ports.rs` | start and reload; listening |
+//! | `explain.rs`, `guards/`, `resolved.rs` | questions to a table: what becomes of a request, and whether a rule lets clients around a policy |
+//! | `serve/` | the way of a request, which joins the parts below |
 //! | `backend.rs`, `compose.rs`, `grpc_json.rs`, `mirror.rs` | the calls that are made for it |
-//! | `resolved.rs` | what the Kubernetes controller adds to documents, such as the addresses of plain Services |
+//! | `routing/`, `tls/` | which rule it gets; certificates |
+//! | `table.rs`, `matching.rs`, `services.rs` | the routes as they are compiled |
+//! | `rule/` | one rule: its backends, filters, CORS and sessions |
+//! | `policy/` | who may use a rule, and how often |
+//! | `client.rs`, `upload.rs`, `download.rs`, `compression.rs`, `claims.rs`, `refusal.rs` | who has sent a request, its bodies, and how it is refused |
+//! | `keys.rs`, `identity.rs`, `path.rs`, `headers.rs` | API keys; who a client is; how paths and headers are read |
+//! | `annotation.rs` | what the Kubernetes controller adds to documents, such as the addresses of plain Services |
 #![forbid(unsafe_code)]
 
+mod annotation;
 pub mod api;
 mod backend;
 mod block;
@@ -28,31 +35,32 @@ mod client;
 mod command;
 mod compose;
 mod compression;
-mod cors;
 mod download;
 mod explain;
-mod filters;
 mod grpc_json;
 mod guards;
+mod headers;
 mod identity;
 mod keys;
 mod matching;
 mod metrics;
 mod mirror;
+mod path;
 mod policy;
 mod ports;
 mod refusal;
 pub mod resolved;
+mod routing;
 mod rule;
 mod serve;
-mod session;
+mod services;
 mod table;
 mod tables;
 mod tls;
 mod upload;
 
 pub use block::GatewayBlock;
-pub use client::Network;
-pub use explain::{Explained, ListedRule};
+pub use client::{BadNetwork, Network};
+pub use explain::{Explained, ListedRule, NoListener};
 pub use ports::{Gateway, GatewaySettings};
 pub use table::Table;

@@ -1,8 +1,12 @@
 //! Which rule a request gets. The cost of that does not grow with the number of routes, unless they have regular expressions.
 
-use crate::rule::Rule;
+use crate::{
+    headers::{HeaderError, header_name},
+    path::canonical,
+    rule::Rule,
+};
 use http::{HeaderMap, HeaderName, Method, header};
-use outrigger_calls::CanonicalPath;
+use outrigger_calls::BadPath;
 use outrigger_resources::gateway::{Match, PathMatch, ValueMatch};
 use outrigger_server::http::Query;
 use regex::Regex;
@@ -34,26 +38,41 @@ pub(crate) struct Entry {
     query: Vec<Option<Regex>>,
 }
 
-fn whole(expression: &str) -> Result<Regex, String> {
-    let compiled = Regex::new(expression).and_then(|_| Regex::new(&format!("^(?:{expression})$")));
-    compiled.map_err(|error| format!("{expression:?} is no regular expression: {error}"))
+/// Why a match cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MatchError {
+    #[error("{expression:?} is no regular expression: {error}")]
+    Expression { expression: String, error: regex::Error },
+    #[error("{path} cannot be matched: {error}")]
+    Path { path: String, error: BadPath },
+    #[error(transparent)]
+    Header(#[from] HeaderError),
 }
 
-fn expression(wanted: &ValueMatch) -> Result<Option<Regex>, String> {
+/// The condition of a match that a request does not meet.
+#[derive(Clone, Copy)]
+pub(crate) enum Mismatch<'a> {
+    Path,
+    Protocol,
+    Method,
+    Header(&'a str),
+    QueryParameter(&'a str),
+}
+
+/// An expression that must match all of a text.
+fn whole(expression: &str) -> Result<Regex, MatchError> {
+    // It is first compiled alone, since the group around it could make `a)(b` valid.
+    Regex::new(expression)
+        .and_then(|_| Regex::new(&format!("^(?:{expression})$")))
+        .map_err(|error| MatchError::Expression { expression: expression.to_owned(), error })
+}
+
+fn expression(wanted: &ValueMatch) -> Result<Option<Regex>, MatchError> {
     wanted.is_regex.then(|| whole(&wanted.value)).transpose()
 }
 
 fn fits(wanted: &ValueMatch, expression: Option<&Regex>, value: &str) -> bool {
     expression.map_or(wanted.value == value, |it| it.is_match(value))
-}
-
-pub(crate) fn header_name(name: &str) -> Result<HeaderName, String> {
-    HeaderName::try_from(name).map_err(|_| format!("{name:?} is no name of a header"))
-}
-
-/// The one form of a path that has no other reading.
-pub(crate) fn canonical(path: &str) -> Result<CanonicalPath, outrigger_calls::BadPath> {
-    CanonicalPath::parse(path).and_then(|it| it.ambiguity().map_or(Ok(it), Err))
 }
 
 /// The patterns that cover `host`, the most specific first.
@@ -67,11 +86,11 @@ pub(crate) fn pattern(hostname: &str) -> &str {
 }
 
 impl Entry {
-    pub(crate) fn new(rule: &Arc<Rule>, mut spec: Match) -> Result<Self, String> {
+    pub(crate) fn new(rule: &Arc<Rule>, mut spec: Match) -> Result<Self, MatchError> {
         let path = (spec.kind == PathMatch::Regex).then(|| whole(&spec.path)).transpose()?;
         if path.is_none() {
             let given = canonical(&spec.path)
-                .map_err(|why| format!("{} cannot be matched: {why}", spec.path))?;
+                .map_err(|error| MatchError::Path { path: spec.path.clone(), error })?;
             spec.path = if spec.kind == PathMatch::Prefix {
                 given.as_str().trim_end_matches('/')
             } else {
@@ -83,7 +102,7 @@ impl Entry {
             .headers
             .iter()
             .map(|it| Ok((header_name(&it.name)?, expression(it)?)))
-            .collect::<Result<_, String>>()?;
+            .collect::<Result<_, MatchError>>()?;
         let query = spec.query.iter().map(expression).collect::<Result<_, _>>()?;
         Ok(Self { rule: Arc::clone(rule), spec, path, headers, query })
     }
@@ -104,8 +123,8 @@ impl Entry {
         self.headers.iter().map(|(name, _)| name)
     }
 
-    /// The first condition that does not hold, and the name of its header or parameter.
-    pub(crate) fn mismatch(&self, asked: &Asked<'_>) -> Option<(&'static str, &str)> {
+    /// The first condition that does not hold.
+    pub(crate) fn mismatch(&self, asked: &Asked<'_>) -> Option<Mismatch<'_>> {
         let Match { kind, path, method, .. } = &self.spec;
         let has_path = match &self.path {
             Some(expression) => expression.is_match(asked.path),
@@ -114,11 +133,11 @@ impl Entry {
             }),
         };
         if !has_path {
-            return Some(("path", ""));
+            return Some(Mismatch::Path);
         } else if self.rule.is_grpc && !asked.is_grpc {
-            return Some(("protocol", ""));
+            return Some(Mismatch::Protocol);
         } else if method.is_some_and(|it| it != asked.method) {
-            return Some(("method", ""));
+            return Some(Mismatch::Method);
         }
         for (wanted, (name, expression)) in self.spec.headers.iter().zip(&self.headers) {
             let values: Vec<_> = asked
@@ -128,7 +147,7 @@ impl Entry {
                 .map(|it| String::from_utf8_lossy(it.as_bytes()))
                 .collect();
             if values.is_empty() || !fits(wanted, expression.as_ref(), &values.join(",")) {
-                return Some(("header", &wanted.name));
+                return Some(Mismatch::Header(&wanted.name));
             }
         }
         let value = |name: &str| {
@@ -138,7 +157,7 @@ impl Entry {
         let wrong = query.find(|(wanted, expression)| {
             !value(&wanted.name).is_some_and(|it| fits(wanted, expression.as_ref(), &it))
         });
-        wrong.map(|(wanted, _)| ("query parameter", &*wanted.name))
+        wrong.map(|(wanted, _)| Mismatch::QueryParameter(&wanted.name))
     }
 }
 
@@ -219,7 +238,7 @@ impl Hosts {
             .filter_map(|it| self.0.get(it))
             .flat_map(move |it| it.candidates(preflight.path))
             .filter(move |entry| {
-                matches!(entry.mismatch(&preflight), Some(("header", name)) if is_announced(name))
+                matches!(entry.mismatch(&preflight), Some(Mismatch::Header(name)) if is_announced(name))
             })
     }
 
@@ -234,10 +253,12 @@ impl Hosts {
             .flat_map(|it| it.candidates(asked.path))
             .find(|entry| {
                 let mismatch = entry.mismatch(asked);
-                if matches!(mismatch, None | Some(("header", _))) {
-                    entry.header_names().for_each(|name| {
-                        looked_at.extend((!looked_at.contains(name)).then(|| name.clone()))
-                    });
+                if matches!(mismatch, None | Some(Mismatch::Header(_))) {
+                    for name in entry.header_names() {
+                        if !looked_at.contains(name) {
+                            looked_at.push(name.clone());
+                        }
+                    }
                 }
                 mismatch.is_none()
             })

@@ -1,13 +1,12 @@
 //! What is recorded of each request: metrics, a span and a line in the log.
 
-use crate::serve::Exchange;
-use http::{StatusCode, request::Parts};
+use http::{HeaderValue, StatusCode, request::Parts};
 use outrigger_server::{
     Host,
     metrics::{LabelNames, LabelValue, of_component},
-    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started},
+    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 const ROUTE: LabelNames<1> = of_component(["route"]);
 const RESULT: LabelNames<3> = of_component(["route", "status", "code"]);
@@ -37,20 +36,27 @@ pub(crate) fn mirrored(host: &Host, route: &str, result: &str) {
         .add(1);
 }
 
-/// `code` is that of a refusal by the gateway.
-pub(crate) fn served(
-    x: &Exchange<'_>,
-    started: Started,
-    head: &Parts,
-    status: StatusCode,
-    code: Option<&'static str>,
-) {
-    let Exchange { host, trace, .. } = x;
+/// A request whose response begins.
+pub(crate) struct Served<'a> {
+    pub(crate) started: Started,
+    pub(crate) trace: &'a Trace,
+    pub(crate) head: &'a Parts,
+    pub(crate) client: IpAddr,
+    pub(crate) request_id: Option<&'a HeaderValue>,
+    /// The name of its rule, if one has matched.
+    pub(crate) rule: Option<&'a Arc<str>>,
+    pub(crate) status: StatusCode,
+    /// The code of a refusal by the gateway.
+    pub(crate) code: Option<&'static str>,
+}
+
+pub(crate) fn served(host: &Host, served: Served<'_>) {
+    let Served { started, trace, head, client, request_id, rule, status, code } = served;
     let families: &Families = host.metrics.families();
     let app = host.metrics.labels();
     let took = started.elapsed(&*host.world);
-    let route = x.entry.map_or("", |it| &it.rule.name);
-    let label = x.entry.map_or("".into(), |it| LabelValue::from(&it.rule.name));
+    let route = rule.map_or("", |name| &**name);
+    let label = rule.map_or("".into(), LabelValue::from);
     families
         .requests
         .of(app, [label.clone(), status.as_u16().into(), code.unwrap_or_default().into()])
@@ -61,8 +67,20 @@ pub(crate) fn served(
     if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
         let trace_id = format!("{:032x}", trace.context.trace_id);
         let duration_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let request_id = x.request_id.as_ref().and_then(|(_, id)| id.to_str().ok());
-        tracing::info!(target: "outrigger::api", trace_id, request_id, client = %x.visitor.sender.address, method, path, route, code = status.as_u16(), error = code, duration_us, "gateway called");
+        let request_id = request_id.and_then(|id| id.to_str().ok());
+        tracing::info!(
+            target: "outrigger::api",
+            trace_id,
+            request_id,
+            %client,
+            method,
+            path,
+            route,
+            code = status.as_u16(),
+            error = code,
+            duration_us,
+            "gateway called"
+        );
     }
     if trace.context.sampled {
         let status_code = AttributeValue::Number(status.as_u16().into());

@@ -1,16 +1,14 @@
 //! Sends copies of requests to backends whose responses are ignored. A copy is dropped before it can delay its original.
 
 use crate::{
-    backend::{RESPOND_WITHIN, is_of_runtime},
+    backend::{Forward, RESPOND_WITHIN, is_of_runtime},
     metrics,
-    rule::Rule,
-    serve::Exchange,
 };
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, request::Parts};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
-use outrigger_calls::{Body, BoxError, CanonicalPath, Timeouts, body};
+use outrigger_calls::{Body, BoxError, Timeouts, body};
 use outrigger_kernel::{Deadline, within};
 use outrigger_server::calls::outside::OutsideCall;
 use std::{
@@ -31,35 +29,29 @@ const MIRROR: HeaderName = HeaderName::from_static("outrigger-mirror");
 /// A part of a body; `None` is its end. A channel that closes before that breaks the copy off.
 type Part = Option<(Bytes, SemaphorePermit<'static>)>;
 
-/// Starts the copies of a request. They get its body as the original is read.
-pub(crate) fn start(
-    x: &Exchange<'_>,
-    rule: &Rule,
-    head: &Parts,
-    path: &CanonicalPath,
-    content: &mut Body,
-) {
+/// Starts the copies of a request, with `head` in place of its own. They get its body as the original is read.
+pub(crate) fn start(original: &Forward<'_>, head: &Parts, content: &mut Body) {
+    let Forward { host, rule, is_grpc, .. } = *original;
     for mirror in &rule.mirrors {
-        if x.host.world.random() % u64::from(mirror.denominator) >= mirror.numerator.into()
-            || is_of_runtime(path)
+        if host.world.random() % u64::from(mirror.denominator) >= mirror.numerator.into()
+            || is_of_runtime(&original.path)
         {
             continue;
         }
         let Ok(permit) = COPIES.try_acquire() else {
-            metrics::mirrored(x.host, &rule.name, "dropped");
+            metrics::mirrored(host, &rule.name, "dropped");
             continue;
         };
         let bytes_max =
-            if x.is_grpc { rule.own_body_bytes_max() } else { Some(rule.body_bytes_max(x.host)) };
+            if is_grpc { rule.own_body_bytes_max() } else { Some(rule.body_bytes_max(host)) };
         // A body that is too large is still read to its end, to be discarded.
         let body = Body::new(Limited::new(copy_of(content), bytes_max.unwrap_or(usize::MAX)));
-        let host = Arc::clone(x.host);
-        let trace = x.trace.clone();
+        let host = Arc::clone(host);
+        let trace = original.trace.clone();
         let route = Arc::clone(&rule.name);
         let backend = mirror.backend.clone();
         let names_host = rule.resolved.services.contains_key(&backend);
-        let path = path.clone();
-        let is_grpc = x.is_grpc;
+        let path = original.path.clone();
         let Parts { method, uri, mut headers, .. } = head.clone();
         headers.insert(MIRROR, HeaderValue::from_static("1"));
         let sending = async move {
@@ -84,7 +76,7 @@ pub(crate) fn start(
             }
             drop(permit);
         };
-        drop(x.host.world.spawn("mirror", Box::pin(sending)));
+        drop(original.host.world.spawn("mirror", Box::pin(sending)));
     }
 }
 

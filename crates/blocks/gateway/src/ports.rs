@@ -1,6 +1,11 @@
 //! [`Gateway`]: a table of routes with its ports and certificates. A reload keeps the ports that stay, so it drops no connection.
 
-use crate::{Network, Table, serve, tls::Tls};
+use crate::{
+    client::Network,
+    serve::{self, Ingress},
+    table::Table,
+    tls::Tls,
+};
 use http::Request;
 use outrigger_calls::Body;
 use outrigger_command::failure::{Exit, Failure};
@@ -18,6 +23,9 @@ use std::{
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+/// How many connections may wait to be accepted.
+const BACKLOG: u32 = 4_096;
+
 /// The settings of a gateway that no resource has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewaySettings {
@@ -33,7 +41,7 @@ pub struct GatewaySettings {
 #[derive(Debug)]
 pub struct Gateway {
     pub(crate) table: Table,
-    pub(crate) settings: GatewaySettings,
+    settings: GatewaySettings,
     pub(crate) tls: Tls,
     ports: BTreeMap<SocketAddr, Arc<Port>>,
 }
@@ -62,7 +70,7 @@ fn bind(address: SocketAddr) -> std::io::Result<Arc<Port>> {
     socket.bind(address)?;
     Ok(Arc::new(Port {
         number: socket.local_addr()?.port(),
-        listener: Mutex::new(Some(socket.listen(4_096)?)),
+        listener: Mutex::new(Some(socket.listen(BACKLOG)?)),
         stop: CancellationToken::new(),
     }))
 }
@@ -88,22 +96,15 @@ impl Gateway {
                 )
                 .help("name the addresses of the load balancer with --trusted-proxies"));
             }
-            let port = previous
-                .and_then(|it| it.ports.get(address))
-                .map_or_else(|| bind(*address), |port| Ok(Arc::clone(port)));
-            let failure = |why| {
-                Failure::new(
-                    "OUTR-0004",
-                    Exit::Conflict,
-                    format!("the gateway cannot listen at {address}"),
-                )
-                .why(why)
+            let port = match previous.and_then(|it| it.ports.get(address)) {
+                Some(port) => Arc::clone(port),
+                None => bind(*address).map_err(|why| {
+                    let what = format!("the gateway cannot listen at {address}");
+                    Failure::new("OUTR-0004", Exit::Conflict, what).why(why).help(
+                        "choose another port, in the Gateway resource or else with --gateway-listen",
+                    )
+                })?,
             };
-            let port = port.map_err(|why| {
-                failure(why).help(
-                    "choose another port, in the Gateway resource or else with --gateway-listen",
-                )
-            })?;
             ports.insert(*address, port);
         }
         Ok(Self { table, settings: settings.clone(), tls, ports })
@@ -138,14 +139,17 @@ impl Gateway {
             .iter()
             .flat_map(|it| &it.ports)
             .filter(|(address, _)| !self.ports.contains_key(address));
-        gone.for_each(|(_, port)| port.stop.cancel());
+        for (_, port) in gone {
+            port.stop.cancel();
+        }
         for (address, port) in &self.ports {
             let Some(listener) =
                 port.listener.lock().unwrap_or_else(PoisonError::into_inner).take()
             else {
                 continue;
             };
-            tracing::info!(target: "outrigger::notice", "the gateway listens at http{}://{address}", if self.tls.config(address).is_some() { "s" } else { "" });
+            let scheme = if self.tls.config(address).is_some() { "https" } else { "http" };
+            tracing::info!(target: "outrigger::notice", "the gateway listens at {scheme}://{address}");
             let requests = Arc::new(Served { host: Arc::clone(host), address: *address });
             let own = port.stop.clone();
             let all = stop.clone();
@@ -182,7 +186,13 @@ impl ClientRequests for Served {
             .cloned()
             .expect("the app of a gateway always has one");
         Box::pin(async move {
-            serve::answer(&self.host, &gateway, (self.address, &client), request).await
+            let ingress = Ingress {
+                address: &self.address,
+                table: &gateway.table,
+                tls: &gateway.tls,
+                trusted_proxies: &gateway.settings.trusted_proxies,
+            };
+            serve::answer(&self.host, &ingress, &client, request).await
         })
     }
 }

@@ -33,6 +33,10 @@ impl Refusal {
         Self::new(&codes::NO_ROUTE, "there is nothing at this path")
     }
 
+    pub(crate) fn malformed(detail: impl ToString) -> Self {
+        Self::new(&codes::REQUEST, detail.to_string())
+    }
+
     pub(crate) fn header(mut self, name: HeaderName, value: impl ToString) -> Self {
         self.headers.extend(HeaderValue::try_from(value.to_string()).map(|value| (name, value)));
         self

@@ -1,21 +1,24 @@
 //! [`Table`]: all routes of a gateway, by the addresses at which it listens.
 
 use crate::{
-    compose::Composition,
-    matching::{Entry, Hosts, pattern, patterns},
+    annotation::Resolved,
+    matching::{Entry, Hosts, Paths, pattern, patterns},
     policy::Policy,
-    resolved::{Resolved, Services},
-    rule::{Named, Rule},
+    rule::{Composition, Named, Rule},
+    services::Services,
 };
+use outrigger_calls::HttpEndpoint;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::{
     Origin,
     gateway::{GatewayResource, Listener, ListenerOptions, Route, Spec},
 };
-use outrigger_server::middleware::MiddlewareContext;
+use outrigger_server::{middleware::MiddlewareContext, problems::ListedProblem};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
     sync::Arc,
 };
 
@@ -25,7 +28,7 @@ pub struct Table {
     /// For each address, its listeners by the pattern of their host names.
     pub(crate) ports: BTreeMap<SocketAddr, BTreeMap<String, Arc<Site>>>,
     pub(crate) named: Named,
-    pub(crate) services: Services,
+    services: Services,
     /// What has no effect.
     pub notices: Vec<String>,
 }
@@ -40,8 +43,23 @@ pub(crate) struct Site {
     pub(crate) folded_guards: Hosts,
 }
 
-pub(crate) fn refused(origin: &Origin, why: impl Into<String>) -> Failure {
-    Failure::new("OUTR-0156", Exit::Usage, why).at(origin).shown(origin)
+/// Why a listener cannot share its port with another.
+#[derive(Debug, thiserror::Error)]
+enum PortConflict {
+    #[error("the port {port} has listeners for HTTP and for HTTPS")]
+    Schemes { port: u16 },
+    #[error(
+        "the listeners of port {port} differ in client certificates or the PROXY protocol: give them a port each"
+    )]
+    Clients { port: u16 },
+    #[error(
+        "the listeners {first} and {second} have the same port and host name; if they are of two Gateways, give each its own addresses or scopes"
+    )]
+    SameHost { first: String, second: String },
+}
+
+fn refused(origin: &Origin, why: impl Display) -> Failure {
+    Failure::new("OUTR-0156", Exit::Usage, why.to_string()).at(origin).shown(origin)
 }
 
 /// A listener as it is written.
@@ -53,7 +71,11 @@ struct Declared<'a> {
 }
 
 /// A route with its entries.
-type Compiled<'a> = (&'a GatewayResource, &'a Route, Vec<Arc<Entry>>);
+struct Compiled<'a> {
+    resource: &'a GatewayResource,
+    route: &'a Route,
+    entries: Vec<Arc<Entry>>,
+}
 
 fn is_secure(listener: &Listener, options: &ListenerOptions) -> bool {
     !listener.certificates.is_empty() || options.acme.is_some()
@@ -65,8 +87,8 @@ fn refuse_ways_around_certificates(
     routes: &[Compiled<'_>],
 ) -> Result<(), Failure> {
     let with_backends =
-        routes.iter().filter(|(_, route, _)| route.rules.iter().any(|it| !it.backends.is_empty()));
-    for (resource, route, _) in with_backends {
+        routes.iter().filter(|it| it.route.rules.iter().any(|rule| !rule.backends.is_empty()));
+    for Compiled { resource, route, .. } in with_backends {
         let is_implied = |declared: &&Declared<'_>| {
             let mut whole_gateways =
                 route.parents.iter().filter(|it| it.listener.is_none() && it.port.is_none());
@@ -78,7 +100,9 @@ fn refuse_ways_around_certificates(
             listeners.iter().filter(is_implied).partition(|it| {
                 it.options.client_validation.as_ref().is_some_and(|it| !it.is_optional)
             });
-        if let (Some(_), Some(open)) = (guarded.first(), open.first()) {
+        if !guarded.is_empty()
+            && let Some(open) = open.first()
+        {
             let what = format!(
                 "the listener {} would serve the route {} without client certificates",
                 open.listener.name, resource.head.name
@@ -107,36 +131,37 @@ impl Table {
         let mut names = BTreeSet::new();
         for (resource @ GatewayResource { head, kind, origin, .. }, spec) in specs() {
             let name = head.name.clone();
-            let failed = |why| refused(origin, why);
             if !names.insert((*kind, &head.name)) {
-                return Err(failed(format!("there are two of the kind {kind} called {name}")));
+                return Err(refused(
+                    origin,
+                    format!("there are two of the kind {kind} called {name}"),
+                ));
             }
             match spec {
                 Spec::Policy(spec) => {
-                    let policy = Policy::new(
-                        resource,
-                        spec,
-                        context,
-                        previous.and_then(|it| it.named.policies.get(&name)),
-                    )
-                    .map_err(failed)?;
+                    let old = previous.and_then(|it| it.named.policies.get(&name));
+                    let policy = Policy::new(resource, spec, context, old)
+                        .map_err(|why| refused(origin, why))?;
                     table.named.policies.insert(name, policy);
                 }
-                Spec::Composition(spec) => drop(
-                    table.named.compositions.insert(name, Composition::new(spec).map_err(failed)?),
-                ),
+                Spec::Composition(spec) => {
+                    let composition = Composition::new(spec).map_err(|why| refused(origin, why))?;
+                    table.named.compositions.insert(name, composition);
+                }
                 Spec::Gateway(_) | Spec::Route(_) => {}
             }
         }
+        // Rules need to know the policies, and whether a listener asks for client certificates.
         let listeners = table.listeners(resources, fallback)?;
-        let routes = specs().filter_map(|(resource, spec)| {
-            if let Spec::Route(route) = spec { Some((resource, route)) } else { None }
-        });
-        let routes = routes
-            .map(|(it, route)| Ok((it, route, table.entries(it, route, context, previous)?)))
-            .collect::<Result<Vec<_>, Failure>>()?;
+        let mut routes = Vec::new();
+        for (resource, spec) in specs() {
+            if let Spec::Route(route) = spec {
+                let entries = table.entries(resource, route, context, previous)?;
+                routes.push(Compiled { resource, route, entries });
+            }
+        }
         refuse_ways_around_certificates(&listeners, &routes)?;
-        let mut unused: BTreeSet<_> = routes.iter().map(|(it, ..)| &it.head.name).collect();
+        let mut unused: BTreeSet<_> = routes.iter().map(|it| &it.resource.head.name).collect();
         for Declared { gateway, listener, options } in listeners {
             let site = Arc::new(Site::new(
                 gateway.map(|it| &*it.head.name),
@@ -208,54 +233,67 @@ impl Table {
         context: &MiddlewareContext,
         previous: Option<&Self>,
     ) -> Result<Vec<Arc<Entry>>, Failure> {
-        let resolved = Arc::new(Resolved::of(resource)?);
+        let resolved = Resolved::of(resource).map_err(|why| refused(&resource.origin, why))?;
+        let resolved = Arc::new(resolved);
         self.services
             .add(&resolved, &context.outbound, previous.map(|it| &it.services))
-            .map_err(|why| refused(&resource.origin, why.to_string()))?;
+            .map_err(|why| refused(&resource.origin, why))?;
         let mut entries = Vec::new();
         for (at, spec) in route.rules.iter().enumerate() {
-            let failed = |why| refused(&spec.origin, why);
-            let rule = Arc::new(
-                Rule::new(
-                    (resource.head.name.clone(), at),
-                    route.is_grpc,
-                    spec,
-                    resource.rule_options(spec),
-                    &resolved,
-                    &self.named,
-                )
-                .map_err(failed)?,
-            );
+            let order = (resource.head.name.clone(), at);
+            let options = resource.rule_options(spec);
+            let rule = Rule::new(order, route.is_grpc, spec, options, &resolved, &self.named)
+                .map_err(|why| refused(&spec.origin, why))?;
+            let rule = Arc::new(rule);
             for one in &spec.matches {
-                entries.push(Arc::new(Entry::new(&rule, one.clone()).map_err(failed)?));
+                let entry =
+                    Entry::new(&rule, one.clone()).map_err(|why| refused(&spec.origin, why))?;
+                entries.push(Arc::new(entry));
             }
         }
         Ok(entries)
     }
 
-    fn listen(&mut self, site: &Arc<Site>) -> Result<(), String> {
+    fn listen(&mut self, site: &Arc<Site>) -> Result<(), PortConflict> {
         let Listener { name, addresses, port, hostname, .. } = &site.listener;
         let local = addresses.is_empty().then_some(Ipv4Addr::LOCALHOST.into());
         for address in addresses.iter().copied().chain(local) {
             let sites = self.ports.entry(SocketAddr::new(address, *port)).or_default();
             if sites.values().any(|it| it.is_secure() != site.is_secure()) {
-                return Err(format!("the port {port} has listeners for HTTP and for HTTPS"));
-            } else if sites.values().any(|it| {
-                it.options.client_validation != site.options.client_validation
-                    || it.options.has_proxy_protocol != site.options.has_proxy_protocol
-            }) {
-                return Err(format!(
-                    "the listeners of port {port} differ in client certificates or the PROXY protocol: give them a port each"
-                ));
-            } else if let Some(other) = sites.insert(pattern(hostname).to_owned(), Arc::clone(site))
-            {
-                return Err(format!(
-                    "the listeners {} and {name} have the same port and host name; if they are of two Gateways, give each its own addresses or scopes",
-                    other.listener.name
-                ));
+                return Err(PortConflict::Schemes { port: *port });
+            }
+            let has_other_clients = |other: &Arc<Site>| {
+                other.options.client_validation != site.options.client_validation
+                    || other.options.has_proxy_protocol != site.options.has_proxy_protocol
+            };
+            if sites.values().any(has_other_clients) {
+                return Err(PortConflict::Clients { port: *port });
+            }
+            if let Some(other) = sites.insert(pattern(hostname).to_owned(), Arc::clone(site)) {
+                return Err(PortConflict::SameHost {
+                    first: other.listener.name.clone(),
+                    second: name.clone(),
+                });
             }
         }
         Ok(())
+    }
+
+    /// The plain Services among its backends. Its app must have them as endpoints.
+    pub fn services(&self) -> impl Iterator<Item = &Arc<HttpEndpoint>> {
+        self.services.endpoints()
+    }
+
+    /// The files that were read for its policies: OpenAPI documents, `.proto` files, and all that these refer to.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        let files: BTreeSet<_> = self.named.policies.values().flat_map(|it| it.files()).collect();
+        files.into_iter().cloned().collect()
+    }
+
+    /// What its policies have noticed, as problems of `app`.
+    pub(crate) fn policy_problems(&self, app: &str) -> Vec<ListedProblem> {
+        self.named.policies.values().flat_map(|it| it.problems(app)).collect()
     }
 
     pub(crate) fn has_proxy_protocol(&self, address: &SocketAddr) -> bool {
@@ -289,7 +327,7 @@ impl Site {
         let covers = |wide: &str, narrow: &str| {
             wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
         };
-        for (resource, route, entries) in routes {
+        for Compiled { resource, route, entries } in routes {
             if !options.route_kinds.is_empty()
                 && !options.route_kinds.iter().any(|it| it == resource.kind)
             {
@@ -303,20 +341,22 @@ impl Site {
                             && it.port.is_none_or(|it| it == listener.port)
                     })
             });
+            if !is_attached {
+                continue;
+            }
             let names = route
                 .hostnames
                 .iter()
                 .map(|it| pattern(it))
                 .chain(route.hostnames.is_empty().then_some(""));
-            for name in names
-                .filter(|name| is_attached && (covers(name, own) || covers(own, name)))
-                .collect::<BTreeSet<_>>()
-            {
+            let served: BTreeSet<_> =
+                names.filter(|name| covers(name, own) || covers(own, name)).collect();
+            for name in served {
                 hosts.0.entry(name.to_owned()).or_default().all.extend(entries.iter().cloned());
                 unused.remove(&resource.head.name);
             }
         }
-        hosts.0.values_mut().for_each(crate::matching::Paths::index);
+        hosts.0.values_mut().for_each(Paths::index);
         Self { listener, options, folded_guards: hosts.folded_guards(), hosts }
     }
 }

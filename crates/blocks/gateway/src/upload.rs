@@ -18,17 +18,32 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The longest pause in a body, and how long it may take beyond what its bytes allow.
-const PATIENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that each byte allows: a kilobyte takes a second.
 const PER_BYTE: Duration = Duration::from_millis(1);
+/// The longest time for a body that is read as a whole, even if it keeps up.
+const READ_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The most bytes that are read of a body after its refusal.
 const DISCARDED_MAX: usize = 32 << 20;
 
 /// The most bodies that stream at once, to apps and to endpoints: half of the connections that one of them can have.
-const STREAMING_MAX: [usize; 2] = [2_048, 512];
+const STREAMING_TO_APPS_MAX: usize = 2_048;
+const STREAMING_TO_ENDPOINTS_MAX: usize = 512;
 
 /// The places of those bodies.
-struct Places([Arc<Semaphore>; 2]);
+struct Places {
+    to_apps: Arc<Semaphore>,
+    to_endpoints: Arc<Semaphore>,
+}
+
+impl Default for Places {
+    fn default() -> Self {
+        Self {
+            to_apps: Arc::new(Semaphore::new(STREAMING_TO_APPS_MAX)),
+            to_endpoints: Arc::new(Semaphore::new(STREAMING_TO_ENDPOINTS_MAX)),
+        }
+    }
+}
 
 /// Why the gateway has ended a body.
 pub(crate) type Ending = Arc<OnceLock<Refusal>>;
@@ -56,7 +71,10 @@ fn too_many() -> Refusal {
 
 /// Refuses a body that is known to be too large.
 pub(crate) fn check_length(body: &Body, bytes_max: usize) -> Result<(), Refusal> {
-    (body.size_hint().lower() <= bytes_max as u64).then_some(()).ok_or_else(too_large)
+    if body.size_hint().lower() > bytes_max as u64 {
+        return Err(too_large());
+    }
+    Ok(())
 }
 
 fn guard(
@@ -72,7 +90,7 @@ fn guard(
         body,
         world,
         bytes_left,
-        allowed: PATIENCE,
+        allowed: IDLE_TIMEOUT,
         waits_since: None,
         timer,
         ending: Arc::clone(&ending),
@@ -84,7 +102,7 @@ fn guard(
 /// Reads all of a body.
 pub(crate) async fn read(host: &Host, body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
     let (body, ending) = guard(host, body, bytes_max, None);
-    let deadline = Deadline::after(&*host.world, Duration::from_secs(3_600));
+    let deadline = Deadline::after(&*host.world, READ_TIMEOUT);
     Box::pin(read_body(host, body, deadline)).await.map_err(|fault| {
         match (ending.get(), fault.http()) {
             (Some(refusal), _) => refusal.clone(),
@@ -106,7 +124,7 @@ pub(crate) fn discard(world: &Arc<dyn World>, body: Body) {
     let own = Arc::clone(world);
     let reading = async move {
         let all = async { while let Some(Ok(_)) = body.frame().await {} };
-        within(&*own, Deadline::after(&*own, PATIENCE), all).await.unwrap_or_default();
+        within(&*own, Deadline::after(&*own, IDLE_TIMEOUT), all).await.unwrap_or_default();
     };
     drop(world.spawn("unwanted body", Box::pin(reading)));
 }
@@ -144,12 +162,11 @@ pub(crate) async fn pass(
             Ok(Content::Whole(read(host, body, bytes_max).await?))
         }
         _ => {
-            let Places(places) = host
-                .part()
-                .get_or_init(|| Places(STREAMING_MAX.map(|it| Arc::new(Semaphore::new(it)))));
+            let places = host.part().get_or_init(Places::default);
             let is_endpoint = host.components.load().endpoints.iter().any(|it| it == backend);
-            let place = Arc::clone(&places[usize::from(is_endpoint)]).try_acquire_owned();
-            let (body, ending) = guard(host, body, bytes_max, Some(place.map_err(|_| too_many())?));
+            let places = if is_endpoint { &places.to_endpoints } else { &places.to_apps };
+            let place = Arc::clone(places).try_acquire_owned().map_err(|_| too_many())?;
+            let (body, ending) = guard(host, body, bytes_max, Some(place));
             Ok(Content::Streamed(body, ending))
         }
     }
@@ -180,7 +197,7 @@ impl http_body::Body for Guarded {
                     this.waits_since.take().map_or(Duration::ZERO, |since| now.since(since));
                 this.allowed = (this.allowed.saturating_sub(waited)
                     + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX))
-                .min(PATIENCE);
+                .min(IDLE_TIMEOUT);
                 let Some(left) = this.bytes_left.checked_sub(bytes) else {
                     discard(&this.world, std::mem::take(&mut this.body));
                     return this.end(too_large());

@@ -142,7 +142,8 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
         format!("http://{url}")
     };
     let url: Uri = whole.parse().map_err(|_| usage(format!("{url:?} is no URL")))?;
-    let explained = table.explain(&method, &url, header_map(headers)?).map_err(usage)?;
+    let explained =
+        table.explain(&method, &url, header_map(headers)?).map_err(|why| usage(why.to_string()))?;
     if format != OutputFormat::Table {
         output::document(format, &explained);
         return Ok(ExitCode::SUCCESS);

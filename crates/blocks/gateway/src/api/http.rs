@@ -4,7 +4,10 @@ use super::{
     codes,
     messages::{ApiKey, ApiKeys, NewApiKey},
 };
-use crate::{keys::Keys, tables::StoredKey};
+use crate::{
+    keys::{KeyError, Keys},
+    tables::StoredKey,
+};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     clock::{lifetime, rfc3339},
@@ -37,6 +40,19 @@ routes! {
     }
 }
 
+impl From<KeyError> for Fault {
+    fn from(error: KeyError) -> Self {
+        let message = error.to_string();
+        match error {
+            KeyError::NoStore | KeyError::NoRandomness => Self::new(&codes::KEY_STORE, message),
+            KeyError::Store(failure) => Self::new(&codes::KEY_STORE, message).of_store(&failure),
+            KeyError::TooMany => malformed(&message),
+            KeyError::Exists { .. } => Self::new(&codes::KEY_EXISTS, message),
+            KeyError::NotFound { .. } => Self::new(&codes::KEY_NOT_FOUND, message),
+        }
+    }
+}
+
 fn shown(name: String, stored: StoredKey, key: Option<String>) -> ApiKey {
     let created_at = rfc3339(Wall(stored.created_ms));
     let expires_at = stored.expires_ms.map(|at| rfc3339(Wall(at)));
@@ -46,11 +62,12 @@ fn shown(name: String, stored: StoredKey, key: Option<String>) -> ApiKey {
 fn check(text: &str) -> Result<(), Fault> {
     let is_plain = (1..=128).contains(&text.len())
         && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.:@/".contains(&it));
-    is_plain.then_some(()).ok_or_else(|| {
-        malformed(&format!(
+    if !is_plain {
+        return Err(malformed(&format!(
             "{text:.130?} is no name, subject or role: use up to 128 letters, digits and -_.:@/"
-        ))
-    })
+        )));
+    }
+    Ok(())
 }
 
 async fn create(
@@ -81,7 +98,7 @@ async fn create(
 }
 
 async fn list(x: &Exchange<'_>, _: Request<'_, ListApiKeys>) -> Result<Json<ApiKeys>, Fault> {
-    let all = Keys::of(x.host)?.all().await.map_err(crate::keys::fault)?;
+    let all = Keys::of(x.host)?.all().await.map_err(KeyError::Store)?;
     Ok(Json(ApiKeys {
         keys: all.into_iter().map(|(name, stored)| shown(name, stored, None)).collect(),
     }))
@@ -90,12 +107,7 @@ async fn list(x: &Exchange<'_>, _: Request<'_, ListApiKeys>) -> Result<Json<ApiK
 async fn revoke(x: &Exchange<'_>, request: Request<'_, RevokeApiKey>) -> Result<Empty, Fault> {
     let [name] = request.path()?;
     check(&name)?;
-    if !Keys::of(x.host)?.revoke(&name, x.deadline).await? {
-        return Err(Fault::new(
-            &codes::KEY_NOT_FOUND,
-            format!("there is no API key called {name}"),
-        ));
-    }
+    Keys::of(x.host)?.revoke(&name, x.deadline).await?;
     tracing::info!(%name, "an operator revoked an API key");
     Ok(Empty)
 }

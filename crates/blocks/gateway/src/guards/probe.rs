@@ -1,8 +1,9 @@
 //! [`Probe`]: a request that is made up to see whether it gets past a guard.
 
-use super::{Whereabouts, Written, backends, is_part_of_its_prefix};
+use super::written::{Written, backends, is_part_of_its_prefix};
 use crate::{
-    matching::{Asked, Entry, canonical, pattern},
+    matching::{Asked, Entry, pattern},
+    path::canonical,
     table::Site,
 };
 use http::{HeaderMap, Method};
@@ -14,6 +15,18 @@ use std::collections::BTreeSet;
 const ANY_PATH: &str = "/any-path";
 /// The methods that are tried even if no open rule names them.
 const USUAL_METHODS: [&str; 2] = ["GET", "POST"];
+
+/// Where a guard is in force, as seen from a request that has missed it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Whereabouts {
+    /// At the same listener and host.
+    Here,
+    /// Nowhere, or at a host that looks like a slip.
+    Astray,
+    /// At another listener or host, such as the public one beside an internal one.
+    OtherFront,
+    OtherGateway,
+}
 
 pub(super) struct Probe<'a> {
     pub(super) guarded: Written<'a>,

@@ -1,12 +1,11 @@
 //! External authorisation: a service such as oauth2-proxy sees the head of each request, and lets it pass with a 2xx.
 
-use super::{Outage, Visitor};
+use super::{error::PolicyError, outage::Outage, visitor::Visitor};
 use crate::{
     api::codes,
     client::{self, is_spelling_of},
-    filters::header_value,
+    headers::{HeaderError, header_name, header_value},
     identity::Identity,
-    matching::header_name,
     refusal::Refusal,
 };
 use http::{
@@ -39,15 +38,15 @@ fn target(head: &Parts) -> &str {
 }
 
 impl ExternalAuth {
-    pub(super) fn new(spec: &spec::ExternalAuth) -> Result<Self, String> {
+    pub(super) fn new(spec: &spec::ExternalAuth) -> Result<Self, PolicyError> {
         let names = spec.response_headers.iter().chain([&spec.subject_header]);
         let passed = names.map(|it| header_name(it)).collect::<Result<Vec<_>, _>>()?;
         if let Some(name) = passed.iter().find(|it| client::is_of_runtimes(it)) {
-            return Err(format!("only the runtime can set {name}"));
+            return Err(HeaderError::OfRuntime(name.clone()).into());
         }
         spec.sign_in.as_deref().map(header_value).transpose()?;
         Ok(Self {
-            url: ServiceUrl::parse(&spec.url).map_err(|it| it.to_string())?,
+            url: ServiceUrl::parse(&spec.url).map_err(PolicyError::Url)?,
             subject: header_name(&spec.subject_header)?,
             passed,
             sign_in: spec.sign_in.clone(),

@@ -1,15 +1,26 @@
 //! [`Policy`]: who may use a rule, how often, and with which requests. Tokens and conditions are checked by the middleware's code.
 
+mod error;
 mod external_auth;
+mod outage;
 mod rate_limit;
+mod visitor;
+
+pub(crate) use visitor::Visitor;
 
 use crate::{
-    Network, api::codes, client::Sender, identity::Identity, keys::Keys, matching::header_name,
-    refusal::Refusal, resolved::is_resolved, table::Table, upload,
+    annotation::is_resolved,
+    api::codes,
+    client::{BadNetwork, Network},
+    headers::header_name,
+    identity::Identity,
+    keys::{KeyCheck, Keys},
+    refusal::Refusal,
+    upload,
 };
-use arc_swap::ArcSwapOption;
+use error::PolicyError;
 use external_auth::ExternalAuth;
-use http::{HeaderName, HeaderValue, StatusCode, header, request::Parts};
+use http::{HeaderName, StatusCode, header, request::Parts};
 use outrigger_calls::{Body, CanonicalPath, body};
 use outrigger_contracts::{Contract, Violation};
 use outrigger_resources::gateway::{GatewayResource, Jwt, PolicyOptions, RoutePolicy};
@@ -21,7 +32,7 @@ use outrigger_server::{
 };
 use outrigger_transcoding::Transcoder;
 use rate_limit::Limiter;
-use std::{collections::BTreeSet, fmt::Display, ops::ControlFlow, path::PathBuf, sync::Arc};
+use std::{ops::ControlFlow, path::PathBuf, sync::Arc};
 
 #[derive(Debug)]
 pub(crate) struct Policy {
@@ -42,45 +53,7 @@ pub(crate) struct Policy {
     pub(crate) transcoder: Option<Arc<Transcoder>>,
 }
 
-/// The client of a request, as the policies of its rule get to know it.
-pub(crate) struct Visitor {
-    pub(crate) sender: Sender,
-    /// Who it is by the rule's login, and by its certificate.
-    pub(crate) login: Option<Arc<Identity>>,
-    pub(crate) certified: Option<Arc<Identity>>,
-    /// The cookies that its response sets.
-    pub(crate) cookies: Vec<HeaderValue>,
-}
-
-impl Visitor {
-    pub(crate) fn identity(&self) -> Option<&Identity> {
-        self.login.as_deref().or(self.certified.as_deref())
-    }
-}
-
-/// Why a service that a policy asks has failed the last time, if it has.
-#[derive(Debug, Default)]
-struct Outage(ArcSwapOption<String>);
-
-impl Outage {
-    fn note<T>(&self, policy: &str, result: &Result<T, impl Display>) {
-        let was_down = self.0.load().is_some();
-        match result {
-            Err(error) if !was_down => {
-                tracing::warn!(policy, %error, "a service that a RoutePolicy needs has failed");
-                self.0.store(Some(Arc::new(error.to_string())));
-            }
-            Ok(_) if was_down => self.0.store(None),
-            _ => {}
-        }
-    }
-
-    fn cause(&self) -> Option<String> {
-        self.0.load().as_deref().cloned()
-    }
-}
-
-fn networks(ranges: &[String]) -> Result<Vec<Network>, String> {
+fn networks(ranges: &[String]) -> Result<Vec<Network>, BadNetwork> {
     ranges.iter().map(|it| it.parse()).collect()
 }
 
@@ -88,7 +61,7 @@ fn handler(
     kind: &str,
     settings: &[(&str, &str)],
     context: &MiddlewareContext,
-) -> Result<Option<Arc<Pipeline>>, String> {
+) -> Result<Option<Arc<Pipeline>>, PolicyError> {
     let settings =
         settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let spec = middleware::Spec {
@@ -96,7 +69,7 @@ fn handler(
         type_name: format!("middleware.http.{kind}"),
         settings,
     };
-    middleware::pipeline(vec![spec], context).map_err(|(_, why)| why)
+    middleware::pipeline(vec![spec], context).map_err(|(_, why)| PolicyError::Middleware(why))
 }
 
 /// The values of `WWW-Authenticate`, which every 401 needs (RFC 9110, 15.5.2).
@@ -116,50 +89,6 @@ fn broken(Violation { status, place, message, allowed }: Violation) -> Refusal {
     if allowed.is_empty() { refusal } else { refusal.header(header::ALLOW, allowed.join(", ")) }
 }
 
-impl Table {
-    /// The files that were read for its policies: OpenAPI documents, `.proto` files, and all that these refer to.
-    #[must_use]
-    pub fn files(&self) -> Vec<PathBuf> {
-        let mut files = BTreeSet::<&PathBuf>::new();
-        for policy in self.named.policies.values() {
-            files.extend(policy.contract.iter().flat_map(|it| it.files()));
-            files.extend(policy.transcoder.iter().flat_map(|it| it.files()));
-        }
-        files.into_iter().cloned().collect()
-    }
-
-    /// What its policies have noticed, as problems of `app`.
-    pub(crate) fn policy_problems(&self, app: &str) -> Vec<ListedProblem> {
-        let mut problems = Vec::new();
-        for (name, policy) in &self.named.policies {
-            if let Some(jwt) = &policy.jwt {
-                problems.extend(jwt.problems(app, &format!("the RoutePolicy {name}")));
-            }
-            if let Some(cause) = policy.external_auth.as_ref().and_then(|it| it.outage.cause()) {
-                let what = format!(
-                    "the RoutePolicy {name} cannot check logins, so its routes respond with 503"
-                );
-                problems.push(
-                    ListedProblem::new(Severity::Error, "external-auth-down", app, what)
-                        .cause(cause)
-                        .next("start that service, or correct externalAuth.url"),
-                );
-            }
-            if let Some(cause) = policy.limiter.as_ref().and_then(|it| it.outage.cause()) {
-                let what = format!(
-                    "each process counts the rate limit of the RoutePolicy {name} by itself"
-                );
-                problems.push(
-                    ListedProblem::new(Severity::Warning, "rate-limit-not-shared", app, what)
-                        .cause(cause)
-                        .next("see why the store is slow or unreachable"),
-                );
-            }
-        }
-        problems
-    }
-}
-
 impl Policy {
     /// The parts that `old` has unchanged are taken over, with their counts and keys.
     pub(crate) fn new(
@@ -167,7 +96,7 @@ impl Policy {
         spec: &RoutePolicy,
         context: &MiddlewareContext,
         old: Option<&Arc<Self>>,
-    ) -> Result<Arc<Self>, String> {
+    ) -> Result<Arc<Self>, PolicyError> {
         let name = &document.head.name;
         let options = document.policy_options();
         let has_same_tokens = |old: &&Arc<Self>| {
@@ -203,7 +132,7 @@ impl Policy {
         let contract = spec
             .openapi
             .as_ref()
-            .map(|(file, _)| load_contract(&file.path).map(Arc::new))
+            .map(|(file, _)| load_contract(&file.path).map(Arc::new).map_err(PolicyError::Contract))
             .transpose()?;
         Ok(Arc::new(Self {
             key_header: spec.api_key.as_deref().map(header_name).transpose()?,
@@ -216,7 +145,7 @@ impl Policy {
             transcoder: spec
                 .proto
                 .as_ref()
-                .map(|file| load_proto(&file.path).map(Arc::new))
+                .map(|file| load_proto(&file.path).map(Arc::new).map_err(PolicyError::Proto))
                 .transpose()?,
             name: name.clone(),
             is_restricted: document.restricts(),
@@ -230,6 +159,41 @@ impl Policy {
             limiter,
             contract,
         }))
+    }
+
+    /// The files that were read for it.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let of_contract = self.contract.iter().flat_map(|it| it.files());
+        of_contract.chain(self.transcoder.iter().flat_map(|it| it.files()))
+    }
+
+    /// What it has noticed, as problems of `app`.
+    pub(crate) fn problems(&self, app: &str) -> Vec<ListedProblem> {
+        let name = &self.name;
+        let mut problems = Vec::new();
+        if let Some(jwt) = &self.jwt {
+            problems.extend(jwt.problems(app, &format!("the RoutePolicy {name}")));
+        }
+        if let Some(cause) = self.external_auth.as_ref().and_then(|it| it.outage.cause()) {
+            let what = format!(
+                "the RoutePolicy {name} cannot check logins, so its routes respond with 503"
+            );
+            problems.push(
+                ListedProblem::new(Severity::Error, "external-auth-down", app, what)
+                    .cause(cause)
+                    .next("start that service, or correct externalAuth.url"),
+            );
+        }
+        if let Some(cause) = self.limiter.as_ref().and_then(|it| it.outage.cause()) {
+            let what =
+                format!("each process counts the rate limit of the RoutePolicy {name} by itself");
+            problems.push(
+                ListedProblem::new(Severity::Warning, "rate-limit-not-shared", app, what)
+                    .cause(cause)
+                    .next("see why the store is slow or unreachable"),
+            );
+        }
+        problems
     }
 
     /// Whether its external authorisation replaces a client's header of this name.
@@ -298,17 +262,20 @@ impl Policy {
             .and_then(|name| Some((name, head.headers.get(name)?.as_bytes())));
         if let Some((name, given)) = given {
             let key = given.rsplit(|it| *it == b' ').next().unwrap_or_default();
-            let found = Keys::of(host).ok().and_then(|it| it.check(key));
+            let found = Keys::of(host).map_or(KeyCheck::Unknown, |keys| keys.check(key));
             // A token in the same header is passed on.
-            if name != header::AUTHORIZATION || matches!(found, Some(Some(_))) {
+            if name != header::AUTHORIZATION || matches!(found, KeyCheck::Valid(_)) {
                 head.headers.remove(name);
             }
             match found {
-                Some(Some(identity)) => return Ok(Some(identity)),
+                KeyCheck::Valid(identity) => return Ok(Some(identity)),
+                // The request may have a token instead.
                 _ if self.options.token_cookie.is_some()
                     || self.jwt.is_some() && head.headers.contains_key(header::AUTHORIZATION) => {}
-                Some(None) => return Err(unauthorized(WANTS_KEY, "the API key is not valid")),
-                None => {
+                KeyCheck::Invalid => {
+                    return Err(unauthorized(WANTS_KEY, "the API key is not valid"));
+                }
+                KeyCheck::Unknown => {
                     return Err(Refusal::new(
                         &codes::UNAVAILABLE,
                         "API keys cannot be checked yet",
@@ -345,7 +312,8 @@ impl Policy {
     pub(crate) async fn check_contract(
         &self,
         host: &Host,
-        (head, path): (&Parts, &CanonicalPath),
+        head: &Parts,
+        path: &CanonicalPath,
         mut content: Body,
         bytes_max: usize,
     ) -> Result<(Body, Option<Refusal>), Refusal> {

@@ -4,7 +4,7 @@
 //! One transaction decides all requests that are waiting, so its cost does not grow with their rate. The shares of
 //! `coordination` do not fit here: they lease out one rate, and a gateway has a small one for each of many clients.
 
-use super::Outage;
+use super::outage::Outage;
 use crate::{
     api::codes,
     client::Sender,
@@ -33,9 +33,10 @@ const COUNTED_MAX: usize = 100_000;
 /// How many requests may wait for the store, and how many one transaction decides.
 const WAITING_MAX: usize = 8_192;
 const BATCH_MAX: usize = 512;
-/// After this time the process's own count decides alone, and does so without asking for the pause.
+/// After this time the process's own count decides alone.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_secs(3);
+/// For how long the store is not asked after it has failed.
+const COOLDOWN: Duration = Duration::from_secs(3);
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
 #[derive(Debug)]
@@ -152,7 +153,7 @@ impl Ledger {
             };
             outage.note(&self.policy, &decided);
             if decided.is_err() {
-                paused_until = world.mono().plus(PAUSE);
+                paused_until = world.mono().plus(COOLDOWN);
             }
             for (waiting, refusal) in batch.drain(..).zip(decided.unwrap_or_default()) {
                 if let Some(retry_after) = refusal {

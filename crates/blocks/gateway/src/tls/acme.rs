@@ -7,9 +7,9 @@ mod backoff;
 mod client;
 
 use super::{
-    Tls, TlsError,
     certificate::{Certificate, Issued, Source},
-    read_file,
+    files::TlsError,
+    issuer::Issuer,
 };
 use crate::tables::{ACCOUNTS, ISSUANCES, Issuance, Store, StoredAccount};
 use arc_swap::ArcSwap;
@@ -22,11 +22,9 @@ use instant_acme::{
 use outrigger_calls::{BadTls, ClientTls};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Table, TransactError, Tx};
-use outrigger_resources::gateway::Acme;
 use outrigger_server::{Host, clock::rfc3339};
 use outrigger_work::until_done;
 use std::{
-    path::Path,
     sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
@@ -48,14 +46,6 @@ type RowKey = (String, String, String);
 #[derive(Default)]
 struct Registration(Mutex<()>);
 
-/// Where the certificate of one host name comes from.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Issuer {
-    hostname: String,
-    settings: Acme,
-    trusted_root: Option<Vec<u8>>,
-}
-
 #[derive(Debug, thiserror::Error)]
 enum OrderError {
     #[error(transparent)]
@@ -74,74 +64,50 @@ enum OrderError {
     Challenge(String),
     #[error("the order has taken too long")]
     Timeout,
+    #[error("the gateway has no store")]
+    NoStore,
 }
 
-impl Issuer {
-    pub(super) fn new(hostname: &str, settings: &Acme, tls_dir: &Path) -> Result<Self, TlsError> {
-        let trusted_root =
-            settings.trusted_root.as_ref().map(|name| read_file(tls_dir.join(name).join("ca.crt")));
-        Ok(Self {
-            hostname: hostname.to_owned(),
-            settings: settings.clone(),
-            trusted_root: trusted_root.transpose()?,
-        })
+/// Starts the task that renews `certificate`, if it comes by ACME and has none. The task ends with its certificate.
+pub(super) fn keep_renewed(
+    host: &Arc<Host>,
+    certificate: &Arc<Certificate>,
+    stop: &CancellationToken,
+) {
+    let is_by_acme = matches!(certificate.source, Source::Acme(_));
+    if !is_by_acme || certificate.is_renewed.swap(true, Ordering::Relaxed) {
+        return;
     }
-
-    /// The name under which its account is stored.
-    fn account(&self) -> &str {
-        self.settings.email.as_deref().unwrap_or_default()
-    }
+    let renewing = Box::pin(renew(Arc::clone(host), Arc::downgrade(certificate)));
+    let renewing = stop.clone().run_until_cancelled_owned(renewing);
+    drop(host.world.spawn("acme", Box::pin(async { renewing.await.unwrap_or_default() })));
 }
 
-impl Tls {
-    /// Starts a task for each certificate by ACME that has none. It ends with its certificate.
-    pub(crate) fn keep_renewed(&self, host: &Arc<Host>, stop: &CancellationToken) {
-        for certificate in
-            self.certificates.iter().filter(|it| matches!(it.source, Source::Acme(_)))
-        {
-            if !certificate.is_renewed.swap(true, Ordering::Relaxed) {
-                let renewing = stop.clone().run_until_cancelled_owned(Box::pin(renew(
-                    Arc::clone(host),
-                    Arc::downgrade(certificate),
-                )));
-                drop(
-                    host.world
-                        .spawn("acme", Box::pin(async { renewing.await.unwrap_or_default() })),
-                );
-            }
+/// The response to a challenge for `hostname`, if it is of an order for one of `certificates`.
+pub(super) async fn answer_challenge(
+    host: &Host,
+    certificates: &[Arc<Certificate>],
+    hostname: &str,
+    token: &str,
+) -> Option<String> {
+    let renewals = certificates.iter().filter_map(|it| Renewal::of(host, it));
+    for renewal in renewals.filter(|it| it.issuer.hostname == hostname) {
+        let response = renewal.read(&ISSUANCES, hostname).await.ok()?.key_authorization;
+        if response.split_once('.').is_some_and(|(own, _)| own == token) {
+            return Some(response);
         }
     }
-
-    /// The response to a challenge for `hostname`, if it is one of this gateway's orders.
-    pub(crate) async fn answer_challenge(
-        &self,
-        host: &Host,
-        hostname: &str,
-        token: &str,
-    ) -> Option<String> {
-        for renewal in self
-            .certificates
-            .iter()
-            .filter_map(|it| Renewal::of(host, it))
-            .filter(|it| it.issuer.hostname == hostname)
-        {
-            let response = renewal.read(&ISSUANCES, hostname).await.ok()?.key_authorization;
-            if response.split_once('.').is_some_and(|(own, _)| own == token) {
-                return Some(response);
-            }
-        }
-        None
-    }
+    None
 }
 
 async fn renew(host: Arc<Host>, certificate: Weak<Certificate>) {
     while let Some(certificate) = certificate.upgrade() {
         let looked = match Renewal::of(&host, &certificate) {
-            Some(renewal) => renewal.look(&certificate).await.map_err(|it| it.to_string()),
-            None => Err("the gateway has no store".to_owned()),
+            Some(renewal) => renewal.look(&certificate).await,
+            None => Err(OrderError::NoStore),
         };
         let pause = looked.unwrap_or_else(|cause| {
-            certificate.failure.store(Some(Arc::new(cause)));
+            certificate.failure.store(Some(Arc::new(cause.to_string())));
             LOOK_MIN
         });
         host.world.sleep(pause.clamp(LOOK_MIN, LOOK_MAX)).await;

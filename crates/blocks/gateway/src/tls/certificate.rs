@@ -1,6 +1,9 @@
 //! [`Certificate`]: what a listener presents, and what is wrong with it.
 
-use super::{TlsError, acme::Issuer, read_file};
+use super::{
+    files::{TlsError, read_file},
+    issuer::Issuer,
+};
 use arc_swap::ArcSwapOption;
 use outrigger_kernel::Wall;
 use outrigger_server::{

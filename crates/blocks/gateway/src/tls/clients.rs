@@ -1,6 +1,6 @@
 //! Client certificates: who may issue them, and who a client with one is.
 
-use super::{TlsError, read_file};
+use super::files::{TlsError, read_file};
 use crate::identity::Identity;
 use aws_lc_rs::digest::{SHA256, digest};
 use outrigger_resources::gateway::ClientValidation;

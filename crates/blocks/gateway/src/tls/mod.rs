@@ -1,27 +1,32 @@
 //! The TLS of a port. Certificates are chosen by the name that a client asks for, and files are read again when they change.
 
-pub(crate) mod acme;
+mod acme;
 mod certificate;
 mod clients;
+mod files;
+mod issuer;
 
+pub(crate) use acme::CHALLENGE_PATH;
 pub(crate) use clients::holder;
 
-use crate::table::{Site, Table};
+use crate::{
+    matching::patterns,
+    table::{Site, Table},
+};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use certificate::{Certificate, Issued, Source};
 use clients::Authorities;
-use outrigger_command::failure::{Exit, Failure};
+use files::TlsError;
+use issuer::Issuer;
+use outrigger_command::failure::Failure;
 use outrigger_kernel::{Wall, World};
 use outrigger_resources::{gateway::ClientValidation, json::without_bom};
-use outrigger_server::problems::ListedProblem;
+use outrigger_server::{Host, problems::ListedProblem};
 use rustls::{
     ServerConfig,
     crypto::aws_lc_rs::default_provider,
-    pki_types::{CertificateDer, ServerName, UnixTime, pem},
-    server::{
-        ClientHello, ParsedCertificate, ResolvesServerCert, VerifierBuilderError,
-        danger::ClientCertVerifier,
-    },
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::{ClientHello, ParsedCertificate, ResolvesServerCert, danger::ClientCertVerifier},
     sign::CertifiedKey,
 };
 use std::{
@@ -30,38 +35,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
-
-#[derive(Debug, thiserror::Error)]
-enum TlsError {
-    #[error("{}: {error}", path.display())]
-    File { path: PathBuf, error: std::io::Error },
-    #[error("a file is not in PEM format, or its key is encrypted: {0}")]
-    Pem(#[from] pem::Error),
-    #[error("a file has no valid X.509 certificate")]
-    NoCertificate,
-    #[error(
-        "revocation lists are not supported: remove ca.crl, and keep clients out with allow in a RoutePolicy"
-    )]
-    RevocationList,
-    #[error(transparent)]
-    Key(#[from] rustls::Error),
-    #[error(transparent)]
-    Verifier(#[from] VerifierBuilderError),
-}
-
-impl TlsError {
-    fn of(self, what: &str) -> Failure {
-        Failure::new("OUTR-0156", Exit::Usage, format!("{what} cannot be used"))
-            .why(self)
-            .help("correct its files, or name the folder that has them with --tls-dir")
-    }
-}
-
-fn read_file(path: PathBuf) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(&path)
-        .map(|it| without_bom(&it).to_vec())
-        .map_err(|error| TlsError::File { path, error })
-}
+use tokio_util::sync::CancellationToken;
 
 /// Whether a listener can use these as `tls.crt` and `tls.key`. No reason is given, since it could quote the key.
 #[must_use]
@@ -142,7 +116,7 @@ impl Tls {
             listener.certificates.iter().map(|name| (name, Source::Folder(self.folder.join(name)))),
         );
         if let Some(settings) = &site.options.acme {
-            let issuer = acme::Issuer::new(&listener.hostname, settings, &self.folder);
+            let issuer = Issuer::new(&listener.hostname, settings, &self.folder);
             sources.push((
                 &listener.hostname,
                 Source::Acme(
@@ -191,6 +165,23 @@ impl Tls {
                     && port.current.load().verifies(own, intermediates, world.host_wall())
             }
         }
+    }
+
+    /// Starts a task for each certificate by ACME that has none.
+    pub(crate) fn keep_renewed(&self, host: &Arc<Host>, stop: &CancellationToken) {
+        for certificate in &self.certificates {
+            acme::keep_renewed(host, certificate, stop);
+        }
+    }
+
+    /// The response to a challenge for `hostname`, if it is one of this gateway's orders.
+    pub(crate) async fn answer_challenge(
+        &self,
+        host: &Host,
+        hostname: &str,
+        token: &str,
+    ) -> Option<String> {
+        acme::answer_challenge(host, &self.certificates, hostname, token).await
     }
 
     pub(crate) fn reload(&self, now: Wall) {
@@ -274,7 +265,7 @@ struct Resolver(BTreeMap<String, Vec<Arc<Certificate>>>);
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
-        let all = crate::matching::patterns(name)
+        let all = patterns(name)
             .find_map(|it| self.0.get(it))?
             .iter()
             .filter_map(|it| Some(Arc::clone(&it.current.load_full()?.key)));

@@ -1,11 +1,24 @@
 //! [`Rule`]: what happens to the requests that match, with all names resolved and all values checked.
 
+mod backend;
+mod composition;
+mod cors;
+pub(crate) mod filters;
+mod session;
+
+pub(crate) use backend::Backend;
+pub(crate) use composition::Composition;
+pub(crate) use session::Visit;
+
 use crate::{
-    claims::HeadLimit, compose::Composition, cors::Cors, filters::HeaderChanges,
-    matching::canonical, policy::Policy, resolved::Resolved, session::Session,
+    annotation::Resolved, claims::HeadLimit, headers::HeaderError, path::canonical, policy::Policy,
 };
+use cors::Cors;
+use filters::HeaderChanges;
+use outrigger_calls::BadPath;
 use outrigger_resources::{gateway as spec, spellings::nearest};
 use outrigger_transcoding::Transcoder;
+use session::Session;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Debug)]
@@ -28,18 +41,6 @@ pub(crate) struct Rule {
     pub(crate) resolved: Arc<Resolved>,
 }
 
-#[derive(Debug)]
-pub(crate) struct Backend {
-    pub(crate) name: String,
-    pub(crate) weight: u64,
-    pub(crate) head_limit: HeadLimit,
-    pub(crate) composition: Option<Arc<Composition>>,
-    /// A hash of the changes to the headers of its requests, if there are any.
-    pub(crate) variant: Option<u64>,
-    pub(crate) request: HeaderChanges,
-    pub(crate) response: HeaderChanges,
-}
-
 /// What rules refer to by name.
 #[derive(Debug, Default)]
 pub(crate) struct Named {
@@ -49,15 +50,40 @@ pub(crate) struct Named {
     pub(crate) has_client_certificates: bool,
 }
 
-fn find<T>(all: &BTreeMap<String, Arc<T>>, kind: &str, name: &str) -> Result<Arc<T>, String> {
+/// Why a rule cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RuleError {
+    #[error("there is no {kind} called {name}")]
+    Unknown { kind: &'static str, name: String },
+    #[error("there is no {kind} called {name}; did you mean {near}?")]
+    Misspelt { kind: &'static str, name: String, near: String },
+    #[error(
+        "the rateLimit of {policy} can be by subject only with jwt, apiKey or externalAuth, in that policy or an earlier one"
+    )]
+    SubjectWithoutLogin { policy: String },
+    #[error("only one policy of a rule can have grpcJson")]
+    SecondTranscoder,
+    #[error("{policy} cannot have jwt or apiKey, since an earlier policy of the rule has a login")]
+    SecondLogin { policy: String },
+    #[error("{path} cannot replace a path: {error}")]
+    Replacement { path: String, error: BadPath },
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+}
+
+fn find<T>(
+    all: &BTreeMap<String, Arc<T>>,
+    kind: &'static str,
+    name: &str,
+) -> Result<Arc<T>, RuleError> {
     all.get(name).cloned().ok_or_else(|| match nearest(name, all.keys().map(String::as_str)) {
-        Some(near) => format!("there is no {kind} called {name}; did you mean {near}?"),
-        None => format!("there is no {kind} called {name}"),
+        Some(near) => RuleError::Misspelt { kind, name: name.to_owned(), near: near.to_owned() },
+        None => RuleError::Unknown { kind, name: name.to_owned() },
     })
 }
 
 impl Named {
-    fn policies_of_rule(&self, names: &[String]) -> Result<Vec<Arc<Policy>>, String> {
+    fn policies_of_rule(&self, names: &[String]) -> Result<Vec<Arc<Policy>>, RuleError> {
         let policies = names
             .iter()
             .map(|it| find(&self.policies, "RoutePolicy", it))
@@ -67,23 +93,17 @@ impl Named {
         if let Some(policy) =
             before_login.find(|it| it.spec.rate_limit.is_some_and(|it| it.is_by_subject))
         {
-            return Err(format!(
-                "the rateLimit of {} can be by subject only with jwt, apiKey or externalAuth, in that policy or an earlier one",
-                policy.name
-            ));
+            return Err(RuleError::SubjectWithoutLogin { policy: policy.name.clone() });
         }
         if policies.iter().filter(|it| it.transcoder.is_some()).count() > 1 {
-            return Err("only one policy of a rule can have grpcJson".to_owned());
+            return Err(RuleError::SecondTranscoder);
         }
         // Idempotency keys, caches and limits go by one identity, so only the first login names the client.
         let mut later_logins = policies.iter().filter(|it| it.has_login()).skip(1);
         if let Some(policy) =
             later_logins.find(|it| it.spec.jwt.is_some() || it.spec.api_key.is_some())
         {
-            return Err(format!(
-                "{} cannot have jwt or apiKey, since an earlier policy of the rule has a login",
-                policy.name
-            ));
+            return Err(RuleError::SecondLogin { policy: policy.name.clone() });
         }
         Ok(policies)
     }
@@ -97,11 +117,11 @@ impl Rule {
         options: spec::RuleOptions,
         resolved: &Arc<Resolved>,
         named: &Named,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RuleError> {
         let filters = &spec.filters;
         for path in filters.redirect.iter().flat_map(|it| &it.path).chain(&filters.path) {
             canonical(&path.text)
-                .map_err(|why| format!("{} cannot replace a path: {why}", path.text))?;
+                .map_err(|error| RuleError::Replacement { path: path.text.clone(), error })?;
         }
         let backend = |it: &spec::Backend| {
             let changes = [&filters.request, &it.filters.request];
@@ -120,25 +140,22 @@ impl Rule {
                 response: HeaderChanges::new(&it.filters.response)?,
             })
         };
+        let (route, _) = &order;
+        let name = match &spec.name {
+            Some(own) => format!("{route}/{own}"),
+            None => route.clone(),
+        };
         Ok(Self {
-            name: spec
-                .name
-                .as_ref()
-                .map_or(order.0.clone(), |own| format!("{}/{own}", order.0))
-                .into(),
+            name: name.into(),
             is_grpc,
             request: HeaderChanges::new(&filters.request)?,
             response: HeaderChanges::new(&filters.response)?,
             cors: filters.cors.as_ref().map(Cors::new).transpose()?,
             policies: named.policies_of_rule(&options.policies)?,
             mirrors: options.mirrors,
-            session: spec
-                .session
-                .as_ref()
-                .map(|it| Session::new(it, &order.0, spec))
-                .transpose()?,
+            session: spec.session.as_ref().map(|it| Session::new(it, route, spec)).transpose()?,
             order,
-            backends: spec.backends.iter().map(backend).collect::<Result<_, String>>()?,
+            backends: spec.backends.iter().map(backend).collect::<Result<_, RuleError>>()?,
             spec: spec.clone(),
             resolved: Arc::clone(resolved),
         })
@@ -170,9 +187,6 @@ impl Rule {
 
     /// A backend, by the weights.
     pub(crate) fn backend(&self, drawn: u64) -> Option<&Backend> {
-        let mut left = drawn.checked_rem(self.backends.iter().map(|it| it.weight).sum())?;
-        self.backends
-            .iter()
-            .find(|it| left.checked_sub(it.weight).map(|rest| left = rest).is_none())
+        backend::by_weight(&self.backends, drawn)
     }
 }

@@ -1,10 +1,8 @@
 //! Sticky sessions. The client keeps `RANDOM.TIME`, and `~RULE.BACKEND.INSTANCE` for each rule that it has used; nothing is stored.
 //! The first part is hashed to choose the version, and to choose backend and instance when those that are named cannot be had.
 
-use crate::{
-    matching::header_name,
-    rule::{Backend, Rule},
-};
+use super::backend::{self, Backend};
+use crate::headers::{HeaderError, header_name};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use outrigger_calls::marks;
 use outrigger_kernel::{Wall, World};
@@ -14,6 +12,8 @@ use outrigger_server::http::Reply;
 
 /// The most rules that a session remembers. Beyond that it forgets the earliest.
 const PINS_MAX: usize = 16;
+/// A longer value from a client counts as no session.
+const VALUE_BYTES_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -45,7 +45,7 @@ impl Session {
         spec: &spec::Session,
         route: &str,
         rule: &spec::Rule,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, HeaderError> {
         let matches = || format!("{:?}", rule.matches);
         let rule = format!("{route} {}", rule.name.clone().unwrap_or_else(matches));
         // The names of cookies are made of the same characters.
@@ -65,7 +65,8 @@ impl Session {
         } else {
             outrigger_server::middleware::cookie_values(request, name).next()
         };
-        let mut parts = given.filter(|it| it.len() <= 1_024).unwrap_or_default().split('~');
+        let mut parts =
+            given.filter(|it| it.len() <= VALUE_BYTES_MAX).unwrap_or_default().split('~');
         let id = parts.next().unwrap_or_default();
         let is_current =
             |lifetime| issued_at(id).is_some_and(|at| world.wall().since(at) < lifetime);
@@ -105,15 +106,15 @@ impl Visit<'_> {
     /// The backend of the request, which gets the header that chooses the instance.
     pub(crate) fn backend<'a>(
         &mut self,
-        rule: &'a Rule,
+        backends: &'a [Backend],
         headers: &mut HeaderMap,
     ) -> Option<&'a Backend> {
         let hash = |it: &Backend| sticky_key(it.name.as_bytes());
-        let drawn = rule.backend(sticky_key(self.id.as_bytes()));
+        let drawn = backend::by_weight(backends, sticky_key(self.id.as_bytes()));
         let own = || self.pins.iter().filter(|it| it.rule == self.session.rule);
         let kept = drawn
             .into_iter()
-            .chain(&rule.backends)
+            .chain(backends)
             .find(|it| it.weight > 0 && own().any(|pin| pin.backend == hash(it)));
         let backend = kept.or(drawn)?;
         // Rules with the same backend share its instance.
@@ -147,10 +148,10 @@ impl Visit<'_> {
             value.push_str(&format!("~{rule:x}.{backend:x}.{instance:x}"));
         }
         if !is_header {
-            let age = lifetime
-                .filter(|_| *is_permanent)
-                .map(|it| format!("; Max-Age={}", it.as_secs()))
-                .unwrap_or_default();
+            let age = match lifetime {
+                Some(lifetime) if *is_permanent => format!("; Max-Age={}", lifetime.as_secs()),
+                _ => String::new(),
+            };
             let secure = if self.is_secure { "; Secure" } else { "" };
             value = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{age}{secure}");
         }

@@ -1,6 +1,9 @@
 //! What a rule changes: headers and the path, or the whole response by a redirect.
 
-use crate::{api::codes, matching::header_name, refusal::Refusal, serve::spelling};
+use crate::{
+    headers::{HeaderError, header_name, header_value},
+    refusal::Refusal,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, uri::Authority};
 use outrigger_calls::{CanonicalPath, body};
 use outrigger_resources::gateway::{self as spec, NewPath, Redirect};
@@ -13,23 +16,19 @@ pub(crate) struct HeaderChanges {
     remove: Vec<HeaderName>,
 }
 
-pub(crate) fn header_value(text: &str) -> Result<HeaderValue, String> {
-    HeaderValue::try_from(text).map_err(|_| format!("{text:?} cannot be the value of a header"))
-}
-
 impl HeaderChanges {
-    pub(crate) fn new(spec: &spec::HeaderChanges) -> Result<Self, String> {
+    pub(crate) fn new(spec: &spec::HeaderChanges) -> Result<Self, HeaderError> {
         let name = |text: &String| match header_name(text)? {
-            header::HOST => Err("Host is changed with the filter URLRewrite".to_owned()),
+            header::HOST => Err(HeaderError::Host),
             header::CONTENT_LENGTH | header::TRANSFER_ENCODING | header::CONNECTION => {
-                Err(format!("{text} cannot be changed"))
+                Err(HeaderError::Framing(text.clone()))
             }
             name => Ok(name),
         };
         let all = |all: &[(String, String)]| {
             all.iter()
                 .map(|(it, value)| Ok((name(it)?, header_value(value)?)))
-                .collect::<Result<_, String>>()
+                .collect::<Result<_, HeaderError>>()
         };
         Ok(Self {
             set: all(&spec.set)?,
@@ -59,22 +58,23 @@ pub(crate) fn rewrite(
     new: Option<&NewPath>,
 ) -> Result<CanonicalPath, Refusal> {
     let Some(NewPath { text, replaces_prefix }) = new else { return Ok(path) };
-    let rest = path.as_str().get(prefix.len()..).filter(|_| *replaces_prefix).unwrap_or_default();
+    let rest =
+        if *replaces_prefix { path.as_str().get(prefix.len()..).unwrap_or_default() } else { "" };
     let start = if rest.is_empty() { text } else { text.trim_end_matches('/') };
-    spelling::parse(&[start, rest].concat())
-        .map_err(|why| Refusal::new(&codes::REQUEST, why.to_string()))
+    crate::path::parse(&[start, rest].concat()).map_err(Refusal::malformed)
 }
 
 /// The response to a request of this `authority`, whose path is rewritten already.
 pub(crate) fn redirect(
     to: &Redirect,
-    (authority, is_secure): (&Authority, bool),
+    authority: &Authority,
+    is_secure: bool,
     path: &CanonicalPath,
     query: Option<&str>,
 ) -> Reply {
     let scheme = to.scheme.unwrap_or(if is_secure { "https" } else { "http" });
     // The client's port, and not the listener's, which may lie behind a mapping.
-    let port = to.port.or(authority.port_u16().filter(|_| to.scheme.is_none()));
+    let port = if to.scheme.is_some() { to.port } else { to.port.or(authority.port_u16()) };
     let port = port
         .filter(|it| ![("http", 80), ("https", 443)].contains(&(scheme, *it)))
         .map(|it| format!(":{it}"))
@@ -103,7 +103,7 @@ fn a_prefix_is_replaced_by_whole_segments() {
     ] {
         let new = NewPath { text: text.to_owned(), replaces_prefix: true };
         assert_eq!(
-            rewrite(spelling::parse(path).unwrap(), prefix, Some(&new)).unwrap().as_str(),
+            rewrite(crate::path::parse(path).unwrap(), prefix, Some(&new)).unwrap().as_str(),
             expected
         );
     }

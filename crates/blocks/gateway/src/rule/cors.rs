@@ -1,9 +1,8 @@
 //! Cross-origin resource sharing. The gateway answers preflights itself, before any policy, since they carry no credentials.
 
-use crate::filters::header_value;
+use crate::headers::{HeaderError, header_value};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use outrigger_calls::body;
-use outrigger_calls::remove_headers;
+use outrigger_calls::{body, remove_headers};
 use outrigger_resources::gateway as spec;
 use outrigger_server::http::Reply;
 
@@ -18,7 +17,7 @@ pub(crate) struct Cors {
 }
 
 impl Cors {
-    pub(crate) fn new(spec: &spec::Cors) -> Result<Self, String> {
+    pub(crate) fn new(spec: &spec::Cors) -> Result<Self, HeaderError> {
         let list = |all: &[String]| {
             header_value(&if all.iter().any(|it| it == "*") {
                 "*".to_owned()
@@ -91,19 +90,20 @@ impl Cors {
         ];
         remove_headers(response, |name| own.contains(name));
         let Some(origin) = origin.filter(|it| self.allows(it)) else { return };
-        let exposed = match self.exposed == "*" && self.allows_credentials {
-            true => {
-                header_value(&response.keys().map(|it| it.as_str()).collect::<Vec<_>>().join(", "))
-                    .ok()
-            }
-            false => Some(self.exposed.clone()).filter(|it| !it.is_empty()),
+        let exposed = if self.exposed == "*" && self.allows_credentials {
+            // With credentials, a browser does not take `*` for all.
+            let names: Vec<_> = response.keys().map(|it| it.as_str()).collect();
+            header_value(&names.join(", ")).ok()
+        } else {
+            Some(self.exposed.clone()).filter(|it| !it.is_empty())
         };
-        let values = [
-            Some(origin),
-            self.allows_credentials.then(|| HeaderValue::from_static("true")),
-            exposed,
-        ];
-        response
-            .extend(own.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))));
+        response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        if self.allows_credentials {
+            response
+                .insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        }
+        if let Some(exposed) = exposed {
+            response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+        }
     }
 }

@@ -7,39 +7,32 @@
 //! the plain case is an error: an open rule gets the guard's own path, and neither rewrites it. All else is a warning.
 
 mod probe;
+mod written;
 
 use crate::{
-    Table,
+    annotation::is_resolved,
     matching::Entry,
-    resolved::{Bypass, is_resolved},
-    table::Site,
+    table::{Site, Table},
 };
 use outrigger_resources::{
     Issue, Origin, Severity, codes,
-    gateway::{GatewayResource, Match, PathMatch, Route, Rule, Spec},
+    gateway::{GatewayResource, Match, PathMatch, Route},
     spellings::is_slip,
 };
-use probe::Probe;
+use probe::{Probe, Whereabouts};
 use std::collections::{BTreeMap, BTreeSet};
+use written::{Written, backends, is_part_of_its_prefix, placement, rules_of};
 
-/// A rule with the document that it is in.
-#[derive(Clone, Copy)]
-struct Written<'a> {
-    document: &'a GatewayResource,
-    route: &'a Route,
-    rule: &'a Rule,
-}
-
-/// Where a guard is in force, as seen from a request that has missed it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Whereabouts {
-    /// At the same listener and host.
-    Here,
-    /// Nowhere, or at a host that looks like a slip.
-    Astray,
-    /// At another listener or host, such as the public one beside an internal one.
-    OtherFront,
-    OtherGateway,
+/// An open rule that gets requests which another rule is meant to guard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bypass {
+    /// The rule with the policy.
+    pub guarded: Origin,
+    /// The rule without it.
+    pub open: Origin,
+    /// Such a request, for messages.
+    pub path: String,
 }
 
 /// The table and its documents, indexed.
@@ -99,34 +92,6 @@ impl Table {
         };
         guarded.filter_map(bypass).collect()
     }
-}
-
-fn rules_of<'a>(documents: &[&'a GatewayResource]) -> impl Iterator<Item = Written<'a>> {
-    let routes = documents.iter().filter_map(|document| match &document.spec {
-        Ok(Spec::Route(route)) => Some((*document, route)),
-        _ => None,
-    });
-    routes.flat_map(|(document, route)| {
-        route.rules.iter().map(move |rule| Written { document, route, rule })
-    })
-}
-
-/// All that decides which gateways, listeners and hosts get a rule.
-fn placement(Written { document, route, .. }: Written<'_>) -> String {
-    format!(
-        "{:?}",
-        (&document.head.namespace, &document.head.scopes, &route.parents, &route.hostnames)
-    )
-}
-
-/// The backends of a rule, each in one spelling.
-fn backends(rule: &Rule) -> impl Iterator<Item = &str> {
-    rule.backends.iter().map(|backend| backend.name.trim_end_matches(".default"))
-}
-
-/// Whether `one` takes only some of the requests that a plain prefix with its path would take.
-fn is_part_of_its_prefix(one: &Match) -> bool {
-    one.kind == PathMatch::Exact || one.method.is_some()
 }
 
 impl<'a> Audit<'a> {

@@ -1,17 +1,9 @@
 //! Paths that servers read in different ways: those with encoded slashes, backslashes or empty segments.
 //!
 //! An id may well be `2026%2Freport`, so such a path goes to the backend as it was sent. But some servers decode or merge slashes
-//! before they route. So the path passes only if the routes would let each of its readings reach that backend too.
+//! before they route. So `routing` lets the path pass only if each of its [`readings`] would reach that backend too.
 
-use super::{choose, malformed};
-use crate::{
-    matching::{Asked, Entry},
-    refusal::Refusal,
-    rule::Rule,
-    table::Site,
-};
 use outrigger_calls::{BadPath, CanonicalPath};
-use std::sync::Arc;
 
 const SLASH: &str = "/";
 const ENCODED_SLASH: &str = "%2F";
@@ -29,37 +21,13 @@ pub(crate) fn parse(raw: &str) -> Result<CanonicalPath, BadPath> {
     Ok(path)
 }
 
-/// Refuses a request for `path`, which has matched `entry`, if a backend could take it for one that the routes keep from it.
-pub(crate) fn refuse_bypass(
-    site: &Site,
-    asked: &Asked<'_>,
-    path: &CanonicalPath,
-    entry: &Entry,
-) -> Result<(), Refusal> {
-    let Some(ambiguity) = path.ambiguity() else { return Ok(()) };
-    if asked.is_grpc {
-        return Err(malformed(BadPath::NotGrpc));
+/// The one form of a path that has no other reading.
+pub(crate) fn canonical(path: &str) -> Result<CanonicalPath, BadPath> {
+    let path = CanonicalPath::parse(path)?;
+    match path.ambiguity() {
+        Some(ambiguity) => Err(ambiguity),
+        None => Ok(path),
     }
-    let refusal = || malformed(format!("{ambiguity}, which could lead past a rule of the gateway"));
-    if entry.rule.policies.iter().any(|it| it.judges_paths()) {
-        return Err(refusal());
-    }
-    for reading in readings(path).map_err(malformed)? {
-        let other = choose(site, &Asked { path: &reading, ..*asked }, &mut Vec::new(), true);
-        if !other.is_ok_and(|other| allows_as_much(&other.rule, &entry.rule)) {
-            return Err(refusal());
-        }
-    }
-    Ok(())
-}
-
-/// Whether `other` sends a request wherever `own` does, and has no further policy.
-fn allows_as_much(other: &Rule, own: &Rule) -> bool {
-    let has_backend = |name| other.backends.iter().any(|it| it.weight > 0 && it.name == name);
-    let has_policy = |policy| own.policies.iter().any(|it| Arc::ptr_eq(it, policy));
-    own.backends.iter().all(|it| it.weight == 0 || has_backend(it.name.as_str()))
-        && other.policies.iter().all(has_policy)
-        && other.spec.filters.path == own.spec.filters.path
 }
 
 /// The texts between everything that some server takes for a slash, in their canonical form. Each has the separator before it.
@@ -88,7 +56,7 @@ fn pieces(path: &CanonicalPath) -> Result<Vec<(&'static str, String)>, BadPath> 
 }
 
 /// What servers make of `path`. They differ in which separators they take for a slash, and in whether they merge slashes.
-fn readings(path: &CanonicalPath) -> Result<Vec<String>, BadPath> {
+pub(crate) fn readings(path: &CanonicalPath) -> Result<Vec<String>, BadPath> {
     const TAKEN_FOR_SLASH: [&[&str]; 4] =
         [&[], &[ENCODED_SLASH], &[ENCODED_BACKSLASH], &[ENCODED_SLASH, ENCODED_BACKSLASH]];
     let pieces = pieces(path)?;

@@ -1,14 +1,14 @@
 //! Keeps native gRPC calls from the methods that a `grpcJson` rule guards by their JSON paths.
 
-use super::FoldedPath;
 use crate::{
-    filters,
-    matching::{Asked, Entry, canonical, patterns},
-    rule::Backend,
+    matching::{Asked, Entry, patterns},
+    path::canonical,
+    rule::{Backend, filters},
     table::Site,
 };
 use outrigger_calls::CanonicalPath;
 use outrigger_resources::gateway::PathMatch;
+use outrigger_server::FoldedPath;
 
 /// Whether a gRPC call through the HTTP rule of `entry` would reach a method that another rule guards.
 pub(super) fn is_avoided(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool {
@@ -41,8 +41,11 @@ fn at_backend(entry: &Entry, path: &str) -> Option<CanonicalPath> {
 fn serves(entry: &Entry, method: &str) -> bool {
     let Some(transcoder) = entry.rule.transcoder() else { return false };
     let spec = &entry.spec;
-    // A regular expression is taken to match every path.
-    let path = at_backend(entry, &spec.path).filter(|_| spec.kind != PathMatch::Regex);
-    let Some(path) = path else { return transcoder.serves(method, spec.method, "/", true) };
-    transcoder.serves(method, spec.method, path.as_str(), spec.kind == PathMatch::Prefix)
+    match at_backend(entry, &spec.path) {
+        Some(path) if spec.kind != PathMatch::Regex => {
+            transcoder.serves(method, spec.method, path.as_str(), spec.kind == PathMatch::Prefix)
+        }
+        // A regular expression is taken to match every path.
+        _ => transcoder.serves(method, spec.method, "/", true),
+    }
 }

@@ -1,0 +1,58 @@
+//! What the head of a request says about its host and its protocol.
+
+use crate::refusal::Refusal;
+use http::{HeaderMap, HeaderValue, Method, header, request::Parts, uri::Authority};
+use outrigger_server::Upgrading;
+use std::borrow::Cow;
+
+/// A host name and a port are shorter than this.
+const AUTHORITY_BYTES_LIMIT: usize = 300;
+
+/// The host and port that the client has named, parsed and as they were sent.
+pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusal> {
+    let mut hosts = head.headers.get_all(header::HOST).iter();
+    let named = hosts.next();
+    let is_single = hosts.next().is_none();
+    let value = match head.uri.authority() {
+        Some(authority) => HeaderValue::try_from(authority.as_str()).ok(),
+        None => named.cloned(),
+    };
+    let is_plain = |it: &HeaderValue| {
+        it.len() < AUTHORITY_BYTES_LIMIT
+            && it.as_bytes().iter().all(|it| it.is_ascii_alphanumeric() || b"-._:[]".contains(it))
+    };
+    if let Some(value) = value
+        && is_single
+        && is_plain(&value)
+        && let Ok(authority) = Authority::try_from(value.as_bytes())
+    {
+        return Ok((authority, value));
+    }
+    Err(Refusal::malformed("the request must name one valid host"))
+}
+
+/// The host as routes name it: in lower case, and without a final dot.
+pub(super) fn host_name(authority: &Authority) -> Cow<'_, str> {
+    let host = authority.host().trim_end_matches('.');
+    if host.bytes().any(|it| it.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    }
+}
+
+/// Whether it is native gRPC. gRPC-Web is plain HTTP to the gateway.
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"))
+}
+
+/// The connection of a request that asks for a WebSocket. Other upgrades are ignored.
+pub(super) fn websocket(head: &mut Parts) -> Option<Upgrading> {
+    let protocol = head.headers.get(header::UPGRADE)?;
+    if head.method != Method::GET {
+        return None;
+    }
+    let upgrading = head.extensions.remove()?;
+    protocol.as_bytes().eq_ignore_ascii_case(b"websocket").then_some(upgrading)
+}
