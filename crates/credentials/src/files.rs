@@ -8,7 +8,7 @@
 //!
 //! If the folder has a subfolder named after the app's id, that subfolder is used instead.
 
-use outrigger_identity::Credentials;
+use outrigger_identity::{Credentials, Refused};
 use std::{
     fs,
     io::{self, Write},
@@ -21,25 +21,42 @@ use tempfile::NamedTempFile;
 /// Maximum size of each file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
+/// Why the files of a certificate cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// A file is missing or not accessible.
+    #[error("{}: {error}", path.display())]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// What the system says.
+        error: io::Error,
+    },
+    /// A file exceeds the limit.
+    #[error("{} is larger than 1 MiB", .0.display())]
+    TooLarge(PathBuf),
+}
+
 /// The contents of an app's files: key, certificate chain and roots.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct PemFiles([Vec<u8>; 3]);
+pub struct PemFiles([Vec<u8>; 3]);
 
 /// The folder with the files of the app `app_id`.
-pub(super) fn folder_of_app(folder: &Path, app_id: &str) -> PathBuf {
+pub(crate) fn folder_of_app(folder: &Path, app_id: &str) -> PathBuf {
     let own = folder.join(app_id);
     if own.is_dir() { own } else { folder.to_owned() }
 }
 
-pub(crate) fn read(folder: &Path) -> Result<PemFiles, String> {
+/// Reads the files in `folder`.
+pub fn read(folder: &Path) -> Result<PemFiles, FileError> {
     // Excludes `write`.
     let _locked = fs::File::open(folder).inspect(|folder| drop(folder.lock_shared()));
     let read = |name: &str| {
         let path = folder.join(name);
-        let with_path = |error: io::Error| format!("{}: {error}", path.display());
+        let with_path = |error| FileError::Io { path: path.clone(), error };
         let length = fs::metadata(&path).map_err(with_path)?.len();
         if length > FILE_BYTES_MAX {
-            return Err(format!("{} is larger than 1 MiB", path.display()));
+            return Err(FileError::TooLarge(path));
         }
         fs::read(&path).map_err(with_path)
     };
@@ -66,9 +83,9 @@ pub fn write(folder: &Path, credentials: &Credentials) -> io::Result<()> {
 }
 
 impl PemFiles {
-    pub(crate) fn credentials(&self, skew: Duration) -> Result<Credentials, String> {
+    /// Parses and checks the contents, with an allowed clock `skew`.
+    pub fn credentials(&self, skew: Duration) -> Result<Credentials, Refused> {
         let [key, chain, bundle] = &self.0;
-        let read = Credentials::from_pem(key, chain, bundle, skew);
-        read.map_err(|refused| format!("{refused} ({}); {}", refused.code(), refused.remedy()))
+        Credentials::from_pem(key, chain, bundle, skew)
     }
 }

@@ -15,31 +15,24 @@ use std::{sync::Arc, time::Duration};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why no certificate was issued.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// A permanent error: a retry would fail too.
+    #[error("{0}")]
     Refused(String),
     /// The authority did not answer.
+    #[error("the authority does not answer: {0}")]
     Unreachable(String),
-}
-
-impl std::fmt::Display for JoinError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Refused(reason) => f.write_str(reason),
-            Self::Unreachable(reason) => write!(f, "the authority does not answer: {reason}"),
-        }
-    }
 }
 
 impl From<Refused> for JoinError {
     fn from(refused: Refused) -> Self {
-        Self::Refused(format!("{refused} ({}); {}", refused.code(), refused.remedy()))
+        Self::Refused(refused.explained())
     }
 }
 
 /// Host and port of an authority.
-pub(crate) type AuthorityAddress = (String, u16);
+pub type AuthorityAddress = (String, u16);
 
 /// The authority's address as `host:port`, the form in which it is stored.
 pub fn address((host, port): &AuthorityAddress) -> String {
@@ -47,7 +40,7 @@ pub fn address((host, port): &AuthorityAddress) -> String {
 }
 
 /// Joins with a token. A retry with the same `key` succeeds while the token is valid, so a lost response is harmless.
-pub(crate) async fn join(
+pub async fn join(
     at: &AuthorityAddress,
     token: &str,
     key: KeyRequest,
@@ -70,7 +63,7 @@ pub async fn join_once(
 }
 
 /// Renews the certificate of `workload`.
-pub(crate) async fn renew(
+pub async fn renew(
     at: &AuthorityAddress,
     workload: &Arc<Workload>,
     world: &Arc<dyn World>,

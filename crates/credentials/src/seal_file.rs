@@ -1,9 +1,7 @@
 //! The key that encrypts (seals) private keys at rest: a file in the data folder, beside the store and never in it, so that
 //! a backup of the store alone holds no usable key.
 
-use crate::cluster::ClusterFile;
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_engine_raft::tls;
 use outrigger_identity::SealKey;
 use std::{
     fs,
@@ -14,10 +12,13 @@ use std::{
 use tempfile::NamedTempFile;
 
 /// The name of the file.
-pub(crate) const NAME: &str = "identity.seal";
+pub const NAME: &str = "identity.seal";
 
-/// The seal key of the data folder `folder`; created if it is missing.
-pub fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
+/// The seal key of the data folder `folder`. If it is missing, it is created with the key that `new_key` returns.
+pub fn load_or_create(
+    folder: &Path,
+    new_key: impl FnOnce() -> io::Result<SealKey>,
+) -> Result<SealKey, Failure> {
     let path = folder.join(NAME);
     let failed = |error: io::Error| {
         Failure::new("OUTR-0034", Exit::Failed, format!("{} cannot be used", path.display()))
@@ -31,7 +32,7 @@ pub fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
     match fs::read_to_string(&path) {
         Ok(text) => read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            create(folder, &path).map_err(failed)?;
+            new_key().and_then(|key| create(folder, &path, &key)).map_err(failed)?;
             let text = fs::read_to_string(&path).map_err(failed)?;
             read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))
         }
@@ -45,13 +46,8 @@ pub fn text(folder: &Path) -> String {
 }
 
 /// Creates the file. If several processes do so at once, one wins and all read its key.
-fn create(folder: &Path, path: &Path) -> io::Result<()> {
+fn create(folder: &Path, path: &Path, key: &SealKey) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let key = match ClusterFile::read(folder)? {
-        // The nodes of a cluster share one store, so they need one key.
-        Some(node) => SealKey::from_bytes(tls::derive(&node.secret.0, "outrigger seal")),
-        None => SealKey::new().map_err(io::Error::other)?,
-    };
     let text: String = key.bytes().iter().map(|byte| format!("{byte:02x}")).collect();
     let mut file = NamedTempFile::with_prefix_in(NAME, folder)?;
     writeln!(file, "{text}")?;
@@ -62,7 +58,8 @@ fn create(folder: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
-pub(crate) fn read(text: &str) -> Option<SealKey> {
+/// The key in the `text` of a file; `None` if that is damaged.
+pub fn read(text: &str) -> Option<SealKey> {
     let text = text.trim();
     let mut bytes = [0; 32];
     if text.len() != 64 || !text.is_ascii() {
@@ -76,8 +73,12 @@ pub(crate) fn read(text: &str) -> Option<SealKey> {
 
 #[cfg(test)]
 mod tests {
-    use super::{NAME, load_or_create};
-    use std::{fs, os::unix::fs::PermissionsExt};
+    use super::{Failure, NAME, SealKey};
+    use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+
+    fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
+        super::load_or_create(folder, || Ok(SealKey::new().unwrap()))
+    }
 
     #[test]
     fn the_key_is_created_once_and_must_be_private() {

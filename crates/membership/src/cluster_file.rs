@@ -1,15 +1,17 @@
 //! The file `cluster.json`, which marks a data folder as a cluster node and has all that is needed to start or contact
 //! it.
 
-use super::locations::LOCATIONS;
-use crate::settings::cluster::{ClusterSettings, PORT, Secret, host_and_port};
+use crate::locations::{RESOLVE, own_ip};
+use outrigger_command::failure::Failure;
+use outrigger_credentials::seal_file;
 use outrigger_engine_raft::tls;
 use outrigger_identity::SealKey;
 use outrigger_kernel::World;
+use outrigger_settings::cluster::{ClusterSettings, PORT, Secret};
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
-    net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
+    net::{SocketAddr, ToSocketAddrs},
     path::Path,
     sync::Arc,
 };
@@ -52,7 +54,7 @@ impl ClusterFile {
     }
 
     /// Reads the file of `folder`, or creates a new one in memory, and overrides its values with `settings`.
-    pub(super) fn with(folder: &Path, settings: &ClusterSettings) -> io::Result<Self> {
+    pub(crate) fn with(folder: &Path, settings: &ClusterSettings) -> io::Result<Self> {
         let mut file = match Self::read(folder)? {
             Some(file) => file,
             None => {
@@ -101,7 +103,7 @@ impl ClusterFile {
 
     /// Writes the file at a start, and returns what was written. The saved secret is kept if this file would lose it: the new
     /// one may be mistyped. A full disk is no error if the settings are unchanged, since the node can start without the rest.
-    pub(super) fn write_settings(&self, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn write_settings(&self, folder: &Path) -> io::Result<Self> {
         let (mut file, Some(saved)) = (self.clone(), Self::read(folder)?) else {
             return self.write(folder).map(|()| self.clone());
         };
@@ -135,24 +137,17 @@ impl ClusterFile {
     /// A client for the cluster's nodes.
     pub fn client(&self, world: Arc<dyn World>) -> io::Result<tls::Client> {
         let client = tls::Client::new(self.credentials().for_nodes()?.0, world);
-        Ok(client.resolving_with(|address, world| Box::pin(resolve(address, world))))
+        Ok(client.resolving_with(RESOLVE))
     }
 }
 
-/// The addresses of the node `host:port`: where it is known to answer, or else what the name server says or has said last.
-pub async fn resolve(address: &str, world: &dyn World) -> io::Result<Vec<SocketAddr>> {
-    if let Some(location) = LOCATIONS.of(address) {
-        return Ok(vec![location]);
-    }
-    let (host, port) = host_and_port(address);
-    outrigger_calls::resolve(&host, port, world).await
-}
-
-/// The address from which this machine reaches `other`. Nothing is sent.
-pub(crate) fn own_ip(other: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(if other.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-    socket.connect(other).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+/// The [seal key](seal_file) of the data folder `folder`; created if it is missing.
+pub fn seal_key(folder: &Path) -> Result<SealKey, Failure> {
+    seal_file::load_or_create(folder, || match ClusterFile::read(folder)? {
+        // The nodes of a cluster share one store, so they need one key.
+        Some(node) => Ok(SealKey::from_bytes(tls::derive(&node.secret.0, "outrigger seal"))),
+        None => SealKey::new().map_err(io::Error::other),
+    })
 }
 
 /// The address of a node on this machine that reaches `other`.

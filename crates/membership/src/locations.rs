@@ -1,25 +1,26 @@
 //! The IP addresses of a cluster's nodes, for when DNS is out of date.
 //!
 //! A pod that restarts keeps its name and gets a new IP address, but caches go on returning the old one. So nodes tell
-//! [each other](super::greetings), and the runtimes that use them, where they have found each node.
+//! each other (`cluster/greetings.rs`), and the runtimes that use them, where they have found each node.
 //!
 //! Such a report is only a hint, since the reporter may see another network. A process uses a location once the node has answered
 //! there under its name, and for as long as it does. It prefers what DNS says to a report, so that a second node with the same
 //! name cannot draw the traffic of one that runs.
 
-use crate::settings::cluster::host_and_port;
 use futures_util::{StreamExt, future::join_all, stream::FuturesOrdered};
+use outrigger_engine_raft::tls::Resolve;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
+use outrigger_settings::cluster::host_and_port;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr, UdpSocket},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-/// The pause between two checks of all locations.
+/// The time between two checks of all locations.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a name lookup, and of a request to a location. An old address usually drops all packets.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,6 +31,25 @@ const NODES_MAX: usize = 16;
 
 /// What this process knows. Like the cache of a resolver, it serves all of its clients.
 pub(crate) static LOCATIONS: Locations = Locations::new();
+
+/// [`resolve`], for the clients that take a resolver.
+pub const RESOLVE: Resolve = |address, world| Box::pin(resolve(address, world));
+
+/// The addresses of the node `host:port`: where it is known to answer, or else what the name server says or has said last.
+pub async fn resolve(address: &str, world: &dyn World) -> io::Result<Vec<SocketAddr>> {
+    if let Some(location) = LOCATIONS.of(address) {
+        return Ok(vec![location]);
+    }
+    let (host, port) = host_and_port(address);
+    outrigger_calls::resolve(&host, port, world).await
+}
+
+/// The address from which this machine reaches `other`. Nothing is sent.
+pub(crate) fn own_ip(other: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if other.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect(other).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
 
 /// A node's name, and where it has found the nodes, itself included.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -72,7 +92,7 @@ impl Locations {
     }
 
     /// Says that this process runs the node `address`, which listens at `location`.
-    pub(super) fn set_own(&self, address: &str, location: SocketAddr) {
+    pub(crate) fn set_own(&self, address: &str, location: SocketAddr) {
         self.table().own = Some((address.to_owned(), location));
     }
 

@@ -8,9 +8,8 @@
 //!
 //! Only the folder's user can access the folder and the sockets. A process is alive exactly as long as its sockets are
 //! open: the kernel refuses a connection to the socket of a dead process at once, which is more reliable than a file or
-//! a timeout.
+//! a timeout. This file knows only the sockets of one machine; `peers/liveness.rs` also asks the other hosts.
 
-use super::remote::{RemoteStore, is_process};
 use http::{Request, StatusCode, header};
 use http_body_util::Empty;
 use hyper::{body::Bytes, client::conn::http1};
@@ -26,43 +25,81 @@ use std::{
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{
-        Arc, OnceLock,
+        Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
 use tokio::{
     net::{UnixDatagram, UnixListener, UnixStream},
-    sync::watch,
+    sync::Notify,
 };
 
 /// Suffixes of the socket files.
-const HTTP: &str = ".sock";
-const HEARTBEATS: &str = "-beat.sock";
+pub(crate) const HTTP: &str = ".sock";
+pub(crate) const HEARTBEATS: &str = "-beat.sock";
+/// Characters in the name of a process.
+pub(crate) const NAME_BYTES: usize = 16;
+
+/// Whether `name` is a valid process name, and so safe to use in a socket path.
+pub(crate) fn is_process(name: &str) -> bool {
+    name.len() == NAME_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// What an attempt to connect says about the socket of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Probe {
+    /// It accepts connections.
+    Open,
+    /// It has no file.
+    Missing,
+    /// Its file is there, but nobody listens.
+    Refused,
+    /// The attempt proves nothing: there are no descriptors left, or the backlog is full.
+    Unknown,
+}
+
+/// Processes whose socket has refused a call or a heartbeat, and that are to be probed.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedSockets {
+    processes: Mutex<BTreeSet<String>>,
+    notify: Notify,
+}
+
+impl RefusedSockets {
+    pub(crate) fn add(&self, process: &str) {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(process.to_owned());
+        self.notify.notify_one();
+    }
+
+    pub(crate) async fn until_added(&self) {
+        self.notify.notified().await;
+    }
+
+    pub(crate) fn take(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *self.processes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
 
 /// The sockets of this process, and the paths to those of the other processes.
 #[derive(Debug)]
-pub(super) struct PeerSockets {
-    pub(super) own: String,
+pub(crate) struct PeerSockets {
+    own: String,
     folder: PathBuf,
     opened: AtomicBool,
     /// The same folder, for paths that have to fit into a socket address.
     addresses: SocketFolder,
-    /// Set where there are processes on other hosts.
-    remote: OnceLock<Arc<RemoteStore>>,
-    /// The processes whose heartbeats have been missing for a while.
-    pub(super) silent: watch::Sender<BTreeSet<String>>,
 }
 
 /// The open sockets of this process.
 #[derive(Debug)]
-pub(super) struct Open {
-    pub(super) http: UnixListener,
-    pub(super) heartbeats: UnixDatagram,
+pub(crate) struct Open {
+    pub(crate) http: UnixListener,
+    pub(crate) heartbeats: UnixDatagram,
 }
 
 impl PeerSockets {
     /// The sockets of a process called `own` in the data folder `data`. Opens nothing yet.
-    pub(super) fn new(data: &Path, own: String) -> Self {
+    pub(crate) fn new(data: &Path, own: String) -> Self {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         let folder = data.join("peers");
         Self {
@@ -70,13 +107,11 @@ impl PeerSockets {
             addresses: SocketFolder::new(folder.clone()),
             folder,
             opened: AtomicBool::new(false),
-            remote: OnceLock::new(),
-            silent: watch::Sender::default(),
         }
     }
 
     /// Opens the sockets, replacing any earlier ones.
-    pub(super) fn open(&self) -> io::Result<Open> {
+    pub(crate) fn open(&self) -> io::Result<Open> {
         // Also creates a missing data folder, private to the user from the start.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         fs::set_permissions(&self.folder, Permissions::from_mode(0o700))?;
@@ -86,46 +121,34 @@ impl PeerSockets {
         Ok(open)
     }
 
-    /// Routes to processes that have no local socket through `store`.
-    pub(super) fn route_through(&self, store: Arc<RemoteStore>) {
-        // A data folder is opened once.
-        drop(self.remote.set(store));
-    }
-
     /// The folder for this process's proxy sockets to other hosts.
-    pub(super) fn proxies(&self) -> PathBuf {
+    pub(crate) fn proxies(&self) -> PathBuf {
         self.folder.join(&self.own)
     }
 
-    pub(super) fn remote(&self) -> Option<&Arc<RemoteStore>> {
-        self.remote.get()
-    }
-
-    pub(super) fn own(&self) -> &str {
+    pub(crate) fn own(&self) -> &str {
         &self.own
     }
 
     /// The file of this process's HTTP socket.
-    pub(super) fn http(&self) -> PathBuf {
+    pub(crate) fn http(&self) -> PathBuf {
         self.folder.join(format!("{}{HTTP}", self.own))
     }
 
     /// Whether this process can be reached.
-    pub(super) fn are_open(&self) -> bool {
+    pub(crate) fn are_open(&self) -> bool {
         self.opened.load(Ordering::Acquire)
     }
 
     /// Waits until the file of one of this process's sockets is deleted.
-    pub(super) async fn lost(&self, world: &dyn World) {
+    pub(crate) async fn lost(&self, world: &dyn World) {
         let paths = self.paths();
         SocketPath::removed(&paths.each_ref(), world).await;
     }
 
     /// Whether the files of both sockets of this process exist.
-    pub(super) fn exist(&self) -> bool {
-        [HTTP, HEARTBEATS]
-            .iter()
-            .all(|ending| self.folder.join(format!("{}{ending}", self.own)).exists())
+    pub(crate) fn exist(&self) -> bool {
+        self.has(&self.own, HTTP) && self.has(&self.own, HEARTBEATS)
     }
 
     fn paths(&self) -> [SocketPath; 2] {
@@ -134,20 +157,20 @@ impl PeerSockets {
     }
 
     /// Removes the socket files of this process.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.remove(&self.own);
     }
 
     /// Removes the socket files and proxies of a dead process.
-    pub(super) fn remove(&self, process: &str) {
-        self.remote().iter().for_each(|remote| remote.forget(process));
+    pub(crate) fn remove(&self, process: &str) {
         if is_process(process) {
             drop(fs::remove_dir_all(self.folder.join(process)));
         }
         self.remove_sockets(process);
     }
 
-    fn remove_sockets(&self, process: &str) {
+    /// Removes only the socket files of `process`.
+    pub(crate) fn remove_sockets(&self, process: &str) {
         for ending in [HTTP, HEARTBEATS] {
             // A leftover file is removed by the next process that probes it.
             drop(fs::remove_file(self.folder.join(format!("{process}{ending}"))));
@@ -155,7 +178,7 @@ impl PeerSockets {
     }
 
     /// The processes that have socket files, whether alive or not.
-    pub(super) fn all(&self) -> Vec<String> {
+    pub(crate) fn all(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let processes = names.filter_map(|name| {
@@ -169,13 +192,18 @@ impl PeerSockets {
         processes
     }
 
-    /// Whether `process` has a socket in this folder that accepts connections.
-    pub(super) async fn is_here(&self, process: &str) -> bool {
-        self.probe(process).await.is_ok()
+    /// Tries the socket of `process` in this folder.
+    pub(crate) async fn probe(&self, process: &str) -> Probe {
+        match self.try_connect(process).await.map_err(|error| error.kind()) {
+            Ok(()) => Probe::Open,
+            Err(io::ErrorKind::NotFound) => Probe::Missing,
+            Err(io::ErrorKind::ConnectionRefused) => Probe::Refused,
+            Err(_) => Probe::Unknown,
+        }
     }
 
-    async fn probe(&self, process: &str) -> io::Result<()> {
-        let path = |ending| self.addresses.short_path(format!("{process}{ending}"));
+    async fn try_connect(&self, process: &str) -> io::Result<()> {
+        let path = |ending| self.path_of(process, ending);
         match UnixStream::connect(path(HTTP)?).await {
             Err(error)
                 if FULL_BACKLOG_REFUSES && error.kind() == io::ErrorKind::ConnectionRefused =>
@@ -188,45 +216,38 @@ impl PeerSockets {
         }
     }
 
-    /// Whether a process is certainly dead: its socket is missing or refuses connections. Other errors (no descriptors
-    /// left, a full backlog) prove nothing.
-    pub(super) async fn is_gone(&self, process: &str) -> bool {
-        match (self.probe(process).await.map_err(|error| error.kind()), self.remote()) {
-            (Err(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused), None) => true,
-            (Err(io::ErrorKind::NotFound), Some(remote)) => remote.is_gone(process).await,
-            (Err(io::ErrorKind::ConnectionRefused), Some(remote)) => {
-                // The process may have been attached to this node, and have moved to another one.
-                self.remove_sockets(process);
-                remote.is_gone(process).await
-            }
-            _ => false,
-        }
+    /// Whether `process` is certainly not behind a socket of this folder.
+    pub(crate) async fn is_closed(&self, process: &str) -> bool {
+        matches!(self.probe(process).await, Probe::Missing | Probe::Refused)
     }
 
     /// The path of the HTTP socket of `process`.
-    pub(super) fn http_of(&self, process: &str) -> io::Result<PathBuf> {
-        self.socket_path(process, HTTP)
+    pub(crate) fn http_of(&self, process: &str) -> io::Result<PathBuf> {
+        self.path_of(process, HTTP)
     }
 
     /// The path of the heartbeat socket of `process`.
-    pub(super) fn heartbeats_of(&self, process: &str) -> io::Result<PathBuf> {
-        self.socket_path(process, HEARTBEATS)
+    pub(crate) fn heartbeats_of(&self, process: &str) -> io::Result<PathBuf> {
+        self.path_of(process, HEARTBEATS)
     }
 
-    /// The path of a socket of `process`, or of a proxy to its host if it has none in this folder.
-    fn socket_path(&self, process: &str, ending: &str) -> io::Result<PathBuf> {
-        let name = format!("{process}{ending}");
-        match self.remote() {
-            Some(remote) if process != self.own && !self.folder.join(&name).exists() => {
-                remote.open_proxies(process)?;
-                self.addresses.short_path(format!("{}/peers/{name}", self.own))
-            }
-            _ => self.addresses.short_path(name),
-        }
+    /// The path of the socket of `process` that has the suffix `ending`.
+    pub(crate) fn path_of(&self, process: &str, ending: &str) -> io::Result<PathBuf> {
+        self.addresses.short_path(format!("{process}{ending}"))
+    }
+
+    /// Whether the file of that socket exists.
+    pub(crate) fn has(&self, process: &str, ending: &str) -> bool {
+        self.folder.join(format!("{process}{ending}")).exists()
+    }
+
+    /// The path of this process's proxy for that socket.
+    pub(crate) fn proxy_of(&self, process: &str, ending: &str) -> io::Result<PathBuf> {
+        self.addresses.short_path(format!("{}/peers/{process}{ending}", self.own))
     }
 
     /// Whether `socket`, which is one of those paths, is a proxy.
-    pub(super) fn is_proxy(&self, socket: &Path) -> bool {
+    pub(crate) fn is_proxy(&self, socket: &Path) -> bool {
         socket.parent().is_some_and(|folder| folder.ends_with(format!("{}/peers", self.own)))
     }
 }
@@ -256,7 +277,7 @@ pub async fn connect(socket: &Path, protocol: &'static str) -> io::Result<impl C
 
 #[cfg(test)]
 mod tests {
-    use super::PeerSockets;
+    use super::{PeerSockets, is_process};
     use std::os::unix::fs::PermissionsExt;
 
     #[tokio::test]
@@ -267,9 +288,9 @@ mod tests {
             folder.extend(std::iter::repeat_n("a-deep-folder", depth));
             let one = PeerSockets::new(&folder, "one".to_owned());
             let other = PeerSockets::new(&folder, "other".to_owned());
-            assert!(other.is_gone("one").await);
+            assert!(other.is_closed("one").await);
             let open = one.open().unwrap();
-            assert!(!other.is_gone("one").await);
+            assert!(!other.is_closed("one").await);
             assert_eq!(other.all(), ["one"]);
             let mode = |name: &str| {
                 let path = folder.join("peers").join(name);
@@ -277,10 +298,24 @@ mod tests {
             };
             assert_eq!([mode(""), mode("one.sock"), mode("one-beat.sock")], [0o700, 0o600, 0o600]);
             drop(open);
-            assert!(other.is_gone("one").await, "its files are there, but refuse");
+            assert!(other.is_closed("one").await, "its files are there, but refuse");
             assert_eq!(other.all(), ["one"]);
             other.remove("one");
             assert!(other.all().is_empty());
+        }
+    }
+
+    #[test]
+    fn only_sixteen_hex_digits_are_a_process_name() {
+        assert!(is_process("0123456789abcdef"));
+        for name in [
+            "",
+            "../../etc/passwd",
+            "0123456789abcde/",
+            "0123456789abcdef0",
+            "0123456789abcde\u{e9}",
+        ] {
+            assert!(!is_process(name), "{name}");
         }
     }
 }

@@ -5,20 +5,20 @@
 
 use crate::{
     Node, Notice, OnShutdown,
-    pod_identity::PodIdentity,
     settings::node::{DataLocation, NodeSettings},
 };
 use bytes::Bytes;
 use outrigger_calls::{Border, CallGrant, Directory};
 use outrigger_command::Environment;
+use outrigger_credentials::pod::PodIdentity;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Deadline, World, namespace_or_default, within};
 use outrigger_keyspace::{Hold, Prefixed, Space, Watch};
+use outrigger_membership::peers::OwnRange;
 use outrigger_namespaces::{
     NamespaceError,
     api::problems::shared_ids,
     catalog::{self, Catalog},
     pods::{self, app_namespace},
-    process_name,
     tables::{COMMON, Namespace, Phase, prefix_of},
 };
 use outrigger_server::placement::{Isolation, Neighbour, Placement};
@@ -69,10 +69,12 @@ impl Home {
         }
     }
 
-    /// Whether `process` can be one of this range. What is stored in an isolated range may name any, since bound hosts write it.
-    pub(crate) fn may_have(&self, process: &str) -> bool {
-        !self.placement.borrow().is_isolated()
-            || self.sole_namespace().is_some_and(|own| process_name::is_of(process, own))
+    /// The range, as the peers follow it.
+    pub(crate) fn own_range(&self) -> OwnRange {
+        OwnRange {
+            sole_namespace: self.sole_namespace().map(str::to_owned),
+            placement: self.placement.subscribe(),
+        }
     }
 
     /// The part of `store` that its apps use.

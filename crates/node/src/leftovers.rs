@@ -2,11 +2,12 @@
 
 pub(crate) mod renamed_sagas;
 
-use crate::{Node, blocks::BLOCKS, logging::NOTICE, peers::PeerProcesses, resources::Loaded};
+use crate::{Node, blocks::BLOCKS, logging::NOTICE, resources::Loaded};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::{Registry, RegistryError};
 use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_membership::peers::PeerProcesses;
 use outrigger_resources::Body;
 use outrigger_server::{
     Adopts, Components, Host, Leftover, Waits,

@@ -11,13 +11,14 @@
 //!
 //! - Start: `blocks/` lists the blocks, and `components/backend.rs` chooses between store and connector.
 //! - Refusals: `check/` for `outrigger check`, `leftovers.rs` for a start, `reload/handover.rs` for a postponed reload.
-//! - Data: `home.rs` has this process's range of the store, `cluster/` makes a folder a node, `backups/` schedules and restores.
-//! - Other hosts: `peers/remote/` reaches their store and processes, and `peers/direct.rs` calls their apps without the store.
+//! - Data: `home.rs` has this process's range of the store, `engines/` opens the store, `backups/` schedules and restores.
+//! - Other runtimes: `peers.rs` connects the node to the crate `membership`, and `identity.rs` and `pod_identity.rs` to `credentials`.
 //!
 //! The invariant: this crate is the only one that knows both a concrete engine and the API. What is
 //! built here is handed down as a key space, a world, a directory; nothing below looks back up.
 #![forbid(unsafe_code)]
 
+mod api_server;
 pub mod backups;
 mod blocks;
 mod breaker_condition;
@@ -72,6 +73,7 @@ use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
 use outrigger_command::{Environment, failure::Failure};
 use outrigger_connectors::pluggable::{FOLDER_VARIABLE, Sockets};
 use outrigger_coordination::App;
+use outrigger_credentials::{apps::Identities, seal_file};
 use outrigger_events::{
     AnyBroker,
     api::{PubsubComponent, Subscriptions},
@@ -79,6 +81,7 @@ use outrigger_events::{
 use outrigger_insight::HistorySize;
 use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline, World, markers::Marker};
 use outrigger_locks::api::LockComponent;
+use outrigger_membership::{cluster_file::ClusterFile, peers::local_instance};
 use outrigger_resources::{Configuration, Issue, NameResolution, Tracing};
 use outrigger_server::{
     BodyMemory, Host, HostStatus, RegisteredNode, RegistryView, Shutdown,
@@ -131,7 +134,7 @@ pub struct Node {
     /// A counter that changes whenever the registry does.
     registered: watch::Sender<u64>,
     /// The identities of the apps for other hosts, if enabled.
-    identities: OnceLock<Arc<identity::Identities>>,
+    identities: OnceLock<Identities>,
     /// The pluggable components of this machine.
     sockets: Sockets,
     /// Cancelled before the store is closed, which is no outage. It also stops the console.
@@ -271,7 +274,7 @@ impl Node {
         backups::Schedule::start(self)?;
         self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
-            || self.engines.shared_folder().is_some_and(cluster::ClusterFile::exists);
+            || self.engines.shared_folder().is_some_and(ClusterFile::exists);
         if is_node { self.engines.durable().map(drop) } else { Ok(()) }
     }
 
@@ -280,7 +283,7 @@ impl Node {
         if let DataLocation::Database(database) = &self.settings.data
             && self.settings.identity.enabled == Some(true)
             && self.engines.shared().is_some_and(|shared| shared.missing().is_some())
-            && let seal = database.folder.join(identity::seal_file::NAME)
+            && let seal = database.folder.join(seal_file::NAME)
             && !seal.exists()
         {
             tracing::warn!(
@@ -359,7 +362,11 @@ impl Node {
     /// Makes the apps of this process known to the other runtimes that share the data folder, and theirs callable here.
     pub async fn join_registry(self: &Arc<Self>) {
         match self.engines.peers().map(|peers| (peers, self.engines.durable())) {
-            Some((peers, Ok(Some(space)))) => peers.begin(self, space).await,
+            Some((peers, Ok(Some(space)))) => {
+                if let Some(engine) = self.engines.shared() {
+                    peers.begin(self.as_process(), space, Arc::clone(engine)).await;
+                }
+            }
             None | Some((_, Ok(None))) => {}
             // Components that need the folder have already failed; without such components, the runtime can run alone.
             Some((_, Err(failure))) => {
@@ -394,13 +401,13 @@ impl Node {
     }
 
     /// Signals that an instance was added, removed or changed, became suspected or recovered.
-    pub(crate) fn registry_changed(&self) {
+    fn registry_changed(&self) {
         self.registered.send_modify(|number| *number += 1);
     }
 
     /// Marks the sessions of all apps as suspect after a pause or clock jump of this process: each must be confirmed or
     /// given up.
-    pub(crate) fn suspect_sessions(&self) {
+    fn suspect_sessions(&self) {
         for sidecar in self.sidecars().iter() {
             let components = sidecar.host().components.load();
             let embedded = components
@@ -417,7 +424,7 @@ impl Node {
         if let Some(peers) = self.engines.peers() {
             return peers.heartbeats().registered(apps);
         }
-        let instance = peers::local_instance("", &*self.world);
+        let instance = local_instance("", &*self.world);
         vec![RegisteredNode { instance, incarnation: 1, apps, status: None, own: true }]
     }
 

@@ -127,7 +127,7 @@ impl Sidecar {
         host.metadata.introduce(settings.profile.clone());
         node.engines.home.introduce(&host);
         if node.settings.has_private_backlog {
-            crate::pod_identity::protect_backlog(&host)?;
+            outrigger_credentials::pod::protect_backlog(&host, crate::api_server::find)?;
         }
         // Without the store, components that need it report the error.
         if let Ok(space) = node.engines.space(Backend::Engine) {

@@ -3,8 +3,9 @@
 //!
 //! On the upgraded connection, the request is one line with the app's id, and the response is one line.
 
-use crate::{Node, peers::connect};
+use crate::Node;
 use outrigger_kernel::BoxFuture;
+use outrigger_membership::sockets::connect;
 use std::{io, path::Path, sync::Weak};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},

@@ -4,14 +4,12 @@
 //! shares no data folder listens there itself. On the upgraded connection one JSON line is the request; the responses are
 //! lines until one side hangs up.
 
-use crate::{
-    Node,
-    peers::{PeerProcesses, serve_http},
-};
+use crate::Node;
 use outrigger_events::{
     AnyBroker, Batch, Broker, Consumer, Delivery, SubscribeOptions, TAIL_GROUP, Verdict,
 };
 use outrigger_kernel::BoxFuture;
+use outrigger_membership::peers::{PeerProcesses, serve_commands};
 use outrigger_resources::json::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -78,8 +76,8 @@ pub fn open(path: PathBuf, node: &Arc<Node>) -> io::Result<Socket> {
     } else {
         let listener = UnixListener::bind(&path)?;
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-        let serving = serve_http(node, listener, stop.clone(), stop.clone());
-        drop(node.world.spawn("topic tail socket", Box::pin(serving)));
+        let serving = serve_commands(node.as_process(), listener, stop.clone());
+        drop(node.world.spawn("topic tail socket", serving));
     }
     Ok(Socket { path, _stop: stop.drop_guard() })
 }

@@ -84,7 +84,7 @@ impl Store {
 }
 
 fn root(secret: &str) -> Result<String> {
-    Ok(outrigger_node::pod_identity::store_root(secret, None)?)
+    Ok(outrigger_credentials::pod::store_root(secret, None)?)
 }
 
 fn value(node: &Node, key: &str) -> Result<String> {

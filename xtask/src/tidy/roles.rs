@@ -19,7 +19,9 @@ pub(super) fn unlisted(tree: &Tree) -> Vec<String> {
                 let listing = format!("{field}: Some(&Self)");
                 if line.contains(&format!("{name} for ")) && !description.contains(&listing) {
                     let file = file.display();
-                    findings.push(format!("{file}: `{name}` is never called; add `{listing}` to `roles`"));
+                    findings.push(format!(
+                        "{file}: `{name}` is never called; add `{listing}` to `roles`"
+                    ));
                 }
             }
         }

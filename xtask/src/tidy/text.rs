@@ -11,11 +11,12 @@ const LINES_MAX: usize = 800;
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
-const FOREIGN_WORD_HOMES: [&str; 27] = [
+const FOREIGN_WORD_HOMES: [&str; 28] = [
     "crates/server/",
     "crates/settings/",
     "crates/telemetry/",
     "crates/command/",
+    "crates/credentials/src/pod/reviews.rs",
     "crates/node/",
     "crates/controller/",
     "crates/kubernetes/",

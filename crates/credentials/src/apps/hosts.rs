@@ -9,12 +9,15 @@
 //! The probe repeats the protocol query that opens a channel. The other runtime responds without involving its app, so
 //! the latency is that of the network. A host is probed as long as a channel to one of its apps exists; a process that
 //! calls no other host sends nothing.
+//!
+//! These hosts need not share a store with this one, so they are in no registry and get none of its heartbeats. The probes only
+//! inform operators: no call and no work depends on their result.
 
-use super::Identities;
+use super::tasks::Tasks;
 use futures_util::{StreamExt, stream};
 use outrigger_calls::{AppChannel, CallError, Caller};
 use outrigger_coordination::nodes::{Exchange, Exchanges, Skew};
-use outrigger_kernel::{Deadline, Mono, logical::SKEW_ALLOWED};
+use outrigger_kernel::{Deadline, Mono, World, logical::SKEW_ALLOWED};
 use outrigger_server::HostStatus;
 use std::{
     collections::BTreeMap,
@@ -33,7 +36,7 @@ const HOSTS_MAX: usize = 1_000;
 
 /// The hosts whose apps are called from here, by address.
 #[derive(Debug, Default)]
-pub(super) struct Hosts(Mutex<BTreeMap<String, Host>>);
+struct Hosts(Mutex<BTreeMap<String, Host>>);
 
 #[derive(Debug)]
 struct Host {
@@ -47,7 +50,7 @@ struct Host {
 
 impl Hosts {
     /// The status of each host.
-    pub(super) fn statuses(&self, now: Mono) -> Vec<HostStatus> {
+    fn statuses(&self, now: Mono) -> Vec<HostStatus> {
         let status = |(address, host): (&String, &Host)| HostStatus {
             address: address.clone(),
             silent_for: now.since(host.last_response),
@@ -111,7 +114,23 @@ impl Hosts {
     }
 }
 
-impl Identities {
+/// Probes the hosts whose apps are called from here.
+pub(super) struct Probes {
+    hosts: Hosts,
+    tasks: Tasks,
+    world: Arc<dyn World>,
+}
+
+impl Probes {
+    pub(super) fn new(tasks: Tasks, world: Arc<dyn World>) -> Arc<Self> {
+        Arc::new(Self { hosts: Hosts::default(), tasks, world })
+    }
+
+    /// The status of each host.
+    pub(super) fn statuses(&self) -> Vec<HostStatus> {
+        self.hosts.statuses(self.world.mono())
+    }
+
     /// Probes the host at `address` over `channel` now, and periodically as long as the channel is in use.
     pub(super) async fn probe_host(
         self: &Arc<Self>,
@@ -121,8 +140,9 @@ impl Identities {
     ) -> Result<(), CallError> {
         let first = self.hosts.add(address.clone(), channel, caller.clone(), self.world.mono());
         if first {
-            let identities = Arc::clone(self);
-            self.spawn("heartbeats of hosts", async move { identities.probe_periodically().await });
+            let probes = Arc::clone(self);
+            self.tasks
+                .spawn("heartbeats of hosts", async move { probes.probe_periodically().await });
         }
         self.probe(&address, channel, caller).await
     }

@@ -8,221 +8,148 @@
 //! | file | what |
 //! |---|---|
 //! | `source.rs` | where certificates come from |
-//! | `joining.rs` | requests to an authority on another host |
-//! | `files.rs` | certificates of another authority |
 //! | `renewal.rs` | certificate renewal |
 //! | `peers.rs` | TLS with other hosts: server names, and channels to their apps |
 //! | `hosts.rs` | heartbeats with the hosts whose apps are called: reachability and clock skew |
-//! | `seal_file.rs` | the key beside the store |
+//! | `tasks.rs` | the background tasks of all these |
 
-pub mod files;
 mod hosts;
-pub mod joining;
 mod peers;
 mod renewal;
-pub mod seal_file;
 mod source;
+mod tasks;
 
-pub use source::failed as source_failed;
+pub use source::{CertificateError, failed as source_failed};
 
-use super::{Node, Notice, Sidecar, components::backend::Backend};
-use crate::{
-    ports::{WhenTaken, bind},
-    settings::node::{DataLocation, IdentitySource},
-};
-use arc_swap::ArcSwap;
-use outrigger_calls::Relay;
-use outrigger_command::failure::{Exit, Failure};
+use hosts::Probes;
+use outrigger_calls::{Directory, Invoker, Relay};
+use outrigger_command::failure::Failure;
 use outrigger_identity::{AuthoritySettings, Revocations, STORE, SealKey, Workload};
-use outrigger_kernel::World;
+use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::Space;
 use outrigger_server::{HostStatus, Listener, StoreRequests, serve_hosts};
-use peers::Hosted;
+use outrigger_settings::node::IdentitySettings;
+use peers::{Certificates, Hosted, HostedStore, PeerChannels};
 use source::Source;
-use std::{
-    fmt,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use std::{sync::Arc, time::Duration};
+use tasks::Tasks;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 
-/// The identities of a process.
-pub(crate) struct Identities {
+/// Obtains the first certificates of a process, and then starts its [`Identities`].
+pub struct IdentitiesBuilder {
     source: Source,
-    hosted: ArcSwap<Vec<Hosted>>,
-    /// The identity, the handler and the check for runtimes of other hosts that use this host's store.
-    store: OnceLock<(Hosted, StoreRequests, Arc<Revocations>)>,
-    authority_tls: tokio::sync::Mutex<Option<peers::AuthorityTls>>,
-    stop: CancellationToken,
-    serving: TaskTracker,
-    hosts: hosts::Hosts,
+    certificates: Certificates,
+    tasks: Tasks,
     world: Arc<dyn World>,
 }
 
+impl IdentitiesBuilder {
+    /// Opens the source of certificates that `settings` name. `space` holds roots and enrolments, which `seal` encrypts.
+    ///
+    /// # Errors
+    /// When the authority is in `space`, and cannot be opened or made.
+    pub async fn open(
+        settings: &IdentitySettings,
+        authority: AuthoritySettings,
+        space: Space,
+        seal: SealKey,
+        world: Arc<dyn World>,
+    ) -> Result<Self, Failure> {
+        let source = Source::open(settings, authority, space, seal).await?;
+        let authority = match &source {
+            Source::Local(authority) => Some(authority.clone()),
+            Source::Joined(_) | Source::Files { .. } => None,
+        };
+        Ok(Self {
+            source,
+            certificates: Certificates::new(authority, Arc::clone(&world)),
+            tasks: Tasks::new(Arc::clone(&world)),
+            world,
+        })
+    }
+
+    /// Whether the authority is in this process's store.
+    pub fn has_authority(&self) -> bool {
+        matches!(self.source, Source::Local(_))
+    }
+
+    /// Obtains the certificate of an app.
+    pub fn add_app<'a>(
+        &'a mut self,
+        namespace: &'a str,
+        app_id: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Workload>, CertificateError>> {
+        Box::pin(async move {
+            let workload = self.source.first_certificate(namespace, app_id, &self.world).await?;
+            let hosted = Hosted::new(Arc::clone(&workload)).map_err(CertificateError::Key)?;
+            self.certificates.apps.push(hosted);
+            Ok(workload)
+        })
+    }
+
+    /// Admits the runtimes of other hosts to the store `space`. `serve` makes the handler of their requests, which is to end with its token.
+    pub async fn add_store(
+        &mut self,
+        space: Space,
+        serve: impl FnOnce(CancellationToken) -> StoreRequests,
+    ) -> Result<(), Failure> {
+        let issuing = self.source.first_certificate(STORE.0, STORE.1, &self.world);
+        let workload = issuing.await.map_err(|error| Failure::internal(error.to_string()))?;
+        let requests = serve(self.tasks.stop.clone());
+        let hosted = Hosted::new(workload).map_err(|error| Failure::internal(error.to_string()))?;
+        let revocations = Revocations::new(space);
+        revocations.refresh().await.map_err(source_failed)?;
+        self.tasks.spawn("revoked hosts", Arc::clone(&revocations).follow());
+        self.certificates.store = Some(HostedStore { hosted, requests, revocations });
+        Ok(())
+    }
+
+    /// Serves other hosts on `listeners`, lets `directory` reach their apps, and keeps the certificates renewed. At shutdown, calls
+    /// get `grace` to finish.
+    pub fn start(
+        self,
+        listeners: Vec<TcpListener>,
+        directory: &Arc<Directory>,
+        invoker: &Arc<Invoker>,
+        grace: Duration,
+    ) -> Identities {
+        let Self { source, certificates, tasks, world } = self;
+        let certificates = Arc::new(certificates);
+        let relay = Arc::new(Relay::new(Arc::clone(directory), Arc::clone(invoker)));
+        for listener in listeners {
+            let serve = serve_hosts(
+                Arc::clone(&certificates) as _,
+                Arc::clone(&relay),
+                Arc::clone(&world),
+                Listener::Tcp(listener),
+                tasks.stop.clone(),
+                grace,
+            );
+            tasks.spawn_server("host server", serve);
+        }
+        renewal::start(source, certificates.workloads(), &tasks, Arc::clone(&world));
+        let probes = Probes::new(tasks.clone(), world);
+        let channels = PeerChannels { certificates, probes: Arc::clone(&probes) };
+        directory.set_peer_connector(Some(Box::new(channels)));
+        Identities { probes, tasks }
+    }
+}
+
+/// The identities of a process, in use.
+pub struct Identities {
+    probes: Arc<Probes>,
+    tasks: Tasks,
+}
+
 impl Identities {
-    /// The identity of the app `app_id` in `namespace`, if it has one.
-    fn of(&self, namespace: &str, app_id: &str) -> Option<Arc<Workload>> {
-        let hosted = self.hosted.load();
-        let own = hosted.iter().find(|one| one.workload.identity().is_app(namespace, app_id));
-        own.map(|one| Arc::clone(&one.workload))
-    }
-
     /// The status of the hosts whose apps are called from here.
-    pub(super) fn statuses(&self) -> Vec<HostStatus> {
-        self.hosts.statuses(self.world.mono())
-    }
-
-    /// Spawns `work`, which is cancelled at shutdown.
-    fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.spawn_server(name, async move {
-            stop.run_until_cancelled(work).await;
-        });
-    }
-
-    /// Spawns `work` that handles shutdown itself; `close` waits for it.
-    fn spawn_server(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        drop(self.world.spawn(name, Box::pin(self.serving.track_future(work))));
+    pub fn statuses(&self) -> Vec<HostStatus> {
+        self.probes.statuses()
     }
 
     /// Stops accepting connections, and waits for the open ones.
-    pub(super) async fn close(&self) {
-        self.stop.cancel();
-        self.serving.close();
-        self.serving.wait().await;
-    }
-}
-
-impl fmt::Debug for Identities {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identities({:?})", self.hosted.load())
-    }
-}
-
-impl Node {
-    /// Obtains the identities of this process's apps, and serves other hosts. Does nothing if identities are disabled.
-    ///
-    /// # Errors
-    /// When an app gets no certificate, or the port is taken.
-    pub async fn start_identities(self: &Arc<Self>, when_taken: WhenTaken) -> Result<(), Failure> {
-        let Some(source) = self.identity_source().await? else { return Ok(()) };
-        let settings = &self.settings.identity;
-        let bound = bind(&[settings.address], &settings.port, when_taken, &self.ports)?;
-        if let Some((from, _)) = &bound.moved_from {
-            let message = format!(
-                "port {from} is taken; other hosts reach this runtime at {} instead (--dapr-internal-grpc-port chooses)",
-                bound.port
-            );
-            self.notice([Notice::plain(message)]);
-        }
-        let port = bound.port;
-        let identities = Arc::new(Identities {
-            source,
-            hosted: ArcSwap::default(),
-            store: OnceLock::new(),
-            authority_tls: tokio::sync::Mutex::default(),
-            stop: CancellationToken::new(),
-            serving: TaskTracker::new(),
-            hosts: hosts::Hosts::default(),
-            world: Arc::clone(&self.world),
-        });
-        let sidecars = self.sidecars().clone();
-        let mut hosted = Vec::new();
-        for sidecar in sidecars {
-            let id = &sidecar.settings().id;
-            let namespace = &sidecar.settings().namespace;
-            let workload = identities.first_certificate(namespace, id).await.map_err(|reason| {
-                let what = format!("the app {id} has no identity");
-                Failure::new("OUTR-0033", Exit::Failed, what).why(reason).help(
-                    "see docs/reference/identity.md; without identities: leave out --enable-mtls, --ca and --identity-dir",
-                )
-            })?;
-            let name = workload.identity();
-            tracing::info!(app_id = id, "{id} is {name} to other hosts, at port {port}");
-            hosted.push(Hosted::new(workload).map_err(Failure::internal)?);
-        }
-        identities.hosted.store(Arc::new(hosted));
-        self.serve_store(&identities).await?;
-        let relay = Arc::new(Relay::new(Arc::clone(&self.directory), Arc::clone(&self.invoker)));
-        for listener in bound.listeners()? {
-            let serve = serve_hosts(
-                Arc::clone(&identities) as _,
-                Arc::clone(&relay),
-                Arc::clone(&self.world),
-                Listener::Tcp(listener),
-                identities.stop.clone(),
-                self.settings.grace,
-            );
-            identities.spawn_server("host server", serve);
-        }
-        identities.keep_renewed();
-        self.directory
-            .set_peer_connector(Some(Box::new(peers::PeerChannels(Arc::clone(&identities)))));
-        drop(self.identities.set(identities));
-        Ok(())
-    }
-
-    /// Admits the runtimes of other hosts to the store, if it is here and has the authority.
-    async fn serve_store(&self, identities: &Identities) -> Result<(), Failure> {
-        if let (Source::Local(_), Some(folder), Some(peers)) =
-            (&identities.source, self.engines.shared_folder(), self.engines.peers())
-        {
-            let workload =
-                identities.first_certificate(STORE.0, STORE.1).await.map_err(Failure::internal)?;
-            let requests = peers.serve_hosts(
-                folder,
-                self.engines.space(Backend::Engine)?.whole(),
-                identities.stop.clone(),
-            );
-            let hosted = Hosted::new(workload).map_err(Failure::internal)?;
-            let revocations = Revocations::new(self.engines.space(Backend::Engine)?.whole());
-            revocations.refresh().await.map_err(source_failed)?;
-            identities.spawn("revoked hosts", Arc::clone(&revocations).follow());
-            drop(identities.store.set((hosted, requests, revocations)));
-        }
-        Ok(())
-    }
-
-    /// The source of certificates; `None` if identities are disabled.
-    async fn identity_source(&self) -> Result<Option<Source>, Failure> {
-        let settings = &self.settings.identity;
-        let configured = |sidecar: &Arc<Sidecar>| sidecar.host().configuration.load().mtls.clone();
-        let configured: Vec<_> = self.sidecars().iter().map(configured).collect();
-        let on = configured.iter().any(|mtls| mtls.enabled == Some(true));
-        let chosen = settings.source != IdentitySource::Unset;
-        // With the certificate of a pod, all calls have mutual TLS already.
-        if self.settings.pod.is_some() && !chosen {
-            return Ok(None);
-        }
-        if !settings.enabled.unwrap_or(on || chosen) {
-            return Ok(None);
-        }
-        let first = |chosen: (Duration, bool), configured: Option<Duration>| match chosen {
-            (time, true) => time,
-            (time, false) => configured.filter(|time| !time.is_zero()).unwrap_or(time),
-        };
-        let ttl = configured.iter().find_map(|mtls| mtls.workload_cert_ttl);
-        let skew = configured.iter().find_map(|mtls| mtls.allowed_clock_skew);
-        let authority = AuthoritySettings {
-            leaf_ttl: first(settings.ttl, ttl),
-            skew: first(settings.skew, skew),
-            ..AuthoritySettings::default()
-        };
-        let (space, seal) = self.identity_store()?;
-        Source::open(settings, authority, space, seal).await.map(Some)
-    }
-
-    /// The key space that holds roots and enrolments, and the key that seals them.
-    fn identity_store(&self) -> Result<(Space, SealKey), Failure> {
-        let space = self.engines.space(Backend::Engine)?.whole();
-        let seal = match &self.settings.data {
-            DataLocation::Folder(folder) => seal_file::load_or_create(folder)?,
-            DataLocation::Host(host) => seal_file::load_or_create(&host.folder)?,
-            DataLocation::Database(database) => seal_file::load_or_create(&database.folder)?,
-            DataLocation::Memory => {
-                SealKey::new().map_err(|refused| Failure::internal(refused.to_string()))?
-            }
-        };
-        Ok((space, seal))
+    pub async fn close(&self) {
+        self.tasks.close().await;
     }
 }

@@ -1,17 +1,37 @@
 //! Mutual TLS with other hosts: which app answers to which server name, and the channels on which our apps call theirs.
 
-use super::{Identities, renewal::roots_of, source::Source};
+use super::{hosts::Probes, source::roots_of};
 use futures_util::FutureExt;
 use outrigger_calls::{
     AppChannel, AppProtocol, CallError, Caller, ClientTls, PeerAddress, PeerConnector,
     PeerCredentials,
     discovery::{Endpoint, EndpointAddress},
 };
-use outrigger_identity::{AUTHORITY_NAME, Identity, Workload};
-use outrigger_kernel::{BoxFuture, Wall};
-use outrigger_server::{SniResolver, SniTarget};
+use outrigger_identity::{
+    AUTHORITY_NAME, Authority, AuthorityError, Identity, Refused, Revocations, Workload,
+};
+use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_server::{SniResolver, SniTarget, StoreRequests};
 use rustls::ServerConfig;
 use std::{fmt, sync::Arc};
+
+/// The certificates that this process shows to other hosts.
+pub(super) struct Certificates {
+    pub(super) apps: Vec<Hosted>,
+    pub(super) store: Option<HostedStore>,
+    /// The authority, if it is in this process's store.
+    authority: Option<Authority>,
+    authority_tls: tokio::sync::Mutex<Option<AuthorityTls>>,
+    world: Arc<dyn World>,
+}
+
+/// The store of this process as other hosts see it.
+pub(super) struct HostedStore {
+    pub(super) hosted: Hosted,
+    pub(super) requests: StoreRequests,
+    /// The hosts that it no longer admits.
+    pub(super) revocations: Arc<Revocations>,
+}
 
 /// An app of this process as other hosts see it.
 pub(super) struct Hosted {
@@ -21,10 +41,10 @@ pub(super) struct Hosted {
 }
 
 impl Hosted {
-    pub(super) fn new(workload: Arc<Workload>) -> Result<Self, String> {
+    pub(super) fn new(workload: Arc<Workload>) -> Result<Self, Refused> {
         let identity = workload.identity();
         let name = Identity::server_name(identity.namespace(), identity.app_id());
-        let tls = workload.server().map_err(|refused| refused.to_string())?;
+        let tls = workload.server()?;
         Ok(Self { workload, name, tls })
     }
 }
@@ -36,19 +56,19 @@ impl fmt::Debug for Hosted {
 }
 
 /// The cached TLS configuration of the authority, valid until `stale` or until the roots change.
-pub(super) struct AuthorityTls {
+struct AuthorityTls {
     tls: Arc<ServerConfig>,
     roots: Vec<String>,
     stale: Wall,
 }
 
-impl SniResolver for Identities {
+impl SniResolver for Certificates {
     fn resolve(&self, name: &str) -> BoxFuture<'_, Option<SniTarget>> {
         if name == AUTHORITY_NAME {
             return Box::pin(self.authority());
         }
-        if let Some((hosted, requests, revocations)) =
-            self.store.get().filter(|(hosted, ..)| hosted.name == name)
+        if let Some(HostedStore { hosted, requests, revocations }) = &self.store
+            && hosted.name == name
         {
             return Box::pin(std::future::ready(Some(SniTarget::Store {
                 tls: Arc::clone(&hosted.tls),
@@ -57,8 +77,7 @@ impl SniResolver for Identities {
                 requests: requests.clone(),
             })));
         }
-        let hosted = self.hosted.load();
-        let found = hosted.iter().find(|hosted| hosted.name == name).map(|hosted| {
+        let found = self.apps.iter().find(|hosted| hosted.name == name).map(|hosted| {
             let identity = hosted.workload.identity();
             SniTarget::App {
                 tls: Arc::clone(&hosted.tls),
@@ -72,32 +91,62 @@ impl SniResolver for Identities {
     }
 }
 
-impl Identities {
+impl Certificates {
+    pub(super) fn new(authority: Option<Authority>, world: Arc<dyn World>) -> Self {
+        Self {
+            apps: Vec::new(),
+            store: None,
+            authority,
+            authority_tls: tokio::sync::Mutex::default(),
+            world,
+        }
+    }
+
+    /// The certificates of the apps, and that of the store.
+    pub(super) fn workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
+        let store = self.store.as_ref().map(|store| &store.hosted);
+        self.apps.iter().chain(store).map(|hosted| &hosted.workload)
+    }
+
+    /// The certificate of the app `app_id` in `namespace`, if it has one.
+    fn of(&self, namespace: &str, app_id: &str) -> Option<Arc<Workload>> {
+        let own = self.apps.iter().find(|one| one.workload.identity().is_app(namespace, app_id));
+        own.map(|one| Arc::clone(&one.workload))
+    }
+
     async fn authority(&self) -> Option<SniTarget> {
-        let Source::Local(authority) = &self.source else { return None };
-        let mut known = self.authority_tls.lock().await;
-        let shown = async {
-            let roots = roots_of(authority).await.map_err(|error| error.to_string())?;
-            let usable = |tls: &&AuthorityTls| tls.roots == roots && self.world.wall() < tls.stale;
-            if let Some(known) = known.as_ref().filter(usable) {
-                return Ok(Arc::clone(&known.tls));
-            }
-            let (tls, stale) = authority.server().await.map_err(|error| error.to_string())?;
-            *known = Some(AuthorityTls { tls: Arc::clone(&tls), roots, stale });
-            Ok::<_, String>(tls)
-        };
-        let tls = match shown.await {
-            Ok(tls) => tls,
+        let authority = self.authority.as_ref()?;
+        match self.tls_of(authority).await {
+            Ok(tls) => Some(SniTarget::Authority { tls, authority: authority.clone() }),
             Err(error) => {
-                tracing::warn!(error, "the certificate authority is unavailable");
-                return None;
+                tracing::warn!(%error, "the certificate authority is unavailable");
+                None
             }
-        };
-        Some(SniTarget::Authority { tls, authority: authority.clone() })
+        }
+    }
+
+    async fn tls_of(&self, authority: &Authority) -> Result<Arc<ServerConfig>, AuthorityError> {
+        let mut known = self.authority_tls.lock().await;
+        let roots = roots_of(authority).await?;
+        if let Some(known) = &*known
+            && known.roots == roots
+            && self.world.wall() < known.stale
+        {
+            return Ok(Arc::clone(&known.tls));
+        }
+        let (tls, stale) = authority.server().await?;
+        *known = Some(AuthorityTls { tls: Arc::clone(&tls), roots, stale });
+        Ok(tls)
     }
 }
 
-impl PeerCredentials for Identities {
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Certificates({:?})", self.apps)
+    }
+}
+
+impl PeerCredentials for Certificates {
     fn tls(
         &self,
         caller: &Caller,
@@ -115,7 +164,10 @@ impl PeerCredentials for Identities {
 }
 
 /// Makes the channels to apps of other hosts.
-pub(super) struct PeerChannels(pub(super) Arc<Identities>);
+pub(super) struct PeerChannels {
+    pub(super) certificates: Arc<Certificates>,
+    pub(super) probes: Arc<Probes>,
+}
 
 impl PeerChannels {
     async fn channel(
@@ -125,11 +177,11 @@ impl PeerChannels {
         endpoint: PeerAddress,
     ) -> Result<Arc<AppChannel>, CallError> {
         let at = format!("{}:{}", endpoint.host, endpoint.port);
-        let world = Arc::clone(&self.0.world);
-        let proof = Arc::clone(&self.0) as Arc<dyn PeerCredentials>;
+        let world = Arc::clone(&self.certificates.world);
+        let proof = Arc::clone(&self.certificates) as Arc<dyn PeerCredentials>;
         let app = (namespace, app_id);
         let channel = AppChannel::to_remote_peer(AppProtocol::H2c, endpoint, app, proof, world);
-        let identity = self.0.hosted.load().first().map(|hosted| hosted.workload.identity());
+        let identity = self.certificates.apps.first().map(|hosted| hosted.workload.identity());
         let identity = identity.ok_or_else(|| CallError::NoRouteToPeer {
             app: app_id.to_owned(),
             endpoint: at.clone(),
@@ -140,7 +192,7 @@ impl PeerChannels {
             namespace: identity.namespace().to_owned(),
             trust_domain: identity.trust_domain().to_owned(),
         };
-        self.0.probe_host(at, &channel, caller).await?;
+        self.probes.probe_host(at, &channel, caller).await?;
         Ok(channel)
     }
 }
@@ -168,6 +220,6 @@ impl PeerConnector for PeerChannels {
 
 impl fmt::Debug for PeerChannels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PeerChannels({:?})", self.0)
+        write!(f, "PeerChannels({:?})", self.certificates)
     }
 }

@@ -3,11 +3,15 @@
 //! next one is there.
 
 use super::{
-    Identities, files,
-    joining::{self, AuthorityAddress, address},
-    source::{Source, credentials_of_app},
+    source::{CertificateError, RemoteAuthority, Source, credentials_of_app, roots_of},
+    tasks::Tasks,
 };
-use outrigger_identity::{Authority, AuthorityError, Enrolled, Enrolments, Workload};
+use crate::{
+    files,
+    joining::{self, address},
+};
+use outrigger_identity::{Authority, Enrolled, Workload};
+use outrigger_kernel::World;
 use outrigger_work::Pauses;
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -20,33 +24,37 @@ const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Initial and maximum backoff after a failed renewal.
 const BACKOFF: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(5 * 60));
 
-impl Identities {
-    /// Renews every certificate until shutdown.
-    pub(super) fn keep_renewed(self: &Arc<Self>) {
-        if let Source::Local(authority) = &self.source {
-            let identities = Arc::clone(self);
-            let authority = authority.clone();
-            self.spawn("authority", async move { identities.maintain(&authority).await });
-        }
-        let store = self.store.get().map(|(hosted, ..)| hosted);
-        for hosted in self.hosted.load().iter().chain(store) {
-            let identities = Arc::clone(self);
-            let workload = Arc::clone(&hosted.workload);
-            self.spawn("identity", async move {
-                match &identities.source {
-                    Source::Local(authority) => {
-                        identities.renew_locally(authority, &workload).await
-                    }
-                    Source::Joined { at, token, enrolments } => {
-                        identities
-                            .renew_remotely(at, token.as_deref(), enrolments, &workload)
-                            .await;
-                    }
-                    Source::Files { folder, skew } => {
-                        identities.reread(folder, *skew, &workload).await;
-                    }
-                }
-            });
+/// Renews the certificate of each of `workloads` from `source`, until `tasks` end.
+pub(super) fn start<'a>(
+    source: Source,
+    workloads: impl Iterator<Item = &'a Arc<Workload>>,
+    tasks: &Tasks,
+    world: Arc<dyn World>,
+) {
+    let renewal = Arc::new(Renewal { source, world });
+    if let Source::Local(authority) = &renewal.source {
+        let renewal = Arc::clone(&renewal);
+        let authority = authority.clone();
+        tasks.spawn("authority", async move { renewal.maintain(&authority).await });
+    }
+    for workload in workloads {
+        let renewal = Arc::clone(&renewal);
+        let workload = Arc::clone(workload);
+        tasks.spawn("identity", async move { renewal.keep_renewed(&workload).await });
+    }
+}
+
+struct Renewal {
+    source: Source,
+    world: Arc<dyn World>,
+}
+
+impl Renewal {
+    async fn keep_renewed(&self, workload: &Arc<Workload>) {
+        match &self.source {
+            Source::Local(authority) => self.renew_locally(authority, workload).await,
+            Source::Joined(authority) => self.renew_remotely(authority, workload).await,
+            Source::Files { folder, skew } => self.reread(folder, *skew, workload).await,
         }
     }
 
@@ -78,7 +86,7 @@ impl Identities {
     async fn renew_locally(&self, authority: &Authority, workload: &Workload) {
         let mut watch = authority.watch();
         let mut roots = roots_of(authority).await;
-        let mut pauses = BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             let due = self.until_due(workload);
             tokio::select! {
@@ -96,24 +104,19 @@ impl Identities {
                 let issued = authority.issue(identity.namespace(), identity.app_id()).await;
                 let replaced = issued.and_then(|new| Ok(workload.replace(new)?));
                 let Err(error) = replaced else {
-                    pauses.reset();
+                    backoff.reset();
                     log_certificate(workload);
                     break;
                 };
-                self.log_and_back_off(workload, &error, &mut pauses).await;
+                self.log_and_back_off(workload, &error, &mut backoff).await;
             }
         }
     }
 
     /// Renews with the authority of another host.
-    async fn renew_remotely(
-        &self,
-        at: &AuthorityAddress,
-        token: Option<&str>,
-        enrolments: &Enrolments,
-        workload: &Arc<Workload>,
-    ) {
-        let mut pauses = BACKOFF;
+    async fn renew_remotely(&self, authority: &RemoteAuthority, workload: &Arc<Workload>) {
+        let RemoteAuthority { at, token, enrolments } = authority;
+        let mut backoff = BACKOFF;
         let mut due = RENEWAL_INTERVAL_MIN;
         loop {
             self.world.sleep(due).await;
@@ -133,7 +136,7 @@ impl Identities {
                 });
                 match replaced {
                     Ok(credentials) => {
-                        pauses.reset();
+                        backoff.reset();
                         let enrolled = Enrolled { authority: address(at), credentials };
                         if let Err(error) = enrolments.put(&enrolled).await {
                             tracing::warn!(
@@ -145,7 +148,7 @@ impl Identities {
                         due = self.until_due(workload);
                         break;
                     }
-                    Err(error) => self.log_and_back_off(workload, &error, &mut pauses).await,
+                    Err(error) => self.log_and_back_off(workload, &error, &mut backoff).await,
                 }
             }
         }
@@ -155,12 +158,12 @@ impl Identities {
         &self,
         workload: &Workload,
         error: &(dyn std::fmt::Display + Sync),
-        pauses: &mut Pauses,
+        backoff: &mut Pauses,
     ) {
         let left = workload.expires().since(self.world.wall()).as_secs();
         let app = workload.identity();
         tracing::warn!(%error, "the certificate of {app}, which expires in {left} s, was not renewed");
-        pauses.wait(&*self.world).await;
+        backoff.wait(&*self.world).await;
     }
 
     /// Reloads the certificate of `workload` when its files change.
@@ -184,24 +187,19 @@ impl Identities {
             }
             let new = credentials_of_app(&read, skew, identity.namespace(), identity.app_id());
             // Rejected files are retried: key and certificate may be written one after the other, and clocks differ.
-            match new.and_then(|new| workload.replace(new).map_err(|refused| refused.to_string())) {
+            match new.and_then(|new| workload.replace(new).map_err(CertificateError::Key)) {
                 Ok(()) => {
                     used = Some(read);
                     log_certificate(workload);
                 }
                 Err(error) if reported.as_ref() != Some(&read) => {
-                    tracing::warn!(error, "new files of {identity} are not used");
+                    tracing::warn!(%error, "new files of {identity} are not used");
                     reported = Some(read);
                 }
                 Err(_) => {}
             }
         }
     }
-}
-
-/// The fingerprints of the roots that are trusted.
-pub(super) async fn roots_of(authority: &Authority) -> Result<Vec<String>, AuthorityError> {
-    Ok(authority.status().await?.roots.iter().map(|root| root.hex()).collect())
 }
 
 fn log_certificate(workload: &Workload) {

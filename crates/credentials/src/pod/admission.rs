@@ -2,9 +2,8 @@
 
 use super::{
     messages::{self, Certificate, Denial, Outcome, Request, Response, Wanted},
-    reviews::Reviews,
+    reviews::{FindApiServer, Reviews},
 };
-use crate::{BLOCKS, cluster::ClusterFile, settings::cluster::AdmissionSettings};
 use outrigger_engine_raft::tls::{
     HANDSHAKE_TIMEOUT,
     enrolment::{Issued, Signer},
@@ -13,6 +12,8 @@ use outrigger_identity::HostList;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{NamespaceError, catalog, pods, tables::Phase};
+use outrigger_server::Blocks;
+use outrigger_settings::cluster::{AdmissionSettings, Secret};
 use std::{collections::HashMap, io, time::Duration};
 use tokio::{
     net::TcpStream,
@@ -25,30 +26,39 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a namespace is refused for its data without another look. A look reads the whole common range.
 const REFUSAL_KEPT: Duration = Duration::from_secs(60);
 
-pub(crate) struct Admission {
+/// The side of a node.
+pub struct Admission {
     settings: AdmissionSettings,
     signer: Signer,
     reviews: Reviews,
     store: Space,
+    blocks: &'static Blocks,
     /// The namespaces that were lately found to have data. Locked while one is examined.
     with_data: Mutex<HashMap<String, Deadline>>,
 }
 
 impl Admission {
-    pub(crate) fn new(
+    /// Admits pods to `store`, which has the data of `blocks`. Their certificates are signed with the cluster's `secret`.
+    ///
+    /// # Errors
+    /// When this process does not run in Kubernetes.
+    pub fn new(
         settings: AdmissionSettings,
-        file: &ClusterFile,
+        secret: &Secret,
+        previous_secret: Option<&Secret>,
         store: Space,
+        blocks: &'static Blocks,
+        find_api_server: FindApiServer,
     ) -> io::Result<Self> {
-        let reviews = Reviews::new(store.world()).map_err(|error| {
+        let reviews = Reviews::new(find_api_server, store.world()).map_err(|error| {
             io::Error::other(format!("--admit-pods needs the Kubernetes API: {error}"))
         })?;
-        let signer = Signer::new(&file.secret.0, file.previous_secret.as_ref().map(|it| &*it.0))?;
-        Ok(Self { settings, signer, reviews, store, with_data: Mutex::default() })
+        let signer = Signer::new(&secret.0, previous_secret.map(|it| &*it.0))?;
+        Ok(Self { settings, signer, reviews, store, blocks, with_data: Mutex::default() })
     }
 
     /// Serves a client that has no certificate. It counts as a `handshake` until its request has arrived.
-    pub(crate) async fn serve(
+    pub async fn serve(
         &self,
         hello: StartHandshake<TcpStream>,
         handshake: OwnedSemaphorePermit,
@@ -128,7 +138,7 @@ impl Admission {
             return Err(NamespaceError::HasData(name).into());
         }
         // Without a deadline: if the pod stops waiting, its next attempt finds the result.
-        let isolated = Box::pin(pods::isolate(&self.store, &BLOCKS, &name)).await;
+        let isolated = Box::pin(pods::isolate(&self.store, self.blocks, &name)).await;
         if let Err(error @ NamespaceError::HasData(_)) = &isolated {
             tracing::warn!("a pod is refused: {error}");
             with_data.insert(name.clone(), Deadline::after(world, REFUSAL_KEPT));

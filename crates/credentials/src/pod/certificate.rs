@@ -5,13 +5,13 @@ use super::{
     files::{self, Credentials},
     messages::{Certificate, Denial, Outcome, Request, Wanted},
 };
-use crate::settings::pod::PodSettings;
 use arc_swap::ArcSwap;
-use outrigger_engine_raft::tls::{Renewable, enrolment::NewKey};
+use outrigger_engine_raft::tls::{Renewable, Resolve, enrolment::NewKey};
 use outrigger_identity::HostCredential;
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_namespaces::pods::app_namespace;
 use outrigger_server::{AdminToken, http::OperatorReview};
+use outrigger_settings::pod::PodSettings;
 use outrigger_work::Pauses;
 use std::{fmt, fs, io, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
@@ -25,23 +25,27 @@ const RENEWALS_PER_LIFETIME: u32 = 24;
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(20);
 const OTHER_RESPONSE: &str = "the node's response does not fit the request";
 
-pub(crate) struct PodIdentity {
+/// The side of a sidecar.
+pub struct PodIdentity {
     /// The store's name for the pod's namespace.
-    pub(crate) bound_to: String,
-    pub(crate) tls: Arc<Renewable>,
+    pub bound_to: String,
+    /// Its key and certificate, which are replaced while in use.
+    pub tls: Arc<Renewable>,
     /// Closes the admin routes to the app.
     admin_token: String,
     certificate: ArcSwap<Certificate>,
     /// Held during the review of an operator, so that one app cannot flood the API server.
     reviewing: Mutex<()>,
     settings: PodSettings,
+    resolve: Resolve,
     world: Arc<dyn World>,
 }
 
 impl PodIdentity {
-    /// Waits until the pod has a certificate, or is refused.
-    pub(super) async fn obtain(
+    /// Waits until the pod has a certificate, or is refused. `resolve` finds the nodes of its store.
+    pub async fn obtain(
         settings: &PodSettings,
+        resolve: Resolve,
         world: &Arc<dyn World>,
     ) -> Result<Arc<Self>, Denial> {
         let admin_token = files::admin_token(&settings.folder).map_err(|error| {
@@ -49,11 +53,13 @@ impl PodIdentity {
         })?;
         let credentials = match Credentials::read(&settings.folder) {
             Some(saved) if world.wall().0 < saved.certificate.expires_ms => {
-                new_or_saved(settings, saved, world).await
+                new_or_saved(settings, saved, resolve, world).await
             }
             // The roots of an expired certificate are still newer than those with which the pod was created.
-            Some(saved) => wait_for(settings, &saved.certificate.node_roots, world).await?,
-            None => wait_for(settings, &settings.roots, world).await?,
+            Some(saved) => {
+                wait_for(settings, &saved.certificate.node_roots, resolve, world).await?
+            }
+            None => wait_for(settings, &settings.roots, resolve, world).await?,
         };
         let tls = Renewable::new(&credentials.key, &credentials.certificate.issued())
             .map_err(Denial::unavailable)?;
@@ -67,29 +73,33 @@ impl PodIdentity {
             certificate: ArcSwap::from_pointee(credentials.certificate),
             reviewing: Mutex::default(),
             settings: settings.clone(),
+            resolve,
             world: Arc::clone(world),
         }))
     }
 
-    pub(crate) fn admin_token(&self) -> Option<AdminToken> {
+    /// The token that closes the admin routes to the app.
+    pub fn admin_token(&self) -> Option<AdminToken> {
         AdminToken::new(&self.admin_token)
     }
 
-    pub(crate) fn expires(&self) -> Wall {
+    /// When the current certificate expires.
+    pub fn expires(&self) -> Wall {
         Wall(self.certificate.load().expires_ms)
     }
 
     /// The time until the next regular renewal.
-    pub(crate) fn due_in(&self) -> Duration {
+    pub fn due_in(&self) -> Duration {
         let issued = Wall(self.certificate.load().issued_ms);
         let interval = self.expires().since(issued) / RENEWALS_PER_LIFETIME;
         interval.saturating_sub(self.world.wall().since(issued))
     }
 
     /// Replaces key and certificate with the help of one of `nodes`.
-    pub(crate) async fn renew(&self, nodes: &[String]) -> Result<(), Denial> {
+    pub async fn renew(&self, nodes: &[String]) -> Result<(), Denial> {
         let current = self.certificate.load_full();
-        let new = enrol(&self.settings, nodes, &current.node_roots, &self.world).await?;
+        let new =
+            enrol(&self.settings, nodes, &current.node_roots, self.resolve, &self.world).await?;
         self.tls.replace(&new.key, &new.certificate.issued()).map_err(Denial::unavailable)?;
         new.save(&self.settings.folder);
         self.certificate.store(Arc::new(new.certificate));
@@ -106,7 +116,8 @@ impl OperatorReview for PodIdentity {
         let asking = async move {
             let _turn = self.reviewing.lock().await;
             let current = self.certificate.load_full();
-            client::ask(&self.settings.nodes, &current.node_roots, &request, world).await
+            client::ask(&self.settings.nodes, &current.node_roots, &request, self.resolve, world)
+                .await
         };
         Box::pin(async move {
             let outcome = within(world, Deadline::after(world, OPERATOR_TIMEOUT), asking).await;
@@ -133,9 +144,10 @@ fn bound_to(certificate: &Certificate) -> Option<String> {
 async fn new_or_saved(
     settings: &PodSettings,
     saved: Credentials,
+    resolve: Resolve,
     world: &Arc<dyn World>,
 ) -> Credentials {
-    let enrolling = enrol(settings, &settings.nodes, &saved.certificate.node_roots, world);
+    let enrolling = enrol(settings, &settings.nodes, &saved.certificate.node_roots, resolve, world);
     let new = within(&**world, Deadline::after(&**world, RESTART_TIMEOUT), enrolling).await;
     new.map_err(Denial::unavailable).flatten().unwrap_or_else(|why| {
         tracing::warn!("starting with the pod's saved certificate: {why}");
@@ -148,12 +160,13 @@ async fn new_or_saved(
 async fn wait_for(
     settings: &PodSettings,
     roots: &[Vec<u8>],
+    resolve: Resolve,
     world: &Arc<dyn World>,
 ) -> Result<Credentials, Denial> {
-    let mut pauses = FIRST_BACKOFF;
+    let mut backoff = FIRST_BACKOFF;
     let mut reported = String::new();
     loop {
-        match enrol(settings, &settings.nodes, roots, world).await {
+        match enrol(settings, &settings.nodes, roots, resolve, world).await {
             Err(Denial::Unavailable(why)) if why == reported => {}
             Err(Denial::Unavailable(why)) => {
                 tracing::warn!("waiting for the pod's certificate: {why}");
@@ -161,7 +174,7 @@ async fn wait_for(
             }
             decided => return decided,
         }
-        pauses.wait(&**world).await;
+        backoff.wait(&**world).await;
     }
 }
 
@@ -169,6 +182,7 @@ async fn enrol(
     settings: &PodSettings,
     nodes: &[String],
     roots: &[Vec<u8>],
+    resolve: Resolve,
     world: &Arc<dyn World>,
 ) -> Result<Credentials, Denial> {
     // Read each time, since the kubelet replaces it.
@@ -178,7 +192,7 @@ async fn enrol(
     let NewKey { key, request } = NewKey::generate().map_err(Denial::unavailable)?;
     let request =
         Request { token: token.trim().to_owned(), wanted: Some(Wanted::Certificate(request)) };
-    let mut outcome = Box::pin(client::ask(nodes, roots, &request, &**world)).await;
+    let mut outcome = Box::pin(client::ask(nodes, roots, &request, resolve, &**world)).await;
     // The pod may have missed a change of the cluster's secret, or forgotten it in a reboot.
     if matches!(outcome, Err(Denial::Unavailable(_)))
         && let Some(controller) = &settings.controller
@@ -186,7 +200,7 @@ async fn enrol(
         match client::current_roots(controller, world).await {
             Ok(current) if current == roots => {}
             Ok(current) => {
-                outcome = Box::pin(client::ask(nodes, &current, &request, &**world)).await
+                outcome = Box::pin(client::ask(nodes, &current, &request, resolve, &**world)).await
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot get the store's roots from the controller")

@@ -1,18 +1,15 @@
 //! A pod's requests to the nodes of its store, and to the controller for their roots.
 
 use super::messages::{self, Denial, Outcome, Request, Response};
-use crate::{
-    cluster::resolve,
-    settings::{feed::FeedSettings, pod::read_roots},
-};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_engine_raft::tls::{HANDSHAKE_TIMEOUT, SERVER_NAME, enrolment};
+use outrigger_engine_raft::tls::{HANDSHAKE_TIMEOUT, Resolve, SERVER_NAME, enrolment};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_kubernetes::{
     feed::{Client, FeedError},
     names::STORE_ROOT_PATH,
 };
+use outrigger_settings::{feed::FeedSettings, pod::read_roots};
 use rustls::{AlertDescription, pki_types::ServerName};
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
@@ -44,12 +41,15 @@ pub(super) async fn ask(
     nodes: &[String],
     roots: &[Vec<u8>],
     request: &Request,
+    resolve: Resolve,
     world: &dyn World,
 ) -> Result<Outcome, Denial> {
     let tls = TlsConnector::from(Arc::new(enrolment::client(roots).map_err(Denial::unavailable)?));
     let mut untried = BTreeSet::from_iter(nodes.iter().cloned());
     let mut reasons = BTreeSet::new();
-    while let Some((node, mut stream)) = connect_any(&untried, &tls, &mut reasons, world).await {
+    while let Some((node, mut stream)) =
+        connect_any(&untried, &tls, resolve, &mut reasons, world).await
+    {
         let exchange = async {
             messages::send(&mut *stream, request).await?;
             messages::receive::<Response>(&mut *stream).await
@@ -71,6 +71,7 @@ pub(super) async fn ask(
 async fn connect_any(
     nodes: &BTreeSet<String>,
     tls: &TlsConnector,
+    resolve: Resolve,
     reasons: &mut BTreeSet<String>,
     world: &dyn World,
 ) -> Option<(String, Box<TlsStream<TcpStream>>)> {
@@ -78,7 +79,7 @@ async fn connect_any(
     let mut attempts = FuturesUnordered::new();
     for node in nodes {
         attempts.push(async move {
-            (node, within(world, deadline, Box::pin(connect(node, tls, world))).await)
+            (node, within(world, deadline, Box::pin(connect(node, tls, resolve, world))).await)
         });
     }
     loop {
@@ -93,6 +94,7 @@ async fn connect_any(
 async fn connect(
     node: &str,
     tls: &TlsConnector,
+    resolve: Resolve,
     world: &dyn World,
 ) -> io::Result<Box<TlsStream<TcpStream>>> {
     let addresses = resolve(node, world).await?;

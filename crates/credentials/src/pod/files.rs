@@ -1,9 +1,9 @@
 //! What a sidecar keeps for a restart of its container, and for commands that run in it. The app's container has no access.
 
 use super::messages::Certificate;
-use crate::settings::pod::{FOLDER, ROOT_VARIABLE};
 use outrigger_command::{ADMIN_TOKEN_VARIABLES, Environment};
 use outrigger_identity::SealKey;
+use outrigger_settings::pod::{FOLDER, ROOT_VARIABLE};
 use prost::Message;
 use std::{
     fs,

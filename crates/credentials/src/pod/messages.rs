@@ -74,7 +74,7 @@ impl Certificate {
 
 /// Why a pod does not get what it has asked for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Denial {
+pub enum Denial {
     /// Every node would say the same, until somebody acts.
     #[error("{0}")]
     Refused(String),

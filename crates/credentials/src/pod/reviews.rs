@@ -1,8 +1,6 @@
 //! What a node asks the API server about a token. Nothing is cached, so a deleted pod or role counts at once.
 
 use super::messages::Denial;
-#[cfg(feature = "kubernetes")]
-use outrigger_connectors::kubernetes::ApiServer;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_kubernetes::{
     names::DAPR_INJECTOR,
@@ -21,8 +19,20 @@ const AUTOSCALER_REVIEWS_MAX: usize = 8;
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(8);
 const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
 
+/// A client of the Kubernetes API server.
+pub trait ApiServer: Send + Sync {
+    /// The object at `path`; `None` if there is none.
+    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Value>>>;
+
+    /// Posts `object` to `path`, and returns the result.
+    fn create<'a>(&'a self, path: &'a str, object: &'a Value) -> BoxFuture<'a, io::Result<Value>>;
+}
+
+/// Finds the API server of the Kubernetes cluster in which this process runs.
+pub type FindApiServer = fn(&Arc<dyn World>) -> io::Result<Box<dyn ApiServer>>;
+
 pub(super) struct Reviews {
-    api: ApiServer,
+    api: Box<dyn ApiServer>,
     pods: Semaphore,
     operators: Semaphore,
     autoscalers: Semaphore,
@@ -30,9 +40,9 @@ pub(super) struct Reviews {
 }
 
 impl Reviews {
-    pub(super) fn new(world: &Arc<dyn World>) -> io::Result<Self> {
+    pub(super) fn new(find_api_server: FindApiServer, world: &Arc<dyn World>) -> io::Result<Self> {
         Ok(Self {
-            api: ApiServer::find(world)?,
+            api: find_api_server(world)?,
             pods: Semaphore::new(POD_REVIEWS_MAX),
             operators: Semaphore::new(OPERATOR_REVIEWS_MAX),
             autoscalers: Semaphore::new(AUTOSCALER_REVIEWS_MAX),
@@ -93,11 +103,11 @@ impl Reviews {
     }
 
     async fn get(&self, path: &str) -> Result<Option<Value>, Denial> {
-        Box::pin(self.api.get(path)).await.map_err(api_failed)
+        self.api.get(path).await.map_err(api_failed)
     }
 
     async fn create(&self, path: &str, object: Value) -> Result<Value, Denial> {
-        Box::pin(self.api.create(path, &object)).await.map_err(api_failed)
+        self.api.create(path, &object).await.map_err(api_failed)
     }
 }
 
@@ -119,23 +129,4 @@ impl NamespaceReview for Reviews {
 
 fn api_failed(error: io::Error) -> Denial {
     Denial::Unavailable(format!("the store cannot ask the API server: {error}"))
-}
-
-/// A build without the client cannot have one.
-#[cfg(not(feature = "kubernetes"))]
-struct ApiServer(std::convert::Infallible);
-
-#[cfg(not(feature = "kubernetes"))]
-impl ApiServer {
-    fn find(_: &Arc<dyn World>) -> io::Result<Self> {
-        Err(io::Error::other("this binary was built without the feature kubernetes"))
-    }
-
-    async fn get(&self, _: &str) -> io::Result<Option<Value>> {
-        match self.0 {}
-    }
-
-    async fn create(&self, _: &str, _: &Value) -> io::Result<Value> {
-        match self.0 {}
-    }
 }

@@ -1,10 +1,15 @@
 //! How a new node finds its cluster, or finds that it is to found one; and its wait for the data.
 
-use super::{ClusterFile, PAUSE, REPLACED, STATUS_TIMEOUT, status_of};
+use crate::{cluster_file::ClusterFile, locations::resolve};
 use futures_util::future::join_all;
-use outrigger_engine_raft::{Cluster, NodeStatus, tls};
-use outrigger_kernel::{Deadline, World};
-use std::io;
+use outrigger_engine_raft::{self as raft, Cluster, NodeStatus, tls};
+use outrigger_kernel::{Deadline, World, within};
+use std::{io, time::Duration};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The kind of the error when the cluster that a new node was joining is gone, and another is in its place.
+pub(super) const REPLACED: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 
 /// An address, and the result of [`status_of`] there.
 type Response = (String, io::Result<Option<NodeStatus>>);
@@ -65,9 +70,23 @@ impl Search {
                 tracing::warn!("waiting for the cluster: {reasons}");
                 reported = reasons;
             }
-            world.sleep(PAUSE).await;
+            world.sleep(RETRY_DELAY).await;
         }
     }
+}
+
+/// The status of the node at `address`; `None` if it belongs to no cluster yet.
+pub async fn status_of(
+    client: &tls::Client,
+    address: &str,
+    world: &dyn World,
+) -> io::Result<Option<NodeStatus>> {
+    let until = Deadline::after(world, STATUS_TIMEOUT);
+    let is_silent = |_| io::Error::other("the name server does not answer");
+    within(world, until, resolve(address, world)).await.map_err(is_silent)??;
+    within(world, until, raft::status(client, address))
+        .await
+        .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 async fn ask(client: &tls::Client, addresses: &[String], world: &dyn World) -> Vec<Response> {
@@ -110,7 +129,8 @@ fn describe((address, status): &Response) -> String {
 /// another cluster meanwhile.
 pub(super) async fn wait_for_data(
     node: &Cluster,
-    (client, others): (&tls::Client, &[String]),
+    client: &tls::Client,
+    others: &[String],
     until: Deadline,
     world: &dyn World,
 ) -> io::Result<()> {
@@ -129,7 +149,7 @@ pub(super) async fn wait_for_data(
                     Err(_) => {}
                 }
             }
-            world.sleep(PAUSE).await;
+            world.sleep(RETRY_DELAY).await;
         }
         Ok(())
     };

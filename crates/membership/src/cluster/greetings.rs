@@ -1,16 +1,15 @@
-//! How nodes exchange their [locations](super::locations): each sends its greeting to all others, and gets theirs in response.
+//! How nodes exchange their [locations](crate::locations): each sends its greeting to all others, and gets theirs in response.
 //!
 //! This is a protocol of its own on the cluster's port, because it has to work before a node has joined. A node of 0.2 or 0.3
 //! refuses the connection, and is found through DNS.
 
-use super::{
-    ClusterFile,
+use crate::{
+    cluster_file::ClusterFile,
     locations::{CHECK_INTERVAL, Greeter, Greeting, LOCATIONS},
-    port::ClusterPort,
 };
-use crate::settings::cluster::host_and_port;
-use outrigger_engine_raft::{Transport, tls};
+use outrigger_engine_raft::{Member, Transport, tls};
 use outrigger_kernel::{BoxFuture, World};
+use outrigger_settings::cluster::host_and_port;
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -21,39 +20,33 @@ use std::{
 /// The name of the protocol in TLS (ALPN). Its messages are JSON, framed like those of Raft.
 pub(super) const PROTOCOL: &[u8] = b"outrigger-greeting/1";
 
-/// Greets the other nodes until `port` is closed, if this node is known by a name and listens on one IP address.
-pub(super) fn start(
-    port: &Arc<ClusterPort>,
+/// The client that greets the other nodes; `None` unless this node is known by a name and listens on one IP address.
+pub(super) fn greeter(
     file: &ClusterFile,
     listen: Option<IpAddr>,
     world: &Arc<dyn World>,
-) -> io::Result<()> {
+) -> io::Result<Option<tls::Client>> {
     let (host, number) = host_and_port(&file.address);
-    let Some(listen) = listen else { return Ok(()) };
+    let Some(listen) = listen else { return Ok(None) };
     if listen.is_unspecified() || host.parse::<IpAddr>().is_ok() {
-        return Ok(());
+        return Ok(None);
     }
     LOCATIONS.set_own(&file.address, SocketAddr::new(listen, number));
     let (mut config, _) = file.credentials().for_nodes()?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
-    let client = tls::Client::new(config, Arc::clone(world));
-    port.spawn(
-        "greetings",
-        keep_greeting(Arc::clone(port), file.others(), client, Arc::clone(world)),
-    );
-    Ok(())
+    Ok(Some(tls::Client::new(config, Arc::clone(world))))
 }
 
-async fn keep_greeting(
-    port: Arc<ClusterPort>,
-    seeds: Vec<String>,
+/// Greets the `seeds` and the current `members`. Never returns.
+pub(super) async fn keep_greeting(
     client: tls::Client,
+    seeds: Vec<String>,
+    members: impl Fn() -> Vec<Member>,
     world: Arc<dyn World>,
 ) {
     loop {
-        let members = port.node.get().map(|node| node.members()).unwrap_or_default();
         let mut wanted = seeds.clone();
-        wanted.extend(members.into_iter().map(|member| member.address));
+        wanted.extend(members().into_iter().map(|member| member.address));
         LOCATIONS.check(wanted, &client, &*world).await;
         world.sleep(CHECK_INTERVAL).await;
     }

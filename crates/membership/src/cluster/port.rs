@@ -1,22 +1,20 @@
 //! The port of a node. Inside TLS it serves Raft and [greetings] for holders of the cluster's secret, and HTTP/2 for runtimes that
 //! reach the processes of this data folder. Those may have a host's token instead, and are cut off when it is revoked or expires.
-//! A client without a certificate can only ask for that of a [pod](crate::pod_identity).
+//! A client without a certificate can only ask for that of a [pod](outrigger_credentials::pod).
 
-use super::{ClusterFile, greetings};
-use crate::{
-    peers::StoreServer,
-    pod_identity::Admission,
-    settings::cluster::{ClusterSettings, host_and_port},
-};
+use super::greetings;
+use crate::{cluster_file::ClusterFile, remote::StoreServer};
 use futures_util::FutureExt;
 use http::{Request, Response};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use outrigger_calls::Body;
+use outrigger_credentials::pod::Admission;
 use outrigger_engine_raft::{Cluster, answer_with_clock, answer_without_cluster, tls};
 use outrigger_identity::{HostCredential, Revocations};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_server::{HOST_PING, REFUSAL_CONNECTION_MAX, refuse_host};
+use outrigger_settings::cluster::host_and_port;
 use rustls::{ServerConfig, server::Acceptor};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
@@ -82,18 +80,9 @@ impl ClusterPort {
         Ok(port)
     }
 
-    /// Begins to give certificates to pods, if `settings` ask for that.
-    pub(super) fn admit_pods(
-        &self,
-        settings: &ClusterSettings,
-        file: &ClusterFile,
-        node: &Arc<Cluster>,
-    ) -> io::Result<()> {
-        if let Some(settings) = settings.admission.clone() {
-            let store = crate::space_of(Arc::clone(node) as _, Arc::clone(&self.world));
-            drop(self.admission.set(Admission::new(settings, file, store)?));
-        }
-        Ok(())
+    /// Begins to give certificates to pods.
+    pub(super) fn admit_pods(&self, admission: Admission) {
+        drop(self.admission.set(admission));
     }
 
     /// Runs `work` until the port is closed.
@@ -221,9 +210,9 @@ async fn bind(address: &str, listen: Option<IpAddr>) -> io::Result<TcpListener> 
 #[cfg(test)]
 mod tests {
     use super::{ClusterFile, ClusterPort, tls};
-    use crate::settings::cluster::Secret;
     use outrigger_engine_raft::Transport;
     use outrigger_kernel::{TokioWorld, Wall, World};
+    use outrigger_settings::cluster::Secret;
     use std::{net::TcpListener, sync::Arc};
 
     #[tokio::test]

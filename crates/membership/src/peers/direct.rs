@@ -6,23 +6,24 @@
 //!                                                                               `--> closed: they are relayed
 //! ```
 
-use super::{Instance, Node, members::RefusedSockets, remote::RemoteStore};
-use crate::settings::cluster::host_and_port;
+use super::process::ThisProcess;
+use crate::{remote::RemoteStore, sockets::RefusedSockets};
 use futures_util::FutureExt;
-use outrigger_calls::{ClientTls, DirectRoute, PeerAddress, Relay};
-use outrigger_coordination::RegisteredProcess;
+use outrigger_calls::{DirectRoute, PeerAddress};
+use outrigger_coordination::{Instance, RegisteredProcess};
 use outrigger_identity::{HostCredential, Revocations};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::process_name;
-use outrigger_server::{DirectCallers, Listener, serve_direct};
+use outrigger_server::{Listener, serve_direct};
+use outrigger_settings::cluster::host_and_port;
 use socket2::Socket;
 use std::{
     collections::HashMap,
     future::ready,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::net::TcpListener;
@@ -31,19 +32,25 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-/// The pause between two probes of a route.
+/// The time between two probes of a route.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How the runtimes of one store prove themselves to each other.
-pub(super) struct DirectTls {
-    pub(super) client: Arc<ClientTls>,
-    pub(super) callers: DirectCallers,
+/// The port on which this process takes direct calls.
+#[derive(Clone, Debug, Default)]
+pub struct DirectPort {
+    /// The address to listen on, if one is given.
+    pub listen: Option<IpAddr>,
+    /// 0 for any free port.
+    pub number: u16,
+    /// Where other hosts reach it, if that is not where this host has it.
+    pub address: Option<String>,
 }
 
 /// The port of this process, and its routes to the others.
 pub(super) struct DirectCalls {
+    settings: DirectPort,
     /// `None` until the port is needed; then its number, if it could be opened.
     port: Option<io::Result<u16>>,
     held_port: Option<Socket>,
@@ -59,40 +66,54 @@ pub(super) struct DirectCalls {
 }
 
 impl DirectCalls {
-    pub(super) fn new(peers: &super::PeerProcesses, space: Space) -> Self {
+    /// `space` is the whole store. The port is served in `serving`, until `stop`.
+    pub(super) fn new(
+        settings: DirectPort,
+        held_port: Option<Socket>,
+        space: Space,
+        refused_sockets: Arc<RefusedSockets>,
+        stop: CancellationToken,
+        serving: TaskTracker,
+        world: Arc<dyn World>,
+    ) -> Self {
         Self {
+            settings,
             port: None,
-            held_port: peers.held_port.lock().unwrap_or_else(PoisonError::into_inner).take(),
+            held_port,
             routes: HashMap::new(),
             revocations: Revocations::new(space),
             is_following: false,
-            refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
-            stop: peers.stop.clone(),
-            serving: peers.serving.clone(),
-            world: Arc::clone(&peers.world),
+            refused_sockets,
+            stop,
+            serving,
+            world,
         }
     }
 
     /// Opens the port as soon as the address of this host is known, and enters it into `own`.
-    pub(super) async fn describe(&mut self, own: &mut Instance, node: &Node, store: &RemoteStore) {
+    pub(super) async fn describe(
+        &mut self,
+        own: &mut Instance,
+        process: &ThisProcess,
+        store: &RemoteStore,
+    ) {
         self.follow_revocations(store);
-        let listen = node.settings.cluster.listen;
+        let listen = self.settings.listen;
         let given = listen.filter(|address| !address.is_unspecified());
         let Some(host) = given.map(|it| it.to_string()).or_else(|| store.own_host()) else {
             return;
         };
         if self.port.is_none() {
             drop(self.held_port.take());
-            let bound = bind(listen, &host, node.settings.direct_port).await;
+            let bound = bind(listen, &host, self.settings.number).await;
             let serve = |listener: TcpListener| {
                 let port = listener.local_addr()?.port();
-                let relay = Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker));
                 let callers = store.direct.callers.clone();
                 let listener = Listener::Tcp(listener);
                 let world = Arc::clone(&self.world);
                 let stop = self.stop.clone();
                 let serving = serve_direct(
-                    relay.into(),
+                    process.relay(),
                     (callers, Arc::clone(&self.revocations), &own.id),
                     world,
                     listener,
@@ -109,7 +130,7 @@ impl DirectCalls {
         }
         own.node = store.node.clone();
         if let Some(Ok(port)) = self.port {
-            own.direct_address = match &node.settings.cluster.direct_address {
+            own.direct_address = match &self.settings.address {
                 Some(given) => given.clone(),
                 None if host.contains(':') => format!("[{host}]:{port}"),
                 None => format!("{host}:{port}"),

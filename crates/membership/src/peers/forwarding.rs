@@ -1,8 +1,8 @@
 //! The connection on which an operator's request is passed to another process: one request, then one response, each with its
 //! length before it.
 
-use super::sockets::{PeerSockets, connect};
-use crate::Node;
+use super::{process::LocalApps, routes::Routes};
+use crate::sockets::connect;
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use outrigger_kernel::BoxFuture;
@@ -29,11 +29,11 @@ fn framed<S: AsyncRead + AsyncWrite>(stream: S) -> Framed<S, LengthDelimitedCode
 
 /// Sends `request` to `process`.
 pub(super) async fn send(
-    sockets: Arc<PeerSockets>,
+    routes: Arc<Routes>,
     process: String,
     request: ForwardedRequest,
 ) -> Result<ForwardedResponse, ForwardError> {
-    let connecting = async { connect(&sockets.http_of(&process)?, PROTOCOL).await };
+    let connecting = async { connect(&routes.http_of(&process)?, PROTOCOL).await };
     let mut frames = framed(connecting.await.map_err(|error| match error.kind() {
         io::ErrorKind::Unsupported => {
             ForwardError::NotSent(io::Error::new(error.kind(), "it runs an older release"))
@@ -49,12 +49,12 @@ pub(super) async fn send(
 }
 
 /// Answers the request on `stream`.
-pub(super) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
+pub(super) fn serve(apps: Weak<dyn LocalApps>, stream: UnixStream) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut frames = framed(stream);
         let request =
             frames.next().await.and_then(|frame| ForwardedRequest::decode(frame.ok()?).ok());
-        let hosts = node.upgrade().map(|node| node.local_hosts());
+        let hosts = apps.upgrade().map(|apps| apps.apis());
         if let Some((request, hosts)) = request.zip(hosts) {
             let response = Box::pin(serve_forwarded(&hosts, request)).await;
             // The other process may have stopped waiting.

@@ -10,20 +10,16 @@
 //! stopped and drops the rest. A commit a second would cost every process of the machine a piece of the log instead, and a
 //! request over the calls' socket ten times as much. A process that is alone sends nothing and sets no timer.
 
-use super::{
-    App, Instance, Node, PeerSockets, local_instance,
-    members::{RefusedSockets, finished},
-};
+use super::{liveness::Liveness, process::LocalApps, routes::Routes, timer::finished};
 use outrigger_coordination::{
-    RegisteredProcess,
-    nodes::{
-        HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatSettings, Membership, NodeStatus, SuspicionChange,
-    },
+    App, Instance, RegisteredProcess,
+    nodes::{HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatSettings, Membership, SuspicionChange},
 };
 use outrigger_kernel::{BoxFuture, World, logical::SharedClock};
+use outrigger_keyspace::Space;
 use outrigger_server::{RegisteredNode, metrics::NodesReport};
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::HashMap,
     io::ErrorKind,
     os::unix::net::UnixDatagram as Sender,
     sync::{
@@ -35,12 +31,22 @@ use std::{
 use tokio::{net::UnixDatagram, sync::Notify};
 use tokio_util::sync::CancellationToken;
 
-/// How long a suspected process is silent before it may lose its part in consumer groups.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// The registry entry of this process, which has the name `id`.
+pub fn local_instance(id: &str, world: &dyn World) -> Instance {
+    Instance {
+        id: id.to_owned(),
+        pid: std::process::id(),
+        address: format!("peers/{id}.sock"),
+        since_ms: world.wall().0,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Instance::default()
+    }
+}
 
 /// Sends heartbeats to the other processes, and detects their failures.
-pub(crate) struct Heartbeats {
-    sockets: Arc<PeerSockets>,
+pub struct Heartbeats {
+    routes: Arc<Routes>,
+    liveness: Arc<Liveness>,
     world: Arc<dyn World>,
     own: Instance,
     membership: Mutex<Membership>,
@@ -48,31 +54,32 @@ pub(crate) struct Heartbeats {
     others: Mutex<Vec<RegisteredProcess>>,
     /// By process: whether it is suspected, so that calls avoid it.
     suspicions: Mutex<HashMap<String, Arc<AtomicBool>>>,
-    /// The processes whose sockets refuse connections.
-    refused_sockets: Arc<RefusedSockets>,
     /// Notified when there are other processes.
     has_peers: Notify,
     /// Informed when a process becomes suspected or recovers, and when this process detects its own pause or clock
     /// jump.
-    node: OnceLock<Weak<Node>>,
+    apps: OnceLock<Weak<dyn LocalApps>>,
+    store: OnceLock<Space>,
 }
 
 impl Heartbeats {
     pub(super) fn new(
-        sockets: Arc<PeerSockets>,
+        routes: Arc<Routes>,
+        liveness: Arc<Liveness>,
         heartbeat_settings: HeartbeatSettings,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let membership = Membership::new(sockets.own(), heartbeat_settings);
+        let membership = Membership::new(routes.own(), heartbeat_settings);
         Arc::new(Self {
-            own: local_instance(sockets.own(), &*world),
-            sockets,
+            own: local_instance(routes.own(), &*world),
+            routes,
+            liveness,
             world,
             membership: Mutex::new(membership),
             others: Mutex::default(),
-            node: OnceLock::new(),
+            apps: OnceLock::new(),
+            store: OnceLock::new(),
             suspicions: Mutex::default(),
-            refused_sockets: Arc::default(),
             has_peers: Notify::new(),
         })
     }
@@ -82,17 +89,18 @@ impl Heartbeats {
         &self.own
     }
 
-    /// Sets the node that is informed of changes.
-    pub(super) fn set_node(&self, node: &Arc<Node>) {
-        drop(self.node.set(Arc::downgrade(node)));
+    /// Sets the `apps` that are informed of changes, and the `store` without which this process stays silent.
+    pub(super) fn attach(&self, apps: Weak<dyn LocalApps>, store: Space) {
+        self.apps.get_or_init(|| apps);
+        self.store.get_or_init(|| store);
     }
 
-    fn node(&self) -> Option<Arc<Node>> {
-        self.node.get()?.upgrade()
+    fn apps(&self) -> Option<Arc<dyn LocalApps>> {
+        self.apps.get()?.upgrade()
     }
 
     /// All registered processes: this one, which hosts `apps`, and the others.
-    pub(crate) fn registered(&self, apps: Vec<App>) -> Vec<RegisteredNode> {
+    pub fn registered(&self, apps: Vec<App>) -> Vec<RegisteredNode> {
         let membership = self.membership();
         let mut statuses = membership.nodes(self.world.mono());
         let incarnation = membership.incarnation();
@@ -109,7 +117,7 @@ impl Heartbeats {
     }
 
     /// The membership status, for metrics.
-    pub(crate) fn report(&self) -> NodesReport {
+    pub fn report(&self) -> NodesReport {
         let membership = self.membership();
         let statuses = membership.nodes(self.world.mono());
         NodesReport {
@@ -124,11 +132,6 @@ impl Heartbeats {
         }
     }
 
-    /// The processes whose sockets refuse connections.
-    pub(super) fn refused_sockets(&self) -> &Arc<RefusedSockets> {
-        &self.refused_sockets
-    }
-
     /// The shared flag that is set while `process` is suspected.
     pub(super) fn suspicion_of(&self, process: &str) -> Arc<AtomicBool> {
         Arc::clone(self.suspicions().entry(process.to_owned()).or_default())
@@ -139,7 +142,7 @@ impl Heartbeats {
         *self.others.lock().unwrap_or_else(PoisonError::into_inner) = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
         let mut membership = self.membership();
-        membership.set_nodes(others.chain([(self.sockets.own(), own)]), self.world.mono());
+        membership.set_nodes(others.chain([(self.routes.own(), own)]), self.world.mono());
         let statuses = membership.nodes(self.world.mono());
         let has_peers = !membership.is_alone();
         drop(membership);
@@ -208,51 +211,39 @@ impl Heartbeats {
         let mut membership = self.membership();
         let before = membership.faults();
         let changes = membership.check(wall, now);
-        let doubt = membership.fault().filter(|_| membership.faults() > before);
+        let fault = membership.fault().filter(|_| membership.faults() > before);
         let heartbeats = membership.heartbeats(wall);
-        self.record_silence(membership.nodes(now));
+        self.liveness.record_silence(membership.nodes(now));
         drop(membership);
-        if let Some(doubt) = doubt {
+        if let Some(fault) = fault {
             tracing::warn!(
-                reason = doubt.name(),
-                detail = ?doubt,
+                reason = fault.name(),
+                detail = ?fault,
                 "this runtime was paused, its clock was changed, or no other runtime receives its heartbeats"
             );
-            if let Some(node) = self.node() {
-                node.suspect_sessions();
+            if let Some(apps) = self.apps() {
+                apps.on_own_fault();
             }
         }
         changes.iter().for_each(|change| self.log_change(change));
         // A node without a majority still reaches the others. It must look silent, so that its work passes on.
-        let store = self.node().and_then(|node| node.engines.durable().ok().flatten());
-        if self.sockets.remote().is_some() && store.is_some_and(|store| store.is_away()) {
+        if self.routes.remote().is_some() && self.store.get().is_some_and(Space::is_away) {
             return;
         }
         for (process, heartbeat) in heartbeats {
-            let Ok(path) = self.sockets.heartbeats_of(&process) else { continue };
+            let Ok(path) = self.routes.heartbeats_of(&process) else { continue };
             // A process that does not read just misses the heartbeat. A socket that refuses it has no process.
             let sent = sender.send_to(&heartbeat.write(), path);
             if sent.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
-                self.refused_sockets.add(&process);
+                self.routes.refused.add(&process);
             }
-        }
-    }
-
-    /// Tells the consumer groups which processes are silent. One that is removed from the registry meanwhile stays so.
-    fn record_silence(&self, statuses: Vec<NodeStatus>) {
-        for NodeStatus { id, suspected, silence, .. } in statuses {
-            let is_silent = suspected && silence >= SILENT_AFTER;
-            let record = |all: &mut BTreeSet<String>| {
-                if is_silent { all.insert(id) } else { all.remove(&id) }
-            };
-            self.sockets.silent.send_if_modified(record);
         }
     }
 
     fn log_change(&self, SuspicionChange { id, suspected, silence }: &SuspicionChange) {
         self.suspicion_of(id).store(*suspected, Ordering::Relaxed);
-        if let Some(node) = self.node() {
-            node.registry_changed();
+        if let Some(apps) = self.apps() {
+            apps.on_peers_changed();
         }
         if *suspected {
             tracing::warn!(
@@ -264,7 +255,7 @@ impl Heartbeats {
         }
     }
 
-    pub(crate) fn membership(&self) -> MutexGuard<'_, Membership> {
+    fn membership(&self) -> MutexGuard<'_, Membership> {
         self.membership.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

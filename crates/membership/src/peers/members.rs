@@ -5,22 +5,27 @@
 //! here for as long as it answers on a direct route.
 
 use super::{
-    App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry, direct::DirectCalls,
+    direct::DirectCalls,
+    heartbeats::Heartbeats,
+    liveness::Liveness,
     neighbours::NeighbourProcesses,
+    process::{OwnRange, ThisProcess},
+    routes::Routes,
+    timer::finished,
 };
-use crate::{FolderRole, home::Home};
+use crate::sockets::Probe;
 use futures_util::{StreamExt, stream};
-use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
-use outrigger_coordination::{RegisteredProcess, RegistryError};
-use outrigger_engine_remote::{Change, Changes};
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_calls::{AppChannel, PeerApp, PeerInstance};
+use outrigger_coordination::{App, Instance, RegisteredProcess, Registry, RegistryError};
+use outrigger_engine_remote::{Change, Shared};
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::placement::Placement;
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeSet, HashMap},
     future::{pending, ready},
-    sync::{Arc, Mutex, PoisonError, Weak, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -31,24 +36,6 @@ const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_s
 
 /// Maximum number of sockets probed concurrently.
 const CONCURRENT_PROBES_MAX: usize = 32;
-
-/// Processes whose socket refused a call or a heartbeat.
-#[derive(Debug, Default)]
-pub(super) struct RefusedSockets {
-    processes: Mutex<BTreeSet<String>>,
-    notify: Notify,
-}
-
-impl RefusedSockets {
-    pub(super) fn add(&self, process: &str) {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(process.to_owned());
-        self.notify.notify_one();
-    }
-
-    fn take(&self) -> BTreeSet<String> {
-        std::mem::take(&mut *self.processes.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 /// All that a channel is made from.
 #[derive(PartialEq, Eq, Hash)]
@@ -61,23 +48,30 @@ struct ChannelKey {
     protocol: String,
 }
 
+/// What [`Members`] works with.
+pub(super) struct Parts {
+    pub(super) process: ThisProcess,
+    pub(super) range: OwnRange,
+    /// That range of the store.
+    pub(super) space: Space,
+    /// Reports the processes that leave the data folder.
+    pub(super) engine: Arc<Shared>,
+    pub(super) routes: Arc<Routes>,
+    pub(super) liveness: Arc<Liveness>,
+    pub(super) heartbeats: Arc<Heartbeats>,
+    /// Notified when the apps of this process change.
+    pub(super) apps_changed: Arc<Notify>,
+}
+
 /// This process's view of the other processes.
 pub(super) struct Members {
-    sockets: Arc<PeerSockets>,
+    parts: Parts,
     registry: Registry,
-    space: Space,
-    node: Weak<Node>,
-    directory: Arc<Directory>,
-    world: Arc<dyn World>,
-    changed: Arc<Notify>,
-    refused_sockets: Arc<RefusedSockets>,
-    heartbeats: Arc<Heartbeats>,
     own: Instance,
     /// The processes of this range whose apps are callable.
     published: Vec<RegisteredProcess>,
     channels: HashMap<ChannelKey, Arc<AppChannel>>,
     direct: DirectCalls,
-    home: Arc<Home>,
     neighbours: NeighbourProcesses,
     /// Whether to probe all sockets: set at startup and when a process has left.
     probe_all: bool,
@@ -89,27 +83,13 @@ pub(super) struct Members {
 const REPROBE_DELAY: Duration = Duration::from_secs(1);
 
 impl Members {
-    pub(super) fn new(
-        peers: &PeerProcesses,
-        registry: Registry,
-        space: Space,
-        node: Weak<Node>,
-    ) -> Self {
-        let directory = node.upgrade().map(|node| Arc::clone(&node.directory)).unwrap_or_default();
+    pub(super) fn new(parts: Parts, registry: Registry, direct: DirectCalls) -> Self {
         Self {
-            sockets: Arc::clone(&peers.sockets),
+            own: parts.heartbeats.own().clone(),
+            parts,
             registry,
-            direct: DirectCalls::new(peers, space.whole()),
-            home: Arc::clone(&peers.home),
+            direct,
             neighbours: NeighbourProcesses::default(),
-            space,
-            node,
-            directory,
-            world: Arc::clone(&peers.world),
-            changed: peers.apps_changed(),
-            refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
-            heartbeats: Arc::clone(&peers.heartbeats),
-            own: peers.heartbeats.own().clone(),
             published: Vec::new(),
             channels: HashMap::new(),
             probe_all: true,
@@ -120,12 +100,12 @@ impl Members {
     /// Reconciles after every change, until `stop`.
     pub(super) async fn follow(mut self, stop: CancellationToken) {
         let mut watch = self.registry.watch();
-        let changed = Arc::clone(&self.changed);
-        let refused_sockets = Arc::clone(&self.refused_sockets);
-        let mut pauses = BACKOFF;
-        let mut changes = self.node.upgrade().and_then(|node| node.engines.changes());
+        let changed = Arc::clone(&self.parts.apps_changed);
+        let refused_sockets = Arc::clone(&self.parts.routes.refused);
+        let mut backoff = BACKOFF;
+        let mut changes = self.parts.engine.changes();
         let mut once_more: Option<BoxFuture<'static, ()>> = None;
-        let placement = self.home.placement.subscribe();
+        let placement = self.parts.range.placement.clone();
         let watch_neighbours =
             || Placement::watch_neighbours(placement.clone(), |_| Registry::range());
         let mut neighbours_changed = watch_neighbours();
@@ -135,7 +115,7 @@ impl Members {
             let again = async {
                 match &result {
                     Ok(()) => std::future::pending().await,
-                    Err(_) => pauses.wait(&*self.world).await,
+                    Err(_) => backoff.wait(&*self.parts.process.world).await,
                 }
             };
             tokio::select! {
@@ -144,12 +124,12 @@ impl Members {
                 () = &mut neighbours_changed => neighbours_changed = watch_neighbours(),
                 process = self.until_silent_is_gone() => refused_sockets.add(&process),
                 () = changed.notified() => {}
-                () = refused_sockets.notify.notified() => {}
-                change = next(&mut changes) => {
+                () = refused_sockets.until_added() => {}
+                change = changes.next() => {
                     if self.must_probe(change) {
                         self.probe_all = true;
-                        once_more = Some(self.world.sleep(REPROBE_DELAY));
-                    } else if self.sockets.remote().is_none() {
+                        once_more = Some(self.parts.process.world.sleep(REPROBE_DELAY));
+                    } else if self.parts.routes.remote().is_none() {
                         // Otherwise this host may have come back with another address.
                         continue;
                     }
@@ -162,7 +142,7 @@ impl Members {
                 result = self.reconcile() => result,
             };
             match &result {
-                Ok(()) => pauses.reset(),
+                Ok(()) => backoff.reset(),
                 Err(error) => tracing::debug!(%error, "the registry could not be read or written"),
             }
         }
@@ -171,17 +151,12 @@ impl Members {
     /// Returns a silent process of another host once it is gone. The holder of the folder notices that first, but looks only after the
     /// registry of its own range.
     async fn until_silent_is_gone(&self) -> String {
-        let mut silent = self.sockets.silent.subscribe();
-        while self.sockets.remote().is_some() {
-            let processes = silent
-                .wait_for(|all| !all.is_empty())
-                .await
-                .map(|all| all.clone())
-                .unwrap_or_default();
-            self.world.sleep(REPROBE_DELAY).await;
+        while self.parts.routes.remote().is_some() {
+            let processes = self.parts.liveness.until_any_silent().await;
+            self.parts.process.world.sleep(REPROBE_DELAY).await;
             for process in processes {
                 let is_registered = self.published.iter().any(|it| it.instance.id == process);
-                if is_registered && self.sockets.is_gone(&process).await {
+                if is_registered && self.parts.liveness.is_gone(&process).await {
                     return process;
                 }
             }
@@ -191,24 +166,21 @@ impl Members {
 
     /// Whether this process must probe for dead processes after `change`. The holder of the folder does so for all.
     fn must_probe(&self, change: Change) -> bool {
-        let holds = || {
-            self.node.upgrade().is_some_and(|node| node.folder_role() == Some(FolderRole::Holds))
-        };
         match change {
             Change::Departure => true,
             // The previous holder is gone, and could not report its own departure.
-            Change::Holder => holds(),
+            Change::Holder => self.parts.engine.holds(),
         }
     }
 
     /// Announces this process's apps, reads those of the other processes, and removes dead processes.
     pub(super) async fn reconcile(&mut self) -> Result<(), RegistryError> {
-        let Some(node) = self.node.upgrade() else { return Ok(()) };
-        if let Some(store) = self.sockets.remote() {
-            self.direct.describe(&mut self.own, &node, store).await;
+        let Some(local) = self.parts.process.apps.upgrade() else { return Ok(()) };
+        if let Some(store) = self.parts.routes.remote() {
+            self.direct.describe(&mut self.own, &self.parts.process, store).await;
         }
-        let apps = node.hosted_apps();
-        drop(node);
+        let apps = local.listings();
+        drop(local);
         let announced = self.registry.announce(&self.own, &apps).await;
         match &announced {
             // The apps of the others can still be found and called.
@@ -226,41 +198,36 @@ impl Members {
             Ok(()) => {}
         }
         let mut processes = self.registry.processes().await?;
-        processes.retain(|it| self.home.may_have(&it.instance.id));
-        let neighbours = self.home.placement.borrow().neighbours.clone();
+        processes.retain(|it| self.parts.range.may_have(&it.instance.id));
+        let neighbours = self.parts.range.placement.borrow().neighbours.clone();
         let neighbours_read = self.neighbours.refresh(&neighbours).await;
-        if let Some(node) = self.node.upgrade() {
-            node.engines
-                .peers()
-                .iter()
-                .for_each(|peers| peers.reach_cluster(&node.settings.cluster));
-        }
+        self.parts.routes.reach_cluster();
         let own = processes.extract_if(.., |process| process.instance.id == self.own.id);
         let own = own.map(|process| process.incarnation).max().unwrap_or_default();
-        let mut refused_sockets = self.refused_sockets.take();
+        let mut refused_sockets = self.parts.routes.refused.take();
         // Drop the channels to sockets that refused; a reopened socket gets a new channel.
         self.channels.retain(|key, _| !refused_sockets.contains(&key.process));
-        if self.probe_all && self.published.is_empty() && self.sockets.remote().is_some() {
+        if self.probe_all && self.published.is_empty() && self.parts.routes.remote().is_some() {
             // Probes of other hosts can take seconds, and a runtime that has just started must be able to call meanwhile.
-            self.heartbeats.follow(own, &processes);
+            self.parts.heartbeats.follow(own, &processes);
             self.publish(processes.clone());
         }
         if self.probe_all {
             refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
-            refused_sockets.extend(self.sockets.all());
+            refused_sockets.extend(self.parts.routes.local.all());
             refused_sockets.remove(&self.own.id);
         }
         // Probe concurrently: each probe may wait for an unreachable host.
-        let sockets = &self.sockets;
+        let liveness = &self.parts.liveness;
         let tried = stream::iter(refused_sockets)
-            .map(|process| async move { sockets.is_gone(&process).await.then_some(process) });
+            .map(|process| async move { liveness.is_gone(&process).await.then_some(process) });
         let gone: BTreeSet<String> =
             tried.buffer_unordered(CONCURRENT_PROBES_MAX).filter_map(ready).collect().await;
         processes.retain(|process| !gone.contains(&process.instance.id));
-        self.heartbeats.follow(own, &processes);
+        self.parts.heartbeats.follow(own, &processes);
         self.publish(processes);
-        if let Some(node) = self.node.upgrade() {
-            node.registry_changed();
+        if let Some(local) = self.parts.process.apps.upgrade() {
+            local.on_peers_changed();
         }
         self.remove_gone(gone).await?;
         self.probe_all = false;
@@ -280,8 +247,8 @@ impl Members {
         }
         for process in &gone {
             // One of another host may have attached since it was probed.
-            if !self.sockets.is_here(process).await {
-                self.sockets.remove(process);
+            if self.parts.routes.local.probe(process).await != Probe::Open {
+                self.parts.routes.remove(process);
             }
         }
         Ok(())
@@ -295,12 +262,12 @@ impl Members {
         for known in self.published.drain(..).filter(|it| !registered.contains(&it.instance.id)) {
             match self.direct.route(&known.instance.id) {
                 Some(route) if route.is_open() => processes.push(known),
-                _ => self.sockets.remote().iter().for_each(|it| it.forget(&known.instance.id)),
+                _ => self.parts.routes.remote().iter().for_each(|it| it.forget(&known.instance.id)),
             }
         }
         self.published.clone_from(&processes);
         processes.extend(neighbours);
-        if let Some(store) = self.sockets.remote() {
+        if let Some(store) = self.parts.routes.remote() {
             for left in self
                 .channels
                 .keys()
@@ -328,7 +295,7 @@ impl Members {
                 channels.insert(known, Arc::clone(&channel));
                 Some(channel)
             };
-            if self.home.may_have(&instance.id) {
+            if self.parts.range.may_have(&instance.id) {
                 runtimes.extend(channel_to("", "", "http").map(|it| (instance.id.clone(), it)));
             }
             for App { id, namespace, protocol, profile, .. } in hosted {
@@ -350,8 +317,8 @@ impl Members {
             }
         }
         self.channels = channels;
-        self.directory.set_peer_instances(apps);
-        self.directory.set_runtimes(runtimes);
+        self.parts.process.directory.set_peer_instances(apps);
+        self.parts.process.directory.set_runtimes(runtimes);
     }
 
     fn open_channel(
@@ -359,35 +326,24 @@ impl Members {
         ChannelKey { process, is_registered, namespace, app, protocol, .. }: &ChannelKey,
     ) -> Option<Arc<AppChannel>> {
         let protocol = protocol.parse().ok()?;
-        let socket = self.sockets.http_of(process).ok()?;
-        let refused_sockets = Arc::clone(&self.refused_sockets);
+        let socket = self.parts.routes.http_of(process).ok()?;
+        let refused_sockets = Arc::clone(&self.parts.routes.refused);
         let name = process.clone();
         let suspicion = match is_registered {
-            true => self.heartbeats.suspicion_of(process),
+            true => self.parts.heartbeats.suspicion_of(process),
             false => Arc::new(AtomicBool::new(true)),
         };
-        let space = self.space.clone();
+        let space = self.parts.space.clone();
         let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
             .suspected_by(suspicion)
             .outdated_while(move || space.is_away())
-            .tunnelled(self.sockets.is_proxy(&socket))
+            .tunnelled(self.parts.routes.local.is_proxy(&socket))
             .reached_by(self.direct.route(process).cloned());
-        Some(AppChannel::to_local_peer(protocol, socket, peer, Arc::clone(&self.world)))
+        Some(AppChannel::to_local_peer(
+            protocol,
+            socket,
+            peer,
+            Arc::clone(&self.parts.process.world),
+        ))
     }
-}
-
-async fn next(changes: &mut Option<Changes>) -> Change {
-    match changes {
-        Some(changes) => changes.next().await,
-        None => pending().await,
-    }
-}
-
-/// Waits for `timer` and clears it; never returns if there is no timer.
-pub(super) async fn finished(timer: &mut Option<BoxFuture<'static, ()>>) {
-    match timer {
-        Some(running) => running.await,
-        None => return pending().await,
-    }
-    *timer = None;
 }

@@ -1,4 +1,4 @@
-//! The other runtimes of this machine that share the data folder: they find each other's apps, and call each other.
+//! The other runtimes that share the store: they find each other's apps, and call each other.
 //!
 //! ```text
 //!   start -> sockets open -> announced in the registry -> apps of all callable everywhere
@@ -11,61 +11,69 @@
 //! finds the socket closed removes the row. Nothing is written while nothing changes, and a process that is alone sends
 //! nothing. Otherwise all exchange heartbeats once a second (`heartbeats.rs`), so that calls avoid a silent process. A
 //! deleted socket is recreated.
+//!
+//! | file | what |
+//! |---|---|
+//! | `liveness.rs`, `heartbeats.rs` | whether another process is suspected, silent or gone |
+//! | `members.rs`, `neighbours.rs` | the registry, and the channels to the apps in it |
+//! | `routes.rs`, `direct.rs` | the ways to a process: a socket, and between hosts a port of its own |
+//! | `socket_server.rs`, `forwarding.rs`, `relay_drain.rs` | what this process serves at its socket |
+//! | `subscriptions.rs`, `resumable.rs` | the connections of consumer groups |
+//! | `process.rs` | what all this needs of the runtime |
 
 mod direct;
 mod forwarding;
-mod guests;
 mod heartbeats;
+mod liveness;
 mod members;
 mod neighbours;
+mod process;
 mod relay_drain;
-mod remote;
 mod resumable;
-mod sockets;
+mod routes;
+mod socket_server;
 mod subscriptions;
+mod timer;
 
-pub(super) use remote::{Served, StoreHosts, StoreServer};
-pub use sockets::connect;
+pub use direct::DirectPort;
+pub use heartbeats::{Heartbeats, local_instance};
+pub use process::{LocalApps, OwnRange, Protocols, ThisProcess};
+pub use socket_server::serve_commands;
 
-use super::{Node, cluster::ClusterFile};
 use crate::{
-    feed::siblings,
-    home::Home,
-    settings::{cluster::ClusterSettings, node::StoreHost},
-    stop_request, topic_tail,
+    remote::{RemoteStore, Served, StoreServer},
+    sockets::Open,
 };
+use direct::DirectCalls;
 use futures_util::future::join_all;
-use heartbeats::Heartbeats;
-use http::StatusCode;
+use liveness::Liveness;
 use members::Members;
-use outrigger_calls::Relay;
 use outrigger_coordination::{
-    App, Instance, RegisteredProcess, Registry, RegistryError, nodes::HeartbeatSettings,
+    RegisteredProcess, Registry, RegistryError, nodes::HeartbeatSettings,
 };
+use outrigger_credentials::pod::PodIdentity;
+use outrigger_engine_raft::tls::Credentials;
 use outrigger_engine_remote::{ShareError, Shared};
-use outrigger_events::{Connection, Peers};
+use outrigger_events::Peers;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::process_name;
 use outrigger_server::{
-    Listener, StoreRequests, Upgrades,
+    Blocks, StoreRequests,
+    placement::Placement,
     registry::forward::{ForwardError, ForwardedRequest, ForwardedResponse},
-    serve_peers,
 };
-use remote::RemoteStore;
+use outrigger_settings::node::StoreHost;
+use routes::Routes;
+use socket_server::SocketServer;
 use socket2::Socket;
-use sockets::{Open, PeerSockets};
 use std::{
-    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
-use subscriptions::{EVENTS, RESUMABLE_EVENTS, Subscriptions};
-use tokio::{
-    net::{UnixListener, UnixStream},
-    sync::{Notify, Semaphore},
-};
+use subscriptions::Subscriptions;
+use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long startup waits for the registry. After that, the process is announced in the background.
@@ -73,16 +81,27 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for leaving the registry. After that, the other processes detect the exit themselves.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after a failed attempt to recreate the sockets.
-const REOPEN_PAUSE: Duration = Duration::from_secs(2);
-/// Maximum number of upgraded connections: more than a machine can have processes and subscriptions.
-const UPGRADED_MAX: usize = 4_096;
+const REOPEN_DELAY: Duration = Duration::from_secs(2);
+
+/// How this process deals with the others.
+#[derive(Default)]
+pub struct PeerSettings {
+    /// Heartbeats and failure detection.
+    pub heartbeats: HeartbeatSettings,
+    /// The port for direct calls.
+    pub direct_port: DirectPort,
+    /// The credentials for a cluster, if they are not to be taken from the data folder.
+    pub credentials: Option<Credentials>,
+}
 
 /// The connection of this process to the other processes of its data folder.
-pub(crate) struct PeerProcesses {
+pub struct PeerProcesses {
     data: PathBuf,
-    home: Arc<Home>,
-    sockets: Arc<PeerSockets>,
-    /// The sockets: bound when the engine is opened, served once the node exists.
+    range: OwnRange,
+    routes: Arc<Routes>,
+    liveness: Arc<Liveness>,
+    direct_port: DirectPort,
+    /// The sockets: bound when the engine is opened, served from [`Self::begin`] on.
     open: Mutex<Option<Open>>,
     /// The port for direct calls, until it is served.
     held_port: Mutex<Option<Socket>>,
@@ -90,7 +109,6 @@ pub(crate) struct PeerProcesses {
     changed: Arc<Notify>,
     heartbeats: Arc<Heartbeats>,
     subscriptions: Subscriptions,
-    drains: Arc<relay_drain::Requests>,
     /// Serves other hosts, outside a cluster.
     store_server: OnceLock<Weak<StoreServer>>,
     stop: CancellationToken,
@@ -100,28 +118,37 @@ pub(crate) struct PeerProcesses {
 }
 
 impl PeerProcesses {
-    pub(super) fn new(
+    /// A process of the data folder `data`. Opens nothing yet.
+    pub fn new(
         data: &Path,
-        home: &Arc<Home>,
-        heartbeat_settings: HeartbeatSettings,
+        range: OwnRange,
+        settings: PeerSettings,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let own = process_name::new(home.sole_namespace(), world.random());
-        let sockets = Arc::new(PeerSockets::new(data, own));
+        let own = process_name::new(range.sole_namespace.as_deref(), world.random());
+        let routes = Routes::new(data, own, settings.credentials, Arc::clone(&world));
+        let liveness = Liveness::new(Arc::clone(&routes), Arc::clone(&world));
         Arc::new(Self {
             heartbeats: Heartbeats::new(
-                Arc::clone(&sockets),
-                heartbeat_settings,
+                Arc::clone(&routes),
+                Arc::clone(&liveness),
+                settings.heartbeats,
                 Arc::clone(&world),
             ),
-            subscriptions: Subscriptions::new(Arc::clone(&sockets), Arc::clone(&world)).at(home),
-            home: Arc::clone(home),
+            subscriptions: Subscriptions::new(
+                Arc::clone(&routes),
+                Arc::clone(&liveness),
+                range.clone(),
+                Arc::clone(&world),
+            ),
             data: data.to_owned(),
-            sockets,
+            range,
+            routes,
+            liveness,
+            direct_port: settings.direct_port,
             open: Mutex::default(),
             held_port: Mutex::default(),
             changed: Arc::default(),
-            drains: Arc::default(),
             store_server: OnceLock::new(),
             stop: CancellationToken::new(),
             serving: TaskTracker::new(),
@@ -134,74 +161,55 @@ impl PeerProcesses {
     ///
     /// If the file system does not support sockets (some network file systems), every process with this folder runs
     /// alone.
-    pub(super) fn open_sockets(&self) {
-        let opened = self.sockets.open();
+    pub fn open_sockets(&self) {
+        let opened = self.routes.local.open();
         if let Err(error) = &opened {
             tracing::debug!(%error, "no sockets in the data folder: other runtimes are not found");
         }
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok();
     }
 
-    /// Keeps a fixed port for direct calls free. It is opened late, and a connection to the store could take it before.
-    pub(super) fn hold_direct_port(&self, port: u16) {
-        let held = crate::ports::hold(Ipv4Addr::UNSPECIFIED.into(), port);
-        *self.held_port.lock().unwrap_or_else(PoisonError::into_inner) = held.ok();
+    /// Keeps `held` until the port for direct calls is opened. That is late, and a connection to the store could take it before.
+    pub fn hold_direct_port(&self, held: Socket) {
+        *self.held_port.lock().unwrap_or_else(PoisonError::into_inner) = Some(held);
     }
 
-    /// Joins the data folder of another host. The sockets must be open.
-    pub(super) async fn join_host(
-        &self,
-        host: &StoreHost,
-        engine_world: &Arc<dyn World>,
-    ) -> Result<Arc<Shared>, ShareError> {
-        let refused_sockets = Arc::clone(self.heartbeats.refused_sockets());
-        let world = Arc::clone(&self.world);
-        let store = Box::pin(RemoteStore::open(
-            host,
-            self.home.pod.as_ref(),
-            &self.data,
-            &self.sockets,
-            refused_sockets,
-            world,
-        ))
-        .await;
-        let store = store.map_err(|error| ShareError::Failed(error.into()))?;
-        self.sockets.route_through(Arc::clone(&store));
-        Shared::elsewhere(&self.data, Arc::clone(engine_world), move || store.why_absent()).await
+    /// Joins the data folder of another host, with the certificate of `pod` if this process is one. The sockets must be open.
+    pub fn join_host<'a>(
+        &'a self,
+        host: &'a StoreHost,
+        pod: Option<&'a Arc<PodIdentity>>,
+        engine_world: &'a Arc<dyn World>,
+    ) -> BoxFuture<'a, Result<Arc<Shared>, ShareError>> {
+        Box::pin(async move {
+            let refused = Arc::clone(&self.routes.refused);
+            let world = Arc::clone(&self.world);
+            let opening =
+                RemoteStore::open(host, pod, &self.data, &self.routes.local, refused, world);
+            let store =
+                Box::pin(opening).await.map_err(|error| ShareError::Failed(error.into()))?;
+            self.routes.route_through(Arc::clone(&store));
+            Shared::elsewhere(&self.data, Arc::clone(engine_world), move || store.why_absent())
+                .await
+        })
     }
 
     /// Starts routing to the processes of the other nodes, if the data folder is a cluster node or has become one.
-    pub(super) fn reach_cluster(&self, settings: &ClusterSettings) {
-        if self.sockets.remote().is_none()
-            && let Ok(Some(file)) = ClusterFile::read(&self.data)
-        {
-            let refused_sockets = Arc::clone(self.heartbeats.refused_sockets());
-            let world = Arc::clone(&self.world);
-            // While the secret changes, the process that holds the folder may not have been restarted yet.
-            let credentials = settings.credentials().unwrap_or_else(|| file.credentials());
-            match RemoteStore::of_node(
-                &file,
-                &credentials,
-                self.sockets.proxies(),
-                refused_sockets,
-                world,
-            ) {
-                Ok(store) => self.sockets.route_through(store),
-                Err(error) => tracing::warn!(%error, "runtimes of other nodes cannot be reached"),
-            }
-        }
+    pub fn reach_cluster(&self) {
+        self.routes.reach_cluster();
     }
 
     /// Disconnects from other hosts. The last step in closing the folder.
-    pub(super) fn leave_host(&self) {
-        self.sockets.remote().iter().for_each(|store| store.close());
+    pub fn leave_host(&self) {
+        self.routes.remote().iter().for_each(|store| store.close());
     }
 
     /// The handler for runtimes of other hosts that use the data folder `folder`; serves until `stop`.
-    pub(super) fn serve_hosts(
+    pub fn serve_hosts(
         &self,
         folder: &Path,
         space: Space,
+        blocks: &'static Blocks,
         stop: CancellationToken,
     ) -> StoreRequests {
         self.expect_hosts();
@@ -209,6 +217,7 @@ impl PeerProcesses {
             folder,
             Served::Single(space.clone()),
             space,
+            blocks,
             Arc::clone(&self.world),
             stop,
         );
@@ -219,117 +228,153 @@ impl PeerProcesses {
         })
     }
 
-    pub(super) fn store_server(&self) -> Option<Arc<StoreServer>> {
+    /// The server behind [`Self::serve_hosts`], while it runs.
+    pub fn store_server(&self) -> Option<Arc<StoreServer>> {
         self.store_server.get()?.upgrade()
     }
 
     /// Says that a process without a socket here may be one of another host that is about to attach.
-    pub(super) fn expect_hosts(&self) {
+    pub fn expect_hosts(&self) {
         self.subscriptions.expect_hosts();
     }
 
     /// The transport between brokers of different processes; `None` if this process has no sockets.
-    pub(super) fn for_brokers(&self) -> Option<Arc<dyn Peers>> {
-        self.sockets.are_open().then(|| Arc::new(self.subscriptions.clone()) as _)
+    pub fn for_brokers(&self) -> Option<Arc<dyn Peers>> {
+        self.routes.local.are_open().then(|| Arc::new(self.subscriptions.clone()) as _)
     }
 
     /// The name of this process.
-    pub(crate) fn own(&self) -> &str {
-        self.sockets.own()
+    pub fn own(&self) -> &str {
+        self.routes.own()
     }
 
     /// The path of this process's HTTP socket; `None` if it could not be opened.
-    pub(crate) fn socket(&self) -> Option<PathBuf> {
-        self.sockets.are_open().then(|| self.sockets.http())
+    pub fn socket(&self) -> Option<PathBuf> {
+        self.routes.local.are_open().then(|| self.routes.local.http())
     }
 
     /// Whether the process `name` is gone for certain.
-    pub(crate) async fn is_gone(&self, name: &str) -> bool {
-        name != self.sockets.own() && self.sockets.is_gone(name).await
+    pub async fn is_gone(&self, name: &str) -> bool {
+        name != self.routes.own() && self.liveness.is_gone(name).await
     }
 
-    /// Where this process [connects](connect) to `process`.
-    pub(crate) fn socket_of(&self, process: &str) -> std::io::Result<PathBuf> {
-        self.sockets.http_of(process)
+    /// Where this process [connects](crate::sockets::connect) to `process`.
+    pub fn socket_of(&self, process: &str) -> std::io::Result<PathBuf> {
+        self.routes.http_of(process)
     }
 
     /// Passes an operator's request on to `process`.
-    pub(super) fn forward(
+    pub fn forward(
         &self,
         process: &str,
         request: ForwardedRequest,
     ) -> BoxFuture<'static, Result<ForwardedResponse, ForwardError>> {
-        Box::pin(forwarding::send(Arc::clone(&self.sockets), process.to_owned(), request))
+        Box::pin(forwarding::send(Arc::clone(&self.routes), process.to_owned(), request))
     }
 
     /// The heartbeats with the other processes.
-    pub(super) fn heartbeats(&self) -> &Arc<Heartbeats> {
+    pub fn heartbeats(&self) -> &Arc<Heartbeats> {
         &self.heartbeats
     }
 
     /// Notified when an app comes, goes, or becomes callable.
-    pub(super) fn apps_changed(&self) -> Arc<Notify> {
+    pub fn apps_changed(&self) -> Arc<Notify> {
         Arc::clone(&self.changed)
     }
 
-    /// Serves the sockets, announces the apps of `node`, and starts tracking the other processes.
-    pub(super) async fn begin(self: &Arc<Self>, node: &Arc<Node>, space: Space) {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(open) = open else { return };
-        self.heartbeats.set_node(node);
-        self.subscriptions.set_store(space.clone());
-        node.directory.expect_peer_instances();
-        if let Some(store) = self.sockets.remote().cloned() {
-            let directory = Arc::clone(&node.directory);
-            let stop = self.stop.clone();
-            self.spawn("refusals of the store", async move {
-                stop.run_until_cancelled(store.report_refusals(&directory)).await;
+    /// Serves the sockets, announces the apps of `process`, and starts tracking the other processes. `space` is its range of `engine`.
+    pub fn begin(
+        self: &Arc<Self>,
+        process: ThisProcess,
+        space: Space,
+        engine: Arc<Shared>,
+    ) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let Some(open) = open else { return };
+            self.heartbeats.attach(process.apps.clone(), space.clone());
+            self.subscriptions.set_store(space.clone());
+            process.directory.expect_peer_instances();
+            if let Some(store) = self.routes.remote().cloned() {
+                let directory = Arc::clone(&process.directory);
+                let stop = self.stop.clone();
+                self.spawn("refusals of the store", async move {
+                    stop.run_until_cancelled(store.report_refusals(&directory)).await;
+                });
+            }
+            let server = Arc::new(SocketServer {
+                process: process.clone(),
+                routes: Arc::clone(&self.routes),
+                engine: Arc::clone(&engine),
+                subscriptions: self.subscriptions.clone(),
+                drains: relay_drain::Requests::default(),
+                stop: self.stop.clone(),
             });
-        }
-        let first = self.serve(node, open);
-        self.spawn("peer sockets", Arc::clone(self).keep_open(Arc::downgrade(node), first));
-        let registry = Registry::new(space.clone());
-        *self.registry.lock().unwrap_or_else(PoisonError::into_inner) = Some(registry.clone());
-        let mut members = Members::new(self, registry, space, Arc::downgrade(node));
-        let deadline = Deadline::after(&*self.world, ANNOUNCE_TIMEOUT);
-        if within(&*self.world, deadline, members.reconcile()).await.is_err() {
-            tracing::warn!("the registry of this machine's apps does not answer yet");
-        }
-        self.spawn("peer members", members.follow(self.stop.clone()));
+            let first = self.serve(&server, open);
+            self.spawn("peer sockets", Arc::clone(self).keep_open(server, first));
+            let mut members = self.members(process, space, engine);
+            let deadline = Deadline::after(&*self.world, ANNOUNCE_TIMEOUT);
+            if within(&*self.world, deadline, members.reconcile()).await.is_err() {
+                tracing::warn!("the registry of this machine's apps does not answer yet");
+            }
+            self.spawn("peer members", members.follow(self.stop.clone()));
+        })
     }
 
-    /// Serves the open sockets, until the returned token is cancelled or the node stops.
-    fn serve(&self, node: &Arc<Node>, Open { http, heartbeats }: Open) -> CancellationToken {
+    fn members(&self, process: ThisProcess, space: Space, engine: Arc<Shared>) -> Members {
+        let registry = Registry::new(space.clone());
+        *self.registry.lock().unwrap_or_else(PoisonError::into_inner) = Some(registry.clone());
+        let direct = DirectCalls::new(
+            self.direct_port.clone(),
+            self.held_port.lock().unwrap_or_else(PoisonError::into_inner).take(),
+            space.whole(),
+            Arc::clone(&self.routes.refused),
+            self.stop.clone(),
+            self.serving.clone(),
+            Arc::clone(&self.world),
+        );
+        let parts = members::Parts {
+            process,
+            range: self.range.clone(),
+            space,
+            engine,
+            routes: Arc::clone(&self.routes),
+            liveness: Arc::clone(&self.liveness),
+            heartbeats: Arc::clone(&self.heartbeats),
+            apps_changed: self.apps_changed(),
+        };
+        Members::new(parts, registry, direct)
+    }
+
+    /// Serves the open sockets, until the returned token is cancelled or this process stops.
+    fn serve(
+        &self,
+        server: &Arc<SocketServer>,
+        Open { http, heartbeats }: Open,
+    ) -> CancellationToken {
         let stop = self.stop.child_token();
         self.spawn("heartbeats", Arc::clone(&self.heartbeats).listen(heartbeats, stop.clone()));
-        self.spawn(
-            "peer server",
-            relay_drain::serve_in_turns(
-                Arc::downgrade(node),
-                http,
-                Arc::clone(&self.drains),
-                stop.clone(),
-                self.stop.clone(),
-            ),
-        );
+        self.spawn("peer server", Arc::clone(server).serve(http, stop.clone()));
         stop
     }
 
     /// Recreates sockets whose files were deleted. Existing connections keep working.
-    async fn keep_open(self: Arc<Self>, node: Weak<Node>, mut open: CancellationToken) {
+    async fn keep_open(self: Arc<Self>, server: Arc<SocketServer>, mut open: CancellationToken) {
         let mut reported = false;
         loop {
             tokio::select! {
                 // Checked first: shutdown closes the sockets next, and they must not be recreated.
                 biased;
                 () = self.stop.cancelled() => return,
-                () = self.sockets.lost(&*self.world) => {}
+                () = self.routes.local.lost(&*self.world) => {}
             }
-            let Some(node) = node.upgrade() else { return };
-            match self.sockets.open() {
+            if !server.process.has_apps() {
+                return;
+            }
+            match self.routes.local.open() {
                 Ok(again) => {
                     tracing::info!("a socket in the data folder was removed, and put back");
-                    std::mem::replace(&mut open, self.serve(&node, again)).cancel();
+                    std::mem::replace(&mut open, self.serve(&server, again)).cancel();
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut reported, true) {
@@ -337,7 +382,7 @@ impl PeerProcesses {
                     }
                     tokio::select! {
                         () = self.stop.cancelled() => return,
-                        () = self.world.sleep(REOPEN_PAUSE) => {}
+                        () = self.world.sleep(REOPEN_DELAY) => {}
                     }
                 }
             }
@@ -349,11 +394,11 @@ impl PeerProcesses {
     }
 
     /// Takes this process out of the registry; the store is still open.
-    pub(super) async fn withdraw(&self) {
+    pub async fn withdraw(&self) {
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(registry) = registry else { return };
         let deadline = Deadline::after(&*self.world, WITHDRAW_TIMEOUT);
-        match within(&*self.world, deadline, registry.withdraw(self.sockets.own())).await {
+        match within(&*self.world, deadline, registry.withdraw(self.routes.own())).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "deregistration failed"),
             Err(_) => tracing::debug!("deregistration timed out"),
@@ -361,9 +406,9 @@ impl PeerProcesses {
     }
 
     /// Stops accepting connections, and waits for the open ones.
-    pub(super) async fn close(&self) {
+    pub async fn close(&self) {
         self.stop.cancel();
-        self.sockets.close();
+        self.routes.remove(self.own());
         drop(self.open.lock().unwrap_or_else(PoisonError::into_inner).take());
         self.serving.close();
         self.serving.wait().await;
@@ -372,13 +417,13 @@ impl PeerProcesses {
 
 impl Drop for PeerProcesses {
     fn drop(&mut self) {
-        self.sockets.close();
+        self.routes.remove(self.own());
     }
 }
 
 impl std::fmt::Debug for PeerProcesses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "PeerProcesses({:?})", self.sockets)
+        write!(f, "PeerProcesses({:?})", self.routes.local)
     }
 }
 
@@ -391,90 +436,13 @@ pub async fn running(
     registry: &Registry,
     world: Arc<dyn World>,
 ) -> Result<Vec<RegisteredProcess>, RegistryError> {
-    let peers = PeerProcesses::new(data, &Arc::default(), HeartbeatSettings::default(), world);
-    peers.reach_cluster(&ClusterSettings::default());
+    let (_, placement) = watch::channel(Placement::default());
+    let range = OwnRange { sole_namespace: None, placement };
+    let peers = PeerProcesses::new(data, range, PeerSettings::default(), world);
+    peers.reach_cluster();
     let probe = async |process: RegisteredProcess| {
         (!peers.is_gone(&process.instance.id).await).then_some(process)
     };
     let probed = join_all(registry.processes().await?.into_iter().map(probe)).await;
     Ok(probed.into_iter().flatten().collect())
-}
-
-/// The registry entry of this process.
-pub(super) fn local_instance(id: &str, world: &dyn World) -> Instance {
-    Instance {
-        id: id.to_owned(),
-        pid: std::process::id(),
-        address: format!("peers/{id}.sock"),
-        since_ms: world.wall().0,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..Instance::default()
-    }
-}
-
-/// Serves other processes on `listener` until `closed`: calls to this process's apps, and upgraded connections
-/// ([`sockets::connect`]), which continue until `stop`.
-pub(crate) fn serve_http(
-    node: &Arc<Node>,
-    listener: UnixListener,
-    closed: CancellationToken,
-    stop: CancellationToken,
-) -> impl Future<Output = ()> + Send + 'static + use<> {
-    let relay = Arc::new(Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker)));
-    let world = Arc::clone(&node.world);
-    let drain = node.settings.grace;
-    let node = Arc::downgrade(node);
-    let permits = Arc::new(Semaphore::new(UPGRADED_MAX));
-    let own = nix::unistd::geteuid().as_raw();
-    let upgrades: Upgrades = Arc::new(move |protocol| {
-        let serve = match protocol {
-            EVENTS => serve_member::<UnixStream>,
-            RESUMABLE_EVENTS => serve_member_of_host,
-            topic_tail::PROTOCOL => topic_tail::serve,
-            forwarding::PROTOCOL => forwarding::serve,
-            siblings::PROTOCOL => siblings::serve,
-            guests::PROTOCOL => guests::serve,
-            relay_drain::PROTOCOL => relay_drain::serve,
-            stop_request::PROTOCOL => stop_request::serve,
-            _ => return Err(StatusCode::NOT_FOUND),
-        };
-        let permit = Arc::clone(&permits).try_acquire_owned();
-        let permit = permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
-        let node = node.clone();
-        let stop = stop.clone();
-        Ok(Box::new(move |stream: UnixStream| {
-            Box::pin(async move {
-                let _permit = permit;
-                if !stream.peer_cred().is_ok_and(|peer| peer.uid() == own) {
-                    return tracing::warn!("a process of another user was rejected");
-                }
-                tokio::select! {
-                    () = serve(node, stream) => {}
-                    () = stop.cancelled() => {}
-                }
-            })
-        }))
-    });
-    serve_peers(relay, upgrades, world, Listener::Unix(listener), closed, drain)
-}
-
-/// Serves a process that wants events of a group that this one dispatches to.
-fn serve_member<S: Connection>(node: Weak<Node>, stream: S) -> BoxFuture<'static, ()> {
-    let Some(world) = node.upgrade().map(|node| Arc::clone(&node.world)) else {
-        return Box::pin(std::future::ready(()));
-    };
-    let find = move |name: &str| node.upgrade()?.engines.shared_broker(name);
-    Box::pin(outrigger_events::serve_member(Box::new(stream), world, find))
-}
-
-/// The same for a process whose connection may be replaced by another.
-fn serve_member_of_host(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
-    let peers = node.upgrade().and_then(|node| node.engines.peers().cloned());
-    Box::pin(async move {
-        let Some(peers) = peers else { return };
-        let served = peers.subscriptions.accept(stream, |stream| serve_member(node, stream));
-        if let Err(error) = served.await {
-            tracing::debug!(%error, "a subscriber of another host was not served");
-        }
-    })
 }

@@ -3,23 +3,15 @@
 //! It sees only bytes, so it asks each attached runtime, by a connection that stays open until that is done. The runtime moves to another
 //! host if there is one. It then serves its socket with a new server, and lets the old server finish its calls.
 
-use super::serve_http;
-use crate::Node;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::BoxFuture;
-use std::{
-    io,
-    os::fd::AsFd,
-    sync::{Arc, Weak},
-};
+use std::{io, os::fd::AsFd};
 use tokio::{
     net::{UnixListener, UnixStream},
     sync::{Mutex, mpsc},
 };
 use tokio_util::sync::CancellationToken;
 
-/// The upgrade protocol of that connection. It carries nothing.
-pub(super) const PROTOCOL: &str = "outrigger-drain-1";
 /// Above the number of nodes.
 const WAITING_MAX: usize = 16;
 
@@ -36,37 +28,29 @@ impl Default for Requests {
     }
 }
 
-/// Handles the request that `stream` is.
-pub(super) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
-    let peers = node.upgrade().and_then(|node| node.engines.peers().cloned());
-    let engine = node.upgrade().and_then(|node| node.engines.shared().cloned());
-    Box::pin(async move {
-        let Some(peers) = peers else { return };
-        if let (Some(store), Some(engine)) = (peers.sockets.remote(), engine) {
-            store.move_to_another_host(&engine).await;
-        }
-        drop(peers.drains.sender.try_send(stream));
-    })
+impl Requests {
+    /// Takes the request that `connection` is. It is closed when the calls that are under way have ended.
+    pub(super) fn add(&self, connection: UnixStream) {
+        drop(self.sender.try_send(connection));
+    }
 }
 
 fn duplicate(listener: &UnixListener) -> io::Result<UnixListener> {
     UnixListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
-/// Like [`serve_http`], with a new server at each request.
+/// Serves `listener` until `closed`, with a new server at each request. `serve` makes one, which drains when its token is cancelled.
 pub(super) async fn serve_in_turns(
-    node: Weak<Node>,
     mut listener: UnixListener,
-    requests: Arc<Requests>,
+    serve: impl Fn(UnixListener, CancellationToken) -> Option<BoxFuture<'static, ()>>,
+    requests: &Requests,
     closed: CancellationToken,
-    stop: CancellationToken,
 ) {
     let mut draining = FuturesUnordered::new();
-    while let Some(own) = node.upgrade() {
+    loop {
         let next = duplicate(&listener);
         let turn = closed.child_token();
-        let mut serving = Box::pin(serve_http(&own, listener, turn.clone(), stop.clone()));
-        drop(own);
+        let Some(mut serving) = serve(listener, turn.clone()) else { break };
         let request = loop {
             tokio::select! {
                 () = &mut serving => return draining.collect().await,

@@ -8,11 +8,12 @@
 //! ```
 
 use super::{
-    remote::is_process,
+    liveness::Liveness,
+    process::OwnRange,
     resumable::{Resumable, promptly},
-    sockets::{PeerSockets, connect},
+    routes::Routes,
 };
-use crate::home::Home;
+use crate::sockets::{connect, is_process};
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
@@ -41,14 +42,16 @@ const RESUME_WITHIN: Duration = Duration::from_secs(10);
 const GONE_FOR: Duration = Duration::from_secs(2);
 /// The same after an outage of the store, or the silent loss of one of its hosts: the processes return one by one.
 const GONE_AFTER_OUTAGE_FOR: Duration = Duration::from_secs(5);
-/// A store that takes longer to answer counts as away. That is known before [`GONE_FOR`] has passed.
+/// A store that takes longer to answer counts as unreachable. That is known before [`GONE_FOR`] has passed.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
 pub(super) struct Subscriptions {
-    sockets: Arc<PeerSockets>,
-    home: Arc<Home>,
+    routes: Arc<Routes>,
+    liveness: Arc<Liveness>,
+    /// Only the processes of this range are connected to.
+    range: OwnRange,
     /// By number: the streams that this process serves, each with the way to give it a new connection.
     served: Arc<Mutex<HashMap<u64, mpsc::Sender<UnixStream>>>>,
     serves_hosts: Arc<AtomicBool>,
@@ -57,10 +60,16 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub(super) fn new(sockets: Arc<PeerSockets>, world: Arc<dyn World>) -> Self {
+    pub(super) fn new(
+        routes: Arc<Routes>,
+        liveness: Arc<Liveness>,
+        range: OwnRange,
+        world: Arc<dyn World>,
+    ) -> Self {
         Self {
-            sockets,
-            home: Arc::default(),
+            routes,
+            liveness,
+            range,
             served: Arc::default(),
             serves_hosts: Arc::default(),
             store: Arc::default(),
@@ -68,13 +77,8 @@ impl Subscriptions {
         }
     }
 
-    /// The same, with connections only to the processes of `home`.
-    pub(super) fn at(self, home: &Arc<Home>) -> Self {
-        Self { home: Arc::clone(home), ..self }
-    }
-
     async fn open(&self, process: &str) -> io::Result<Box<dyn Connection>> {
-        if self.sockets.remote().is_some() {
+        if self.routes.remote().is_some() {
             let number = self.world.random();
             match self.dial(process, number, true).await {
                 Ok(first) => return Ok(Box::new(self.keep_dialling(process, number, first))),
@@ -83,7 +87,7 @@ impl Subscriptions {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Box::new(connect(&self.sockets.http_of(process)?, EVENTS).await?))
+        Ok(Box::new(connect(&self.routes.http_of(process)?, EVENTS).await?))
     }
 
     /// A connection for the stream `number`; `NotFound` if `process` no longer has that stream.
@@ -93,7 +97,7 @@ impl Subscriptions {
         number: u64,
         is_new: bool,
     ) -> io::Result<Box<dyn Connection>> {
-        let mut connection = connect(&self.sockets.http_of(process)?, RESUMABLE_EVENTS).await?;
+        let mut connection = connect(&self.routes.http_of(process)?, RESUMABLE_EVENTS).await?;
         let head = [self.own().as_bytes(), &number.to_be_bytes(), &[u8::from(is_new)]].concat();
         connection.write_all(&head).await?;
         match connection.read_u8().await? {
@@ -118,7 +122,7 @@ impl Subscriptions {
             {
                 let dialling = async {
                     loop {
-                        this.world.sleep(PAUSE).await;
+                        this.world.sleep(RETRY_DELAY).await;
                         match promptly(&*this.world, this.dial(&process, number, false)).await {
                             Err(error) if error.kind() != io::ErrorKind::NotFound => {}
                             dialled => return dialled.ok(),
@@ -182,7 +186,7 @@ impl Subscriptions {
         }
     }
 
-    /// Waits for the `next` connection with `process`, unless that is gone or takes too long. While the store is away there can be
+    /// Waits for the `next` connection with `process`, unless that is gone or takes too long. While the store is unreachable there can be
     /// no connection, so that time does not count.
     async fn unless_given_up<T>(
         &self,
@@ -195,10 +199,10 @@ impl Subscriptions {
             let mut certain_after =
                 if end.is_silent(world.mono()) { GONE_AFTER_OUTAGE_FOR } else { GONE_FOR };
             loop {
-                let gone = Box::pin(self.until_missing_for(process, certain_after));
+                let gone = Box::pin(self.liveness.until_gone_for(process, certain_after));
                 tokio::select! {
                     biased;
-                    () = Box::pin(self.until_store_is_away()) => certain_after = GONE_AFTER_OUTAGE_FOR,
+                    () = Box::pin(self.until_store_is_unreachable()) => certain_after = GONE_AFTER_OUTAGE_FOR,
                     _ = within(world, Deadline::after(world, RESUME_WITHIN), gone) => return,
                 }
             }
@@ -210,24 +214,10 @@ impl Subscriptions {
         }
     }
 
-    /// Waits until `process` has seemed gone for `time`.
-    async fn until_missing_for(&self, process: &str, time: Duration) {
-        let world = &*self.world;
-        let mut certain_at = Deadline::after(world, time);
-        loop {
-            if !self.sockets.is_gone(process).await {
-                certain_at = Deadline::after(world, time);
-            } else if certain_at.expired(world.mono()) {
-                return;
-            }
-            world.sleep(PAUSE).await;
-        }
-    }
-
-    async fn until_store_is_away(&self) {
+    async fn until_store_is_unreachable(&self) {
         let world = &*self.world;
         loop {
-            world.sleep(PAUSE).await;
+            world.sleep(RETRY_DELAY).await;
             if let Some(store) = self.store.get()
                 && !matches!(
                     within(world, Deadline::after(world, PING_TIMEOUT), store.ping()).await,
@@ -249,7 +239,7 @@ impl Subscriptions {
     }
 
     fn has_hosts(&self) -> bool {
-        self.sockets.remote().is_some() || self.serves_hosts.load(Relaxed)
+        self.routes.remote().is_some() || self.serves_hosts.load(Relaxed)
     }
 
     fn served(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<UnixStream>>> {
@@ -259,26 +249,25 @@ impl Subscriptions {
 
 impl Peers for Subscriptions {
     fn own(&self) -> &str {
-        &self.sockets.own
+        self.routes.own()
     }
 
     fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
-        let mut silent = self.sockets.silent.subscribe();
-        Box::pin(async move { drop(silent.wait_for(|all| all.contains(name)).await) })
+        Box::pin(self.liveness.until_silent(name))
     }
 
     fn until_gone<'a>(&'a self, name: &'a str, may_move: bool) -> BoxFuture<'a, ()> {
-        if !self.home.may_have(name) {
+        if !self.range.may_have(name) {
             return Box::pin(async {});
         }
         let time = if may_move && self.has_hosts() { GONE_FOR } else { Duration::ZERO };
-        Box::pin(self.until_missing_for(name, time))
+        Box::pin(self.liveness.until_gone_for(name, time))
     }
 
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         use io::ErrorKind::{ConnectionRefused, NotFound};
         Box::pin(async move {
-            if !self.home.may_have(name) {
+            if !self.range.may_have(name) {
                 return Err(NotFound.into());
             }
             match self.open(name).await {
@@ -286,7 +275,7 @@ impl Peers for Subscriptions {
                 Err(error)
                     if self.has_hosts()
                         && (matches!(error.kind(), NotFound | ConnectionRefused)
-                            || self.sockets.is_gone(name).await) =>
+                            || self.liveness.is_gone(name).await) =>
                 {
                     Err(io::ErrorKind::HostUnreachable.into())
                 }

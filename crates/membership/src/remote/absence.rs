@@ -1,9 +1,12 @@
 //! Why a runtime cannot use the store of another host, for its requests, its calls and its log.
 
-use super::{RemoteStore, hosts::OTHER_CLUSTER, token::Refusal};
+use super::{protocol::OTHER_CLUSTER, token::Refusal};
 use outrigger_calls::Directory;
 use outrigger_engine_remote::Refused;
+use outrigger_identity::HostCredential;
+use outrigger_kernel::Wall;
 use std::{io, mem::discriminant};
+use tokio::sync::watch;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Absence {
@@ -32,28 +35,35 @@ impl Absence {
             _ => Self::Unreachable(error.to_string()),
         }
     }
-}
 
-impl RemoteStore {
     /// Why an attempt to attach has failed with `error`. An expired token is refused by all, also if no host is there to say so.
-    pub(super) fn absence_after(&self, error: &io::Error) -> Absence {
-        let enrolled = || self.direct.callers.workload.as_ref()?.credentials().host();
-        let credential = self.credential.clone().or_else(enrolled);
-        match credential.map(|credential| credential.check_expiry(self.world.wall())) {
-            Some(Err(expired)) => Absence::Refused(expired.explained()),
-            _ => Absence::of(error),
+    pub(super) fn after(error: &io::Error, token: Option<&HostCredential>, now: Wall) -> Self {
+        match token.map(|token| token.check_expiry(now)) {
+            Some(Err(expired)) => Self::Refused(expired.explained()),
+            _ => Self::of(error),
         }
     }
+}
 
-    /// Records the result of an attempt to attach, and logs when its kind has changed.
-    pub(super) fn set_absence(&self, absence: Option<Absence>) {
+/// Why the last attempt to attach has failed; `None` if it has not.
+#[derive(Default)]
+pub(super) struct LastAttempt(watch::Sender<Option<Absence>>);
+
+impl LastAttempt {
+    /// Changes with each attempt.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Option<Absence>> {
+        self.0.subscribe()
+    }
+
+    /// Records the result of an attempt, and logs when its kind has changed.
+    pub(super) fn set(&self, absence: Option<Absence>) {
         // The certificate of a refused token expires too, which says less.
         if let (Some(Absence::Refused(_)), Some(Absence::Untrusted(_))) =
-            (&*self.absence.borrow(), &absence)
+            (&*self.0.borrow(), &absence)
         {
             return;
         }
-        let before = self.absence.send_replace(absence.clone());
+        let before = self.0.send_replace(absence.clone());
         match absence {
             Some(Absence::Unreachable(why)) => tracing::debug!(why, "the store does not answer"),
             Some(denied) if before.as_ref().map(discriminant) != Some(discriminant(&denied)) => {
@@ -64,8 +74,8 @@ impl RemoteStore {
     }
 
     /// Why the engine does not answer.
-    pub(crate) fn why_absent(&self) -> Refused {
-        match self.absence.borrow().clone() {
+    pub(super) fn why_absent(&self) -> Refused {
+        match self.0.borrow().clone() {
             None => Refused::InUse("the store is on another host".into()),
             Some(why @ Absence::Unreachable(_)) => Refused::InUse(why.into()),
             Some(denied) => Refused::Denied(denied.into()),
@@ -73,8 +83,8 @@ impl RemoteStore {
     }
 
     /// Keeps `directory` informed of whether this host's token is refused, which all other runtimes do too. Never returns.
-    pub(crate) async fn report_refusals(&self, directory: &Directory) {
-        let mut absence = self.absence.subscribe();
+    pub(super) async fn report_refusals(&self, directory: &Directory) {
+        let mut absence = self.0.subscribe();
         loop {
             directory.set_shut_out(match &*absence.borrow_and_update() {
                 Some(Absence::Refused(why)) => Some(why.clone()),
@@ -87,10 +97,7 @@ impl RemoteStore {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::{HostCredential, StoreHosts, cluster_tls, tls::Credentials},
-        Absence, RemoteStore,
-    };
+    use super::{Absence, HostCredential};
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
     use std::{io, sync::Arc, time::Duration};
@@ -99,14 +106,10 @@ mod tests {
     async fn a_token_expires_while_no_host_answers() {
         let world: Arc<dyn World> = SimWorld::new(1);
         let life = Duration::from_secs(60);
-        let secret = Credentials::Secret { current: "secret".to_owned(), previous: None };
-        let hosts = StoreHosts::cluster(Vec::new(), &secret, Arc::clone(&world)).unwrap();
-        let place = (hosts, cluster_tls(&secret).unwrap(), String::new());
         let token =
             HostCredential { name: "south".to_owned(), id: 1, expires: world.wall().plus(life) };
-        let store =
-            RemoteStore::new(place, Some(token), "".into(), Arc::default(), Arc::clone(&world));
-        let absence = || store.absence_after(&io::ErrorKind::ConnectionRefused.into());
+        let refused = io::ErrorKind::ConnectionRefused.into();
+        let absence = || Absence::after(&refused, Some(&token), world.wall());
         assert!(matches!(absence(), Absence::Unreachable(_)));
         world.sleep(life * 2).await;
         assert!(matches!(absence(), Absence::Refused(why) if why.contains("HOST_EXPIRED")));

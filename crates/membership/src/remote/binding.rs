@@ -1,5 +1,7 @@
 //! Which requests the [store's server](super::server) serves for a host that is bound to a namespace.
 
+use super::protocol::PROCESSES;
+use crate::sockets::is_process;
 use http::Method;
 use outrigger_identity::HostCredential;
 use outrigger_namespaces::{NamespaceError, process_name};
@@ -14,14 +16,12 @@ pub(super) fn confine(namespace: &str, method: &Method, path: &str) -> Option<St
         "attach" | "accept" | "heartbeat" | "processes" if process_name::is_of(rest, namespace) => {
             Some(path.to_owned())
         }
-        "processes" if !super::is_process(rest) => None,
+        "processes" if !is_process(rest) => None,
         "processes" if method == Method::GET => Some(path.to_owned()),
         "processes" => Some(format!("guests/{rest}/{namespace}")),
         // The second node trusts the first.
         "via" => match rest.split_once('/')? {
-            (_, path) if !path.starts_with(super::PROCESSES) && !path.starts_with("heartbeat/") => {
-                None
-            }
+            (_, path) if !path.starts_with(PROCESSES) && !path.starts_with("heartbeat/") => None,
             (node, path) => Some(format!("via/{node}/{}", confine(namespace, method, path)?)),
         },
         _ => None,

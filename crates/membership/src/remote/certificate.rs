@@ -1,39 +1,53 @@
 //! The certificate with which a runtime uses the store of another host: obtained with a token, stored in files, and
 //! renewed.
 
-use super::{CONNECT_TIMEOUT, PAUSE, token};
-use crate::{
-    identity::{
-        files,
-        joining::{self, AuthorityAddress, JoinError},
-    },
-    settings::{cluster::host_and_port, node::StoreHost},
+use super::token;
+use outrigger_credentials::{
+    files,
+    joining::{self, AuthorityAddress, JoinError},
 };
-use outrigger_identity::{Credentials, KeyRequest, STORE, Workload, fingerprint};
+use outrigger_identity::{Credentials, KeyRequest, Refused, STORE, Workload, fingerprint};
 use outrigger_kernel::{Deadline, World};
-use std::{fs, sync::Arc, time::Duration};
+use outrigger_settings::{cluster::host_and_port, node::StoreHost};
+use std::{fs, io, sync::Arc, time::Duration};
 
+/// How long startup waits for a host that gives no certificate.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time between attempts to join.
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The time between attempts to renew a certificate that is due, unless it expires soon.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The file with the hash of the token that was last tried.
 const TRIED_TOKEN: &str = "token.sha256";
 
+/// Why this host has no certificate for the store.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ObtainError {
+    #[error(
+        "this host may not use that store yet, or its certificate has expired: pass --join-token with what \
+         `outrigger ca token --store` prints there; for a cluster, pass its --cluster-secret"
+    )]
+    NoToken,
+    #[error(transparent)]
+    Join(JoinError),
+    #[error(transparent)]
+    Invalid(Refused),
+    #[error(transparent)]
+    NotSaved(io::Error),
+}
+
 /// A certificate obtained with the token, if that is new; else the stored one, if it is still valid.
 pub(super) async fn obtain(
     host: &StoreHost,
     world: &Arc<dyn World>,
-) -> Result<Arc<Workload>, String> {
+) -> Result<Arc<Workload>, ObtainError> {
     let stored = || {
         let credentials = files::read(&host.folder).ok()?.credentials(host.skew).ok()?;
         Workload::new(credentials, Arc::clone(world)).ok()
     };
     let Some(token) = host.token.as_deref() else {
-        return stored().ok_or_else(|| {
-            "this host may not use that store yet, or its certificate has expired: pass --join-token with what \
-             `outrigger ca token --store` prints there; for a cluster, pass its --cluster-secret"
-                .to_owned()
-        });
+        return stored().ok_or(ObtainError::NoToken);
     };
     let tried = host.folder.join(TRIED_TOKEN);
     let hash = fingerprint(token.trim().as_bytes());
@@ -42,20 +56,20 @@ pub(super) async fn obtain(
         return Ok(kept);
     }
     // The stored certificate may be revoked, which only the store can tell; but it saves waiting for the store.
-    let timeout = if kept.is_some() { Duration::ZERO } else { CONNECT_TIMEOUT };
+    let timeout = if kept.is_some() { Duration::ZERO } else { JOIN_TIMEOUT };
     let joined = join(host, token, timeout, world).await;
     if let Ok(credentials) = &joined {
-        files::write(&host.folder, credentials).map_err(|error| error.to_string())?;
+        files::write(&host.folder, credentials).map_err(ObtainError::NotSaved)?;
     }
     if !matches!(joined, Err(JoinError::Unreachable(_))) {
         // Without the file the token is tried again, and refused as used.
         drop(fs::write(tried, hash));
     }
     match joined {
-        Ok(new) => Workload::new(new, Arc::clone(world)).map_err(|refused| refused.to_string()),
+        Ok(new) => Workload::new(new, Arc::clone(world)).map_err(ObtainError::Invalid),
         Err(error) => {
             // Another process of this host may have used the token meanwhile.
-            let kept = stored().ok_or_else(|| error.to_string())?;
+            let Some(kept) = stored() else { return Err(ObtainError::Join(error)) };
             tracing::info!(%error, "the join token is not used; the stored certificate is");
             Ok(kept)
         }
@@ -75,7 +89,7 @@ async fn join(
         let join = |at| async move { joining::join(&at, token, key.clone(), STORE, world).await };
         match at_any(host, join).await {
             Err(JoinError::Unreachable(_)) if !deadline.expired(world.mono()) => {
-                world.sleep(PAUSE).await;
+                world.sleep(JOIN_RETRY_DELAY).await;
             }
             joined => return joined,
         }
@@ -123,12 +137,14 @@ async fn keep_renewed(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn W
             Err(error) => tracing::warn!(%error, "the certificate for the store was not renewed"),
         }
         let now = world.wall();
-        world.sleep(pause(workload.renew_at().since(now), workload.expires().since(now))).await;
+        world
+            .sleep(renewal_delay(workload.renew_at().since(now), workload.expires().since(now)))
+            .await;
     }
 }
 
 /// The time until the next renewal of a certificate that is `due` for it, and has `left` until it expires.
-fn pause(due: Duration, left: Duration) -> Duration {
+fn renewal_delay(due: Duration, left: Duration) -> Duration {
     if left.is_zero() {
         return RETRY_INTERVAL;
     }
@@ -141,6 +157,9 @@ fn a_certificate_is_renewed_before_it_expires_however_short_its_life() {
     for (due, left, expected) in
         [(57_600, 86_400, 57_600), (0, 28_800, 60), (13, 20, 13), (0, 8, 2), (0, 2, 1), (0, 0, 60)]
     {
-        assert_eq!(pause(Duration::from_secs(due), Duration::from_secs(left)).as_secs(), expected);
+        assert_eq!(
+            renewal_delay(Duration::from_secs(due), Duration::from_secs(left)).as_secs(),
+            expected
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Which cluster a starting runtime uses. Its addresses may lead to several: two clusters can have one secret, an address can
 //! pass from one to the other, and a survivor of a recovered cluster still belongs to the old one.
 
-use super::hosts::{Nodes, OTHER_CLUSTER};
+use super::protocol::{Nodes, OTHER_CLUSTER};
 use std::{
     fs, io,
     path::{Path, PathBuf},

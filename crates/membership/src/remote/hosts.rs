@@ -1,20 +1,18 @@
 //! Finds the hosts of a remote store: the one with its data folder, the holder of its database, or the nodes of a cluster.
 
-mod locate;
-mod moves;
-
-use super::{BASE, choice::Choice, token::Refusal};
-use crate::{
-    cluster::locations::{Greeting, LOCATIONS},
-    settings::cluster::host_and_port,
+use super::{
+    choice::Choice,
+    protocol::{BASE, Nodes, OTHER_CLUSTER},
+    token::Refusal,
 };
+use crate::locations::LOCATIONS;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use http::{Method, Request, Response, StatusCode, Uri};
 use outrigger_calls::{AppChannel, Body, CallError, ClientTls, PeerAddress, Timeouts, body};
 use outrigger_engine_raft::tls;
 use outrigger_kernel::{Deadline, World, within};
-use serde::{Deserialize, Serialize};
+use outrigger_settings::cluster::host_and_port;
 use std::{
     collections::{BTreeSet, HashMap},
     io,
@@ -24,28 +22,14 @@ use std::{
     time::Duration,
 };
 
-/// Response timeouts: for the only host, and for one of several.
-const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
+/// The timeout of a response of the only host.
+const SOLE_HOST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a response of one of several hosts, and of a list of nodes.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a host is asked whether it can serve, if there are others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The kind of the error when the nodes have other data than before, or than each other.
-pub(super) const OTHER_CLUSTER: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 /// Maximum size of a list of nodes.
 const LIST_BYTES_MAX: usize = 8 * 1024;
-
-/// A host's description of its store. Outside a cluster there is no id and no list of addresses.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Nodes {
-    pub(super) cluster: u64,
-    /// Whether reads and writes through this host work.
-    #[serde(rename = "hasLeader")]
-    pub(super) can_serve: bool,
-    pub(super) addresses: Vec<String>,
-    /// Where the nodes are, if this one knows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) greeting: Option<Greeting>,
-}
 
 /// The client of the hosts of a store.
 pub(crate) struct StoreHosts {
@@ -67,8 +51,6 @@ struct HostCache {
     members: Vec<String>,
     /// By host: its channel, and the location for which that was made.
     channels: HashMap<String, (Option<SocketAddr>, Arc<AppChannel>)>,
-    /// By process: how its host is reached.
-    routes: HashMap<String, locate::Route>,
 }
 
 impl StoreHosts {
@@ -109,6 +91,23 @@ impl StoreHosts {
         self.given.iter().chain(learnt).cloned().collect()
     }
 
+    /// The addresses of the cluster's nodes, as it lists them.
+    pub(super) fn members(&self) -> Vec<String> {
+        self.known().members.clone()
+    }
+
+    /// A client with the same credentials that shares no connection with this one.
+    pub(super) fn separate(&self) -> Self {
+        Self::one(Vec::new(), Arc::clone(&self.tls), Arc::clone(&self.world))
+    }
+
+    /// Notes the locations in a description of this process's cluster.
+    fn note_locations(&self, nodes: &Nodes) {
+        if let Some(greeting) = &nodes.greeting {
+            LOCATIONS.hear(greeting, self.world.mono());
+        }
+    }
+
     /// Sends a request to `host`. Only the response head has a timeout; the body may be idle for any time.
     pub(super) async fn send(
         &self,
@@ -117,7 +116,7 @@ impl StoreHosts {
         path: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let within = if self.has_several() { RESPONSE_TIMEOUTS.1 } else { RESPONSE_TIMEOUTS.0 };
+        let within = if self.has_several() { RESPONSE_TIMEOUT } else { SOLE_HOST_TIMEOUT };
         let timeouts =
             Timeouts::stream(Duration::MAX).answer_by(Deadline::after(&*self.world, within));
         self.send_with_timeouts(host, method, path, body, timeouts).await
@@ -181,7 +180,7 @@ impl StoreHosts {
     }
 
     /// Sends a GET to `hosts` concurrently, and yields the responses as they arrive.
-    fn get_from(
+    pub(super) fn get_from(
         &self,
         hosts: Vec<String>,
         path: &str,
@@ -189,7 +188,7 @@ impl StoreHosts {
         let send = move |host: String| async move {
             let response = async {
                 let response = self.send(&host, Method::GET, path, body::empty()).await?;
-                let until = Deadline::after(&*self.world, RESPONSE_TIMEOUTS.1);
+                let until = Deadline::after(&*self.world, RESPONSE_TIMEOUT);
                 let read = within(
                     &*self.world,
                     until,

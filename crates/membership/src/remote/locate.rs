@@ -1,6 +1,6 @@
 //! Finds the host that a process is attached to, and a route to that host.
 
-use super::{super::PROCESSES, StoreHosts};
+use super::{hosts::StoreHosts, protocol::PROCESSES};
 use futures_util::{
     StreamExt,
     future::{Either, select},
@@ -8,8 +8,14 @@ use futures_util::{
 };
 use http::{Method, Response};
 use outrigger_calls::{Body, body};
-use outrigger_kernel::{Deadline, within};
-use std::{io, pin::pin, time::Duration};
+use outrigger_kernel::{Deadline, World, within};
+use std::{
+    collections::HashMap,
+    io,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How often the other hosts are asked for a process while one is silent.
@@ -19,20 +25,39 @@ const DETOUR_DELAY: Duration = Duration::from_secs(1);
 
 /// How the host of a process is reached.
 #[derive(Clone)]
-pub(in super::super) struct Route {
+struct Route {
     /// The host that gets the requests.
     host: String,
     /// The prefix of their paths. It is empty unless that host passes them on to another node.
     prefix: String,
 }
 
-impl StoreHosts {
+/// The routes to the processes of other hosts.
+pub(super) struct Locator {
+    hosts: Arc<StoreHosts>,
+    /// By process: how its host is reached.
+    routes: Mutex<HashMap<String, Route>>,
+    world: Arc<dyn World>,
+}
+
+impl Locator {
+    pub(super) fn new(hosts: Arc<StoreHosts>, world: Arc<dyn World>) -> Self {
+        Self { hosts, routes: Mutex::default(), world }
+    }
+
+    /// Whether the other hosts report `process` as gone; `false` if none responds.
+    pub(super) async fn is_gone(&self, process: &str) -> bool {
+        Box::pin(self.locate(process))
+            .await
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    }
+
     /// Finds a route to `process`; [`io::ErrorKind::NotFound`] if the process is gone. In a cluster, a process also
     /// counts as gone if neither this process nor the leader can reach its node.
-    pub(in super::super) async fn locate(&self, process: &str) -> io::Result<Route> {
+    async fn locate(&self, process: &str) -> io::Result<Route> {
         self.forget(process);
-        let holder = self.any().await?;
-        let hosts = if self.is_cluster { self.addresses() } else { vec![holder] };
+        let holder = self.hosts.any().await?;
+        let hosts = if self.hosts.is_cluster { self.hosts.addresses() } else { vec![holder] };
         let path = format!("{PROCESSES}{process}");
         let has_failed = CancellationToken::new();
         let detour = async {
@@ -48,7 +73,7 @@ impl StoreHosts {
             Either::Right((Some(route), _)) => route,
             Either::Right((None, direct)) => direct.await?,
         };
-        self.known().routes.insert(process.to_owned(), route.clone());
+        self.routes().insert(process.to_owned(), route.clone());
         Ok(route)
     }
 
@@ -56,7 +81,7 @@ impl StoreHosts {
     async fn find_directly(&self, hosts: Vec<String>, path: &str) -> io::Result<Route> {
         let mut silent = Vec::new();
         let mut reachable = Vec::new();
-        let mut responses = self.get_from(hosts, path);
+        let mut responses = self.hosts.get_from(hosts, path);
         loop {
             let again = Deadline::after(&*self.world, LOCATE_INTERVAL);
             let (host, response) = match within(&*self.world, again, responses.next()).await {
@@ -64,7 +89,7 @@ impl StoreHosts {
                 Ok(None) => break,
                 // The process may be moving from the host that is silent to one that has answered.
                 Err(_) => {
-                    let all: Vec<_> = self.get_from(reachable.clone(), path).collect().await;
+                    let all: Vec<_> = self.hosts.get_from(reachable.clone(), path).collect().await;
                     let Some(found) = all.into_iter().find(|(_, it)| it.is_ok()) else { continue };
                     found
                 }
@@ -76,7 +101,7 @@ impl StoreHosts {
             }
         }
         for (host, error) in silent {
-            if !self.is_cluster || !self.is_down(&host, &reachable).await {
+            if !self.hosts.is_cluster || !self.is_down(&host, &reachable).await {
                 return Err(error);
             }
         }
@@ -85,9 +110,9 @@ impl StoreHosts {
 
     /// A node that reaches the node with the process at `path`.
     async fn find_detour(&self, path: &str) -> Option<Route> {
-        let members = self.known().members.clone();
+        let members = self.hosts.members();
         let mut tries = FuturesUnordered::new();
-        for host in self.addresses() {
+        for host in self.hosts.addresses() {
             for node in members.iter().filter(|node| **node != host) {
                 let route = Route { host: host.clone(), prefix: format!("via/{node}/") };
                 tries.push(async move {
@@ -107,7 +132,7 @@ impl StoreHosts {
     async fn is_down(&self, node: &str, reachable: &[String]) -> bool {
         for other in reachable {
             let leads = async |node: &str| {
-                self.send(other, Method::GET, &format!("leads/{node}"), body::empty()).await
+                self.hosts.send(other, Method::GET, &format!("leads/{node}"), body::empty()).await
             };
             if leads(other).await.is_ok() {
                 return leads(node).await.is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
@@ -123,17 +148,17 @@ impl StoreHosts {
         path: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        self.send(host, method, &format!("{prefix}{path}"), body).await
+        self.hosts.send(host, method, &format!("{prefix}{path}"), body).await
     }
 
     /// Posts `body` to the path `what` for `process`, on the host that the process is attached to.
-    pub(in super::super) async fn post_to(
+    pub(super) async fn post_to(
         &self,
         what: &str,
         process: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let known = self.known().routes.get(process).cloned();
+        let known = self.routes().get(process).cloned();
         let route = match known {
             Some(route) => route,
             None => Box::pin(self.locate(process)).await?,
@@ -143,7 +168,11 @@ impl StoreHosts {
             .inspect_err(|_| self.forget(process))
     }
 
-    pub(in super::super) fn forget(&self, process: &str) {
-        self.known().routes.remove(process);
+    pub(super) fn forget(&self, process: &str) {
+        self.routes().remove(process);
+    }
+
+    fn routes(&self) -> MutexGuard<'_, HashMap<String, Route>> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

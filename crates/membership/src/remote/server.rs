@@ -14,15 +14,16 @@
 //! | `POST guests/<process>/<namespace>` | the socket of a process, for a [guest](guests) |
 
 use super::{
-    super::{
-        guests, relay_drain,
-        sockets::{Open, PeerSockets, connect},
-    },
-    BASE, binding,
-    hosts::{Nodes, StoreHosts},
+    binding,
+    hosts::StoreHosts,
+    protocol::{BASE, DRAIN_PROTOCOL, Nodes},
     streams,
 };
-use crate::{BLOCKS, cluster::locations::LOCATIONS};
+use crate::{
+    guests,
+    locations::LOCATIONS,
+    sockets::{Open, PeerSockets, connect, is_process},
+};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, Request, Response, StatusCode};
@@ -35,6 +36,7 @@ use outrigger_identity::HostCredential;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_namespaces::{CatalogFollower, Confined, process_name};
+use outrigger_server::Blocks;
 use serde_json::json;
 use std::{
     collections::HashMap,
@@ -61,16 +63,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves runtimes of other hosts.
-pub(crate) struct StoreServer {
+pub struct StoreServer {
     folder: PathBuf,
     sockets: PeerSockets,
     store: Served,
     catalog: Arc<CatalogFollower>,
+    blocks: &'static Blocks,
     /// By namespace: the server of the engine for the hosts that are bound to it.
     confined: Mutex<HashMap<String, Server>>,
     attached: Mutex<HashMap<String, Attached>>,
     /// Whether no process is attached, and the last one has fallen silent instead of leaving.
-    pub(crate) is_cut_off: watch::Sender<bool>,
+    pub is_cut_off: watch::Sender<bool>,
     leaving: CancellationToken,
     world: Arc<dyn World>,
     stop: CancellationToken,
@@ -98,6 +101,7 @@ impl StoreServer {
         folder: &Path,
         store: Served,
         space: Space,
+        blocks: &'static Blocks,
         world: Arc<dyn World>,
         stop: CancellationToken,
     ) -> Arc<Self> {
@@ -108,6 +112,7 @@ impl StoreServer {
             sockets,
             store,
             catalog: CatalogFollower::new(space, stop.clone()),
+            blocks,
             confined: Mutex::default(),
             attached: Mutex::default(),
             is_cut_off: watch::Sender::default(),
@@ -117,18 +122,16 @@ impl StoreServer {
         })
     }
 
-    /// Has the attached processes [finish their relayed calls](relay_drain), and move to other nodes.
-    pub(crate) async fn drain(&self) {
+    /// Has the attached processes finish their relayed calls, and move to other nodes.
+    pub async fn drain(&self) {
         self.leaving.cancel();
         let processes = Vec::from_iter(self.attached().keys().cloned());
         let drain = async |process: &String| {
             let socket = self.sockets.http_of(process).ok()?;
             // One that is silent, or of a release before 0.4, is not waited for.
             let soon = Deadline::after(&*self.world, READ_TIMEOUT);
-            let mut request = within(&*self.world, soon, connect(&socket, relay_drain::PROTOCOL))
-                .await
-                .ok()?
-                .ok()?;
+            let mut request =
+                within(&*self.world, soon, connect(&socket, DRAIN_PROTOCOL)).await.ok()?.ok()?;
             request.read_u8().await.ok()
         };
         join_all(processes.iter().map(drain)).await;
@@ -173,7 +176,7 @@ impl StoreServer {
             ("guests", _) => return self.guest(process, request).await.unwrap_or_else(failed),
             _ => {}
         }
-        if what != "engine" && !streams::is_process(process) {
+        if what != "engine" && !is_process(process) {
             return status(StatusCode::NOT_FOUND);
         }
         let is_read = request.method() == Method::GET;
@@ -181,7 +184,7 @@ impl StoreServer {
         let result = match what {
             "engine" => self.engine(bound, body).await,
             "processes" if is_read => {
-                let gone = self.sockets.is_gone(process).await;
+                let gone = self.sockets.is_closed(process).await;
                 Ok(status(if gone { StatusCode::NOT_FOUND } else { StatusCode::NO_CONTENT }))
             }
             // A call that began now would be cut off. In a cluster, its callee is about to move.
@@ -192,7 +195,7 @@ impl StoreServer {
             }
             "processes" => self.process(process, body).await,
             // A remote process cannot take the name of a live local one.
-            "attach" if !self.is_attached(process) && !self.sockets.is_gone(process).await => {
+            "attach" if !self.is_attached(process) && !self.sockets.is_closed(process).await => {
                 Ok(status(StatusCode::CONFLICT))
             }
             "attach" => Arc::clone(&self).attach(process, bound.map(str::to_owned), body),
@@ -241,7 +244,7 @@ impl StoreServer {
     fn confined_engine(&self, namespace: &str) -> io::Result<UnixStream> {
         let (near, far) = UnixStream::pair()?;
         let new = || {
-            let engine = Confined::new(Arc::clone(&self.catalog), &BLOCKS, namespace);
+            let engine = Confined::new(Arc::clone(&self.catalog), self.blocks, namespace);
             Server::new(Arc::new(engine), Arc::clone(&self.world))
         };
         let mut servers = self.confined.lock().unwrap_or_else(PoisonError::into_inner);
@@ -250,7 +253,7 @@ impl StoreServer {
     }
 
     async fn guest(&self, target: &str, request: Request<Incoming>) -> io::Result<Response<Body>> {
-        let target = target.split_once('/').filter(|(process, _)| streams::is_process(process));
+        let target = target.split_once('/').filter(|(process, _)| is_process(process));
         let (process, namespace) = target.ok_or(io::ErrorKind::NotFound)?;
         let mut connection = guests::introduce(&self.sockets.http_of(process)?, namespace).await?;
         let (near, mut far) = UnixStream::pair()?;
@@ -332,7 +335,7 @@ impl StoreServer {
             };
             let silence = tokio::select! {
                 () = deleted => Duration::ZERO,
-                silence = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, (&*server.world, streams::IDLE_TIMEOUT), &detached) => silence,
+                silence = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, streams::IDLE_TIMEOUT, &*server.world, &detached) => silence,
                 () = pass => Duration::ZERO,
             };
             let mut attached = server.attached();

@@ -6,6 +6,7 @@
 //!
 //! A record without a heartbeat is a keep-alive of the host.
 
+use crate::sockets::{NAME_BYTES, is_process};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
@@ -23,8 +24,6 @@ use tokio_util::{io::ReaderStream, sync::CancellationToken};
 
 /// Size of the read buffer of a socket.
 const READ_BYTES: usize = 64 * 1024;
-/// Characters in the name of a process.
-const NAME_BYTES: usize = 16;
 const HEAD_BYTES: usize = NAME_BYTES + 2;
 /// Interval between keep-alive records.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,11 +33,6 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a tunnel stays open for the last bytes of a process that no longer reads.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
-
-/// Whether `name` is a valid process name, and so safe to use in a socket path.
-pub(crate) fn is_process(name: &str) -> bool {
-    name.len() == NAME_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
 
 /// The bytes read from `socket`, until `stop`. A reset, which says that the peer has left data unread, is a plain end: an error
 /// would overtake the peer's last bytes on their way to the other host.
@@ -131,7 +125,8 @@ pub(super) async fn exchange_heartbeats(
     mut from: Body,
     outgoing: &mpsc::Sender<Bytes>,
     mut on_heartbeat: impl FnMut(&str, &[u8]) + Send,
-    (world, timeout): (&dyn World, Duration),
+    timeout: Duration,
+    world: &dyn World,
     stop: &CancellationToken,
 ) -> Duration {
     let mut heard = world.mono();
@@ -178,7 +173,7 @@ pub(super) async fn forward_heartbeats(
 
 #[cfg(test)]
 mod tests {
-    use super::{HEARTBEAT_BYTES_MAX, Records, is_process, record};
+    use super::{HEARTBEAT_BYTES_MAX, Records, record};
 
     #[test]
     fn records_are_reassembled_from_any_split() {
@@ -202,19 +197,5 @@ mod tests {
         assert!(Records::default().take(&[b'x'; 40]).is_err());
         let long = record("0123456789abcdef", &vec![0; HEARTBEAT_BYTES_MAX + 1]);
         assert!(Records::default().take(&long).is_err());
-    }
-
-    #[test]
-    fn only_sixteen_hex_digits_are_a_process_name() {
-        assert!(is_process("0123456789abcdef"));
-        for name in [
-            "",
-            "../../etc/passwd",
-            "0123456789abcde/",
-            "0123456789abcdef0",
-            "0123456789abcde\u{e9}",
-        ] {
-            assert!(!is_process(name), "{name}");
-        }
     }
 }

@@ -1,12 +1,12 @@
 //! Tells the operator of a host that its token is about to expire, has expired, or is refused.
 
-use crate::settings::node::StoreHost;
 use http::Response;
 use outrigger_calls::Body;
 use outrigger_engine_raft::tls::Credentials;
 use outrigger_identity::HostCredential;
 use outrigger_kernel::World;
 use outrigger_server::REFUSAL_HEADER;
+use outrigger_settings::node::StoreHost;
 use std::{io, sync::Arc, time::Duration};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -1,6 +1,6 @@
-//! Finds the [seal key](crate::identity::seal_file) that belongs to a store in PostgreSQL.
+//! Finds the [seal key](outrigger_credentials::seal_file) that belongs to a store in PostgreSQL.
 
-use crate::identity::seal_file::{NAME, read, text};
+use outrigger_credentials::seal_file::{NAME, read, text};
 use outrigger_identity::{Authority, AuthorityError, AuthoritySettings, SealKey};
 use outrigger_keyspace::Space;
 use std::{

@@ -3,8 +3,9 @@
 //! It cannot tell that from the sudden loss of all those hosts. But a new holder has lost none, so the database moves only once.
 
 use super::{Engines, database::connector};
-use crate::{identity::seal_file, settings::node::DataLocation};
+use crate::settings::node::DataLocation;
 use outrigger_connectors::postgres::Server;
+use outrigger_credentials::seal_file;
 use outrigger_engine_postgres::{Connect, STANDBY_INTERVAL, announce_standby, has_standby};
 use std::{future::pending, time::Duration};
 

@@ -2,7 +2,6 @@
 
 use crate::BLOCKS;
 use outrigger_engine_local::Local;
-use outrigger_engine_raft::Cluster;
 use outrigger_engine_remote::Opened;
 use outrigger_kernel::World;
 use outrigger_keyspace::{Space, replica::Erasure};
@@ -17,7 +16,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 /// Puts a [`Governor`] before an engine. If the engine has `files`, they are erased on request.
-pub(crate) fn governed(
+pub(super) fn governed(
     opened: Opened,
     files: Option<Box<dyn Storage>>,
     world: &Arc<dyn World>,
@@ -68,39 +67,5 @@ impl Storage for LocalFiles {
 
     fn step(&self) -> Erasure {
         self.engine.continue_erasure()
-    }
-}
-
-/// The files of a cluster's node.
-pub(crate) struct NodeFiles {
-    pub(crate) node: Arc<Cluster>,
-    pub(crate) address: String,
-    pub(crate) id: u64,
-    pub(crate) folder: PathBuf,
-}
-
-impl Storage for NodeFiles {
-    fn address(&self) -> String {
-        self.address.clone()
-    }
-
-    fn nodes(&self) -> Vec<String> {
-        self.node.members().into_iter().map(|member| member.address).collect()
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn id(&self) -> u64 {
-        self.id
-    }
-
-    fn begin(&self, revision: u64) {
-        self.node.begin_erasure(revision);
-    }
-
-    fn step(&self) -> Erasure {
-        self.node.erasure()
     }
 }

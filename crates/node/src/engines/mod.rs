@@ -11,17 +11,16 @@ mod database_seal;
 pub(crate) mod fence;
 #[cfg(feature = "postgres")]
 mod giving_way;
-pub(crate) mod governed;
+mod governed;
 mod reports;
 
 use super::{
-    cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_externally::ServedExternally},
     deleted_folder::failing_if_deleted,
     home::Home,
-    peers::{PeerProcesses, StoreServer},
 };
 use crate::{
+    BLOCKS, api_server, ports,
     settings::{
         cluster::ClusterSettings,
         node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},
@@ -32,9 +31,10 @@ use fence::MoveFence;
 use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::SharedLimits;
+use outrigger_credentials::pod::PodIdentity;
 use outrigger_engine_local::{Local, OpenError, Options, replica};
 use outrigger_engine_raft::Cluster;
-use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
+use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
 use outrigger_kernel::{DEFAULT_NAMESPACE, Retimed, TimeSource, World};
 use outrigger_keyspace::{
@@ -42,12 +42,19 @@ use outrigger_keyspace::{
     clock::{StepFilter, StoreTime},
     memory::Memory,
 };
+use outrigger_membership::{
+    cluster::{self, NotStarted},
+    cluster_file::ClusterFile,
+    peers::{DirectPort, PeerProcesses, PeerSettings},
+    remote::StoreServer,
+};
 use outrigger_namespaces::SenderGrants;
 use outrigger_platform as platform;
 use outrigger_server::metrics::FolderReport;
 use std::{
     collections::BTreeMap,
     fs,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
@@ -147,12 +154,13 @@ impl Engines {
         };
         let peers = folder.as_deref();
         let peers = peers.map(|folder| {
-            PeerProcesses::new(folder, &home, settings.heartbeat_settings, world.clone())
+            PeerProcesses::new(folder, home.own_range(), peer_settings(settings), world.clone())
         });
         if let (Some(peers), DataLocation::Host(_)) = (&peers, &location)
             && settings.direct_port != 0
+            && let Ok(held) = ports::hold(Ipv4Addr::UNSPECIFIED.into(), settings.direct_port)
         {
-            peers.hold_direct_port(settings.direct_port);
+            peers.hold_direct_port(held);
         }
         let durable = OnceLock::new();
         let limits = OnceLock::new();
@@ -220,7 +228,9 @@ impl Engines {
         peers.open_sockets();
         let local = EngineSlot::default();
         let shared = match &self.location {
-            DataLocation::Host(host) => join_host(host, peers, &self.host).await,
+            DataLocation::Host(host) => {
+                join_host(host, self.home.pod.as_ref(), peers, &self.host).await
+            }
             #[cfg(feature = "postgres")]
             DataLocation::Database(database) => self.open_database(&database.url, folder).await,
             #[cfg(not(feature = "postgres"))]
@@ -238,7 +248,7 @@ impl Engines {
                 Shared::open(folder, Arc::clone(&self.host), open).await
             }
         };
-        peers.reach_cluster(&self.cluster);
+        peers.reach_cluster();
         if shared.is_ok() && self.cluster.asks_for_node() && !ClusterFile::exists(folder) {
             tracing::warn!(
                 "another process holds the data folder on its own; it becomes a node of a cluster when this process takes it over"
@@ -426,11 +436,6 @@ impl Engines {
         Some(&durable.shared)
     }
 
-    /// A stream of changes among the processes of the data folder.
-    pub(super) fn changes(&self) -> Option<Changes> {
-        self.shared().map(|shared| shared.changes())
-    }
-
     fn space_in(&self, opened: &mut Opened, backend: Backend) -> Result<Space, Failure> {
         if backend != Backend::Memory
             && let Some(durable) = self.durable()?
@@ -453,14 +458,27 @@ impl std::fmt::Debug for Engines {
     }
 }
 
+fn peer_settings(settings: &NodeSettings) -> PeerSettings {
+    PeerSettings {
+        heartbeats: settings.heartbeat_settings,
+        direct_port: DirectPort {
+            listen: settings.cluster.listen,
+            number: settings.direct_port,
+            address: settings.cluster.direct_address.clone(),
+        },
+        credentials: settings.cluster.credentials(),
+    }
+}
+
 /// Joins the data folder of another host.
 async fn join_host(
     host: &StoreHost,
+    pod: Option<&Arc<PodIdentity>>,
     peers: &PeerProcesses,
     world: &Arc<dyn World>,
 ) -> Result<Arc<Shared>, ShareError> {
     remove_stale_folders(&host.folder);
-    let shared = peers.join_host(host, world).await?;
+    let shared = peers.join_host(host, pod, world).await?;
     tracing::info!("using the store at {host}");
     Ok(shared)
 }
@@ -494,20 +512,28 @@ fn open_folder(
     };
     let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
     if settings.asks_for_node() || ClusterFile::exists(folder) {
+        let runtime = cluster::Runtime {
+            blocks: &BLOCKS,
+            govern: governed::governed,
+            find_api_server: api_server::find,
+        };
         let opened = loop {
             let replica = replica::open(folder, &**world, options).map_err(refused)?;
             let folder = folder.to_owned();
             let settings = settings.clone();
             let own = Arc::clone(world);
-            match block_on(async move { cluster::open(&folder, replica, &settings, &own).await })? {
+            let opening =
+                async move { cluster::open(&folder, replica, &settings, runtime, &own).await };
+            match block_on(opening)? {
                 Err(error) if error.is_replaced() => tracing::warn!("{error}; joining that one"),
                 opened => break opened,
             }
             let world = Arc::clone(world);
             block_on(async move { world.sleep(RELEASE_PAUSE).await })?;
         };
-        let (held, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
-        *slot() = held;
+        let cluster::Started { engine, node, server } =
+            opened.map_err(|error| Refused::Failed(Box::new(error)))?;
+        *slot() = Held { local: Weak::new(), cluster: node, server };
         return Ok(failing_if_deleted(engine, folder, world));
     }
     let filter = StepFilter::default();

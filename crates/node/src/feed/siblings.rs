@@ -109,7 +109,7 @@ impl<'a> Siblings<'a> {
     async fn ask_one(&self, process: &str, question: Bytes) -> io::Result<bool> {
         let peers = self.node.engines.peers().ok_or(io::ErrorKind::NotConnected)?;
         let socket = peers.socket_of(process)?;
-        let mut frames = framed(crate::peers::connect(&socket, PROTOCOL).await?);
+        let mut frames = framed(outrigger_membership::sockets::connect(&socket, PROTOCOL).await?);
         frames.send(question).await?;
         let response = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
         Ok(serde_json::from_slice(&response)?)

@@ -12,6 +12,7 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, Column, OutputArgs, OutputFormat},
 };
+use outrigger_credentials::{apps::source_failed, files, joining};
 use outrigger_engine_remote::Shared;
 use outrigger_identity::{
     Authority, AuthorityError, AuthoritySettings, AuthorityStatus, Credentials, Enrolled,
@@ -19,12 +20,10 @@ use outrigger_identity::{
 };
 use outrigger_kernel::{TokioWorld, Wall, World};
 use outrigger_keyspace::{KeySpace, Space};
-use outrigger_node::{
-    identity::{files, joining, seal_file, source_failed},
-    settings::{
-        flags::Flags,
-        node::{StoreDatabase, authority_at},
-    },
+use outrigger_membership::cluster_file::seal_key;
+use outrigger_node::settings::{
+    flags::Flags,
+    node::{StoreDatabase, authority_at},
 };
 use serde_json::{Value, json};
 use std::{
@@ -223,7 +222,7 @@ impl Store {
         folder: &Path,
         world: Arc<TokioWorld>,
     ) -> Result<Self, Failure> {
-        let seal = match seal_file::load_or_create(folder) {
+        let seal = match seal_key(folder) {
             Ok(seal) => seal,
             Err(failure) => {
                 shared.close(GRACE).await;

@@ -16,8 +16,8 @@ use outrigger_command::{
 };
 use outrigger_connectors::build_features;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
+use outrigger_membership::cluster_file::ClusterFile;
 use outrigger_node::{
-    cluster::ClusterFile,
     logging::{Sink, coloured},
     ports::{ReservedPorts, WhenTaken, bind},
     resolution::{Resolution, format_endpoint},

@@ -9,11 +9,11 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, Column},
 };
+use outrigger_credentials::apps::source_failed;
 use outrigger_identity::{AuthorityError, HOST_TTL, HostCredential, HostEntry, HostList};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::catalog;
-use outrigger_node::identity::source_failed;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};

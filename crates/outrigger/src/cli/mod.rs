@@ -200,7 +200,7 @@ fn run(
         .build()
         .map_err(|error| Failure::internal("the runtime could not start").why(error))?;
     let outcome = runtime.block_on(async {
-        let environment = outrigger_node::pod_identity::with_admin_token(Environment::of_process());
+        let environment = outrigger_credentials::pod::with_admin_token(Environment::of_process());
         let world = TokioWorld::with_uptime(outrigger_platform::uptime_ns);
         let settings = global.settings;
         let store_in_folder = folder::store;

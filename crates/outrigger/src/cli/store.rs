@@ -73,7 +73,7 @@ impl DataArgs {
             Some(database) => database.folder,
             None => self.folder(context)?,
         };
-        outrigger_node::peers::running(&folder, registry, context.world.clone())
+        outrigger_membership::peers::running(&folder, registry, context.world.clone())
             .await
             .map_err(store_failed)
     }

@@ -10,10 +10,8 @@ use outrigger_command::{
 };
 use outrigger_events::command::topic::AdminCommand;
 use outrigger_kernel::{Deadline, within};
-use outrigger_node::{
-    peers::connect,
-    topic_tail::{self, PROTOCOL, TailRequest},
-};
+use outrigger_membership::sockets::connect;
+use outrigger_node::topic_tail::{self, PROTOCOL, TailRequest};
 use outrigger_resources::json::Json;
 use serde_json::Value;
 use std::{io, process::ExitCode};

@@ -5,9 +5,9 @@ use crate::launch::Launch;
 use outrigger_command::dapr_output::{Mark, print};
 use outrigger_console::Console;
 use outrigger_kernel::World;
+use outrigger_membership::cluster_file::ClusterFile;
 use outrigger_node::{
     FolderRole, Node, Ports, Sidecar,
-    cluster::ClusterFile,
     settings::{data_dir, node::DataLocation},
 };
 use std::{

@@ -11,7 +11,22 @@ struct Alias {
 /// Users have alerts and filters for these parts under the name of `outrigger_node`. The first row that fits counts.
 const ALIASES: &[Alias] = &[
     Alias { module: "outrigger_changes", known_as: "outrigger_node" },
-    Alias { module: "outrigger_credentials", known_as: "outrigger_node" },
+    Alias { module: "outrigger_credentials::apps", known_as: "outrigger_node::identity" },
+    Alias { module: "outrigger_credentials::pod", known_as: "outrigger_node::pod_identity" },
+    Alias {
+        module: "outrigger_membership::locations",
+        known_as: "outrigger_node::cluster::locations",
+    },
+    Alias { module: "outrigger_membership::peers::routes", known_as: "outrigger_node::peers" },
+    Alias {
+        module: "outrigger_membership::peers::socket_server",
+        known_as: "outrigger_node::peers",
+    },
+    Alias {
+        module: "outrigger_membership::remote::client",
+        known_as: "outrigger_node::peers::remote",
+    },
+    Alias { module: "outrigger_membership::remote", known_as: "outrigger_node::peers::remote" },
     Alias { module: "outrigger_membership", known_as: "outrigger_node" },
     Alias { module: "outrigger_telemetry::traces", known_as: "outrigger_node::telemetry" },
 ];
@@ -76,7 +91,7 @@ mod tests {
         let filter = EnvFilter::try_new(with_aliases(filter)).unwrap();
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
             [
-                enabled!(target: "outrigger_membership::peers::remote", Level::DEBUG),
+                enabled!(target: "outrigger_membership::remote::client", Level::DEBUG),
                 enabled!(target: "outrigger_membership::cluster", Level::DEBUG),
                 enabled!(target: "outrigger_telemetry::traces", Level::DEBUG),
             ]
@@ -85,7 +100,10 @@ mod tests {
 
     #[test]
     fn a_module_with_an_alias_logs_under_it() {
-        assert_eq!(scope("outrigger_membership::peers::remote"), "node.peers.remote");
+        assert_eq!(scope("outrigger_membership::remote::client"), "node.peers.remote");
+        assert_eq!(scope("outrigger_membership::remote::server"), "node.peers.remote.server");
+        assert_eq!(scope("outrigger_membership::peers::members"), "node.peers.members");
+        assert_eq!(scope("outrigger_credentials::apps::renewal"), "node.identity.renewal");
         assert_eq!(scope("outrigger_telemetry::traces"), "node.telemetry");
         assert_eq!(scope("outrigger_telemetry::traces_of"), "telemetry.traces_of");
         assert_eq!(scope("h2::codec"), "h2.codec");

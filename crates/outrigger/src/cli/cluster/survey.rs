@@ -4,10 +4,11 @@ use futures_util::future::join_all;
 use outrigger_command::Context;
 use outrigger_engine_raft::{Health, Member, NodeStatus};
 use outrigger_kernel::World;
-use outrigger_node::{
-    cluster::{ClusterFile, is_listed_at, status_of},
-    settings::cluster::address,
+use outrigger_membership::{
+    cluster::{is_listed_at, status_of},
+    cluster_file::ClusterFile,
 };
+use outrigger_node::settings::cluster::address;
 use outrigger_server::registry::versions;
 use serde_json::{Value, json};
 use std::{io, time::Duration};

@@ -9,10 +9,7 @@ use outrigger_command::{
 };
 use outrigger_controller::{Api, Settings};
 use outrigger_kubernetes::names::METRICS_PORT;
-use outrigger_node::{
-    logging::{self, LineFormat, LogSettings, Sink},
-    pod_identity,
-};
+use outrigger_node::logging::{self, LineFormat, LogSettings, Sink};
 use std::{fmt::Display, process::ExitCode};
 
 const SECRET_VARIABLE: &str = "OUTRIGGER_CLUSTER_SECRET";
@@ -135,11 +132,12 @@ fn settings(args: &ControllerArgs, context: &Context) -> Result<Settings, Failur
     super::k8s::require_cluster(&store)?;
     let secret = required(context.environment.get(SECRET_VARIABLE), SECRET_VARIABLE)?;
     let previous = context.environment.get("OUTRIGGER_CLUSTER_PREVIOUS_SECRET");
-    let store_root = pod_identity::store_root(&secret, previous).map_err(|error| {
-        Failure::new("OUTR-0001", Exit::Usage, "the cluster's secret cannot be used")
-            .at(SECRET_VARIABLE)
-            .why(error)
-    })?;
+    let store_root =
+        outrigger_credentials::pod::store_root(&secret, previous).map_err(|error| {
+            Failure::new("OUTR-0001", Exit::Usage, "the cluster's secret cannot be used")
+                .at(SECRET_VARIABLE)
+                .why(error)
+        })?;
     Ok(Settings {
         namespace: required(args.namespace.as_deref(), "--namespace")?,
         name: args.name.clone(),

@@ -12,6 +12,7 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output,
 };
+use outrigger_credentials::apps::source_failed;
 use outrigger_events::all_blobs;
 use outrigger_identity::HostList;
 use outrigger_keyspace::Space;
@@ -20,7 +21,7 @@ use outrigger_namespaces::{
     tables::{Phase, prefix_of},
     transfer,
 };
-use outrigger_node::{BLOCKS, identity::source_failed};
+use outrigger_node::BLOCKS;
 use std::{collections::BTreeSet, io};
 
 #[derive(Debug, clap::Args)]

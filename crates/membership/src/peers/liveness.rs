@@ -1,0 +1,84 @@
+//! [`Liveness`]: whether another process of the store is down. Calls, consumer groups and commands all go by these verdicts.
+//!
+//! | verdict | evidence | what follows |
+//! |---|---|---|
+//! | *suspected* | its heartbeats are overdue (`heartbeats.rs`, with the detector of [`outrigger_coordination::nodes`]) | calls prefer other instances |
+//! | *silent* | it is suspected, and has sent nothing for [`SILENT_AFTER`] | it may lose its part in consumer groups |
+//! | *gone* | its socket is missing or refuses connections, here and on every other host (`remote/locate.rs`) | it is removed from the registry (`members.rs`) |
+//!
+//! The first two are estimates, which the next heartbeat undoes. None of the three lets a process write in place of another: that
+//! takes a new epoch in the store.
+
+use super::routes::Routes;
+use crate::sockets::Probe;
+use outrigger_coordination::nodes::NodeStatus;
+use outrigger_kernel::{Deadline, World};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::sync::watch;
+
+/// How long a suspected process is silent before it may lose its part in consumer groups.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// The time between two probes while somebody waits for the end of a process.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) struct Liveness {
+    routes: Arc<Routes>,
+    silent: watch::Sender<BTreeSet<String>>,
+    world: Arc<dyn World>,
+}
+
+impl Liveness {
+    pub(super) fn new(routes: Arc<Routes>, world: Arc<dyn World>) -> Arc<Self> {
+        Arc::new(Self { routes, silent: watch::Sender::default(), world })
+    }
+
+    /// Whether `process` is gone. If that cannot be found out, it is not.
+    pub(super) async fn is_gone(&self, process: &str) -> bool {
+        match (self.routes.local.probe(process).await, self.routes.remote()) {
+            (Probe::Open | Probe::Unknown, _) => false,
+            (Probe::Missing | Probe::Refused, None) => true,
+            (Probe::Missing, Some(remote)) => remote.is_gone(process).await,
+            (Probe::Refused, Some(remote)) => {
+                // The process may have been attached to this node, and have moved to another one.
+                self.routes.local.remove_sockets(process);
+                remote.is_gone(process).await
+            }
+        }
+    }
+
+    /// Waits until `process` has been gone for `time`. One that moves to another host of the store seems gone for a moment.
+    pub(super) async fn until_gone_for(&self, process: &str, time: Duration) {
+        let world = &*self.world;
+        let mut certain_at = Deadline::after(world, time);
+        loop {
+            if !self.is_gone(process).await {
+                certain_at = Deadline::after(world, time);
+            } else if certain_at.expired(world.mono()) {
+                return;
+            }
+            world.sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Notes which of the registered processes are silent. One that is removed from the registry meanwhile stays so.
+    pub(super) fn record_silence(&self, statuses: Vec<NodeStatus>) {
+        for NodeStatus { id, suspected, silence, .. } in statuses {
+            let is_silent = suspected && silence >= SILENT_AFTER;
+            let record = |all: &mut BTreeSet<String>| {
+                if is_silent { all.insert(id) } else { all.remove(&id) }
+            };
+            self.silent.send_if_modified(record);
+        }
+    }
+
+    /// Returns while `process` is silent.
+    pub(super) async fn until_silent(&self, process: &str) {
+        drop(self.silent.subscribe().wait_for(|all| all.contains(process)).await);
+    }
+
+    /// Returns the silent processes as soon as there are any.
+    pub(super) async fn until_any_silent(&self) -> BTreeSet<String> {
+        let mut silent = self.silent.subscribe();
+        silent.wait_for(|all| !all.is_empty()).await.map(|all| all.clone()).unwrap_or_default()
+    }
+}

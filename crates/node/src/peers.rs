@@ -1,0 +1,56 @@
+//! What a node shows to its [peers](outrigger_membership::peers): its apps, and the protocols of its socket.
+
+pub use outrigger_membership::{peers::running, sockets::connect};
+
+use crate::{Node, feed::siblings, stop_request, topic_tail};
+use outrigger_coordination::App;
+use outrigger_events::Broker;
+use outrigger_membership::peers::{LocalApps, ThisProcess};
+use outrigger_server::{Host, Upgrade};
+use std::sync::{Arc, Weak};
+
+impl Node {
+    pub(crate) fn as_process(self: &Arc<Self>) -> ThisProcess {
+        let node = Arc::downgrade(self);
+        ThisProcess {
+            apps: node.clone(),
+            directory: Arc::clone(&self.directory),
+            invoker: Arc::clone(&self.invoker),
+            protocols: Arc::new(move |protocol| handler(node.clone(), protocol)),
+            grace: self.settings.grace,
+            world: Arc::clone(&self.world),
+        }
+    }
+}
+
+fn handler(node: Weak<Node>, protocol: &str) -> Option<Upgrade> {
+    let serve = match protocol {
+        topic_tail::PROTOCOL => topic_tail::serve,
+        siblings::PROTOCOL => siblings::serve,
+        stop_request::PROTOCOL => stop_request::serve,
+        _ => return None,
+    };
+    Some(Box::new(move |stream| serve(node, stream)))
+}
+
+impl LocalApps for Node {
+    fn listings(&self) -> Vec<App> {
+        self.hosted_apps()
+    }
+
+    fn apis(&self) -> Vec<Arc<Host>> {
+        self.local_hosts()
+    }
+
+    fn shared_broker(&self, name: &str) -> Option<Arc<Broker>> {
+        self.engines.shared_broker(name)
+    }
+
+    fn on_peers_changed(&self) {
+        self.registry_changed();
+    }
+
+    fn on_own_fault(&self) {
+        self.suspect_sessions();
+    }
+}
