@@ -5,7 +5,6 @@ use super::{
     components::{self, Built, Fetched, backend::Backend, moves},
     leftovers,
     listeners::{Listeners, Ports},
-    resolution::Resolution,
     resources::{self, Loaded},
 };
 use crate::{
@@ -19,8 +18,8 @@ use crate::{
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
 use outrigger_calls::{
-    AccessList, AppChannel, AppHealth, AppTarget, Caller, ChannelSettings, Directory, Forwarding,
-    Health, HttpEndpoint, Registration, access,
+    AppChannel, AppHealth, AppTarget, ChannelSettings, Directory, Forwarding, Health, HttpEndpoint,
+    Registration,
 };
 use outrigger_command::{
     failure::{Exit, Failure},
@@ -29,9 +28,8 @@ use outrigger_command::{
 use outrigger_coordination::App;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Hold, Space};
-use outrigger_resources::{
-    AccessControl, Action, Configuration, Head, Issue, Severity, system::is_unresolved,
-};
+use outrigger_policies::{access_list, resolution::Resolution};
+use outrigger_resources::{Configuration, Head, Issue, Severity, system::is_unresolved};
 use outrigger_server::{
     AppConnection, HealthWatch, Host, HostParts, Registered, Settings, Surface, problems::Reported,
     serve_grpc, serve_http, serve_metrics, watch_app, watch_outages,
@@ -733,47 +731,5 @@ fn api_settings(node: &Node, app: &AppSettings, configuration: &Configuration) -
         app: app.channel.clone().unwrap_or_default(),
         features: features.map(|feature| feature.name.clone()).collect(),
         ..app.api.clone()
-    }
-}
-
-/// The access list that the app's channel enforces; `None` when nothing is restricted.
-fn access_list(control: &AccessControl) -> Option<Arc<AccessList>> {
-    if control.default_action.is_none() && control.policies.as_ref().is_none_or(Vec::is_empty) {
-        return None;
-    }
-    let action = |action: Action| match action {
-        Action::Allow => access::Action::Allow,
-        Action::Deny => access::Action::Deny,
-    };
-    let policies = control.policies.iter().flatten().map(|policy| {
-        let operations = policy.operations.iter().map(|operation| access::Operation {
-            name: operation.name.clone(),
-            verbs: operation.verbs.clone(),
-            action: action(operation.action),
-        });
-        access::CallerPolicy {
-            caller: Caller {
-                app_id: policy.app_id.clone(),
-                namespace: policy.namespace.clone(),
-                trust_domain: policy.trust_domain.clone(),
-            },
-            default: policy.default_action.map(action),
-            operations: operations.collect(),
-        }
-    });
-    Some(Arc::new(AccessList::new(control.default_action.map(action), policies.collect())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::access_list;
-    use outrigger_resources::{AccessControl, Action};
-
-    #[test]
-    fn an_empty_access_control_restricts_nothing() {
-        assert!(access_list(&AccessControl::default()).is_none());
-        let denies =
-            AccessControl { default_action: Some(Action::Deny), ..AccessControl::default() };
-        assert!(access_list(&denies).is_some());
     }
 }

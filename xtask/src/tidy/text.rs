@@ -13,6 +13,7 @@ const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "t
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
 const FOREIGN_WORD_HOMES: [&str; 28] = [
     "crates/server/",
+    "crates/policies/",
     "crates/settings/",
     "crates/telemetry/",
     "crates/command/",

@@ -6,6 +6,7 @@
 //! `ignoreErrors`; on a reload the previous components stay in use.
 
 pub(super) mod backend;
+mod call_policies;
 mod endpoints;
 pub(crate) mod facilities;
 mod fixed_groups;
@@ -26,7 +27,7 @@ use crate::{
 };
 use backend::{Backend, Choice, Lookups};
 use facilities::AppFacilities;
-use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
+use outrigger_calls::{HttpEndpoint, Inbound};
 use outrigger_command::failure::Failure;
 use outrigger_configuration::api::ConfigurationComponent;
 use outrigger_connectors::{
@@ -113,7 +114,7 @@ pub(super) async fn build(
     assembly.names_in_files = loaded.component_names(false).collect();
     assembly.parts = components.iter().copied().flat_map(parts_of).collect();
     assembly.previous = previous.map(|(components, _)| components);
-    assembly.built = policies.components(&*node.world)?;
+    assembly.built = call_policies::components(&policies, &*node.world)?;
     assembly.notices = loaded.home_folder_notices(app);
     assembly.notices.extend(policies.off.iter().map(|(_, name)| {
         format!("the policy {name} is off, since it would not follow the test's clock; --real {name} turns it on")
@@ -152,7 +153,7 @@ pub(super) async fn build(
     builder.add_gateway(loaded)?;
     let Builder { assembly, endpoints, fetched, unrecorded, .. } = builder;
     let Assembly { built: components, notices, warnings, issues, on_use, .. } = assembly;
-    let inbound = inbound(&policies, &app.id, node)?;
+    let inbound = policies.inbound_calls(&app.id, &*node.world)?;
     Ok(Built {
         components,
         endpoints,
@@ -169,16 +170,6 @@ pub(super) async fn build(
 /// The names of the components that `component` is made of.
 pub(crate) fn parts_of(component: &Component) -> Vec<String> {
     BLOCKS.factory(&component.type_name).map(|factory| factory.parts(component)).unwrap_or_default()
-}
-
-/// The policy of the calls that reach the app.
-fn inbound(policies: &Policies<'_>, app_id: &str, node: &Node) -> Result<Option<Inbound>, Failure> {
-    Ok(policies.inbound(app_id)?.map(|effective| {
-        let seed = node.world.random();
-        let limits = CallerLimits::new(effective.limit, effective.caller_bulkhead, seed);
-        let options = CallOptions { limits, ..CallOptions::default() };
-        Inbound::new(app_id, CallPolicy::seeded(effective.policy, 1, seed).with(options))
-    }))
 }
 
 struct Builder<'a> {

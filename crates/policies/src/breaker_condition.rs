@@ -1,8 +1,8 @@
 //! The condition under which a circuit breaker opens: a CEL expression over its counters.
 
-use cel::{Context, Program, Value};
+use cel::{Context, ExecutionError, Program, Value};
 use outrigger_resilience::{Counts, Trip};
-use std::{sync::Arc, thread};
+use std::{io, sync::Arc, thread};
 
 /// Maximum length of a condition.
 const BYTES_MAX: usize = 512;
@@ -11,35 +11,59 @@ const STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Evaluation runs on the stack of the task that records a failure, so nesting is bounded further.
 const BRACKETS_MAX: usize = 8;
 
+/// Why a condition cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConditionError {
+    #[error("it is longer than {BYTES_MAX} bytes")]
+    TooLong,
+    #[error("it has more than {BRACKETS_MAX} brackets and negations")]
+    TooDeep,
+    /// The report of the CEL compiler.
+    #[error("{0}")]
+    Syntax(String),
+    #[error(transparent)]
+    Evaluation(#[from] ExecutionError),
+    #[error("it does not give true or false")]
+    NotBoolean,
+    #[error(transparent)]
+    NoThread(#[from] io::Error),
+    #[error("the CEL compiler failed on it")]
+    CompilerPanicked,
+}
+
 /// Compiles `condition` on its own thread, and evaluates it once with zero counts, so that a misspelt name fails at
 /// startup.
-pub(super) fn compile(condition: &str) -> Result<Trip, String> {
+pub(crate) fn compile(condition: &str) -> Result<Trip, ConditionError> {
     if condition.len() > BYTES_MAX {
-        return Err(format!("it is longer than {BYTES_MAX} bytes"));
+        return Err(ConditionError::TooLong);
     }
     if condition.bytes().filter(|byte| b"([{!?-".contains(byte)).count() > BRACKETS_MAX {
-        return Err(format!("it has more than {BRACKETS_MAX} brackets and negations"));
+        return Err(ConditionError::TooDeep);
     }
     let work = || {
-        let program = Program::compile(condition).map_err(|error| error.to_string())?;
+        let program = Program::compile(condition)
+            .map_err(|error| ConditionError::Syntax(error.to_string()))?;
         match evaluate(&program, &Counts::default()) {
             // Division by zero is expected while all counts are zero.
-            Err(error) if !error.contains("zero") => Err(error),
-            _ => Ok(program),
+            Ok(_)
+            | Err(ConditionError::Evaluation(
+                ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_),
+            )) => Ok(program),
+            Err(error) => Err(error),
         }
     };
     let program = thread::scope(|scope| {
         let thread =
             thread::Builder::new().name("condition compiler".to_owned()).stack_size(STACK_BYTES);
-        let started = thread.spawn_scoped(scope, work).map_err(|error| error.to_string())?;
+        let started = thread.spawn_scoped(scope, work)?;
         // A panic in the CEL library is reported as an invalid condition, and must not end the process.
-        started.join().unwrap_or_else(|_| Err("the CEL compiler failed on it".to_owned()))
+        started.join().unwrap_or(Err(ConditionError::CompilerPanicked))
     })?;
     let says = Arc::new(move |counts: &Counts| evaluate(&program, counts).unwrap_or_default());
     Ok(Trip::Custom { condition: condition.into(), says })
 }
 
-fn evaluate(program: &Program, counts: &Counts) -> Result<bool, String> {
+fn evaluate(program: &Program, counts: &Counts) -> Result<bool, ConditionError> {
     let mut context = Context::default();
     let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     context.add_variable_from_value("requests", number(counts.requests));
@@ -47,10 +71,9 @@ fn evaluate(program: &Program, counts: &Counts) -> Result<bool, String> {
     context.add_variable_from_value("totalFailures", number(counts.total_failures));
     context.add_variable_from_value("consecutiveSuccesses", number(counts.consecutive_successes));
     context.add_variable_from_value("consecutiveFailures", number(counts.consecutive_failures));
-    match program.execute(&context) {
-        Ok(Value::Bool(answer)) => Ok(answer),
-        Ok(_) => Err("it does not give true or false".to_owned()),
-        Err(error) => Err(error.to_string()),
+    match program.execute(&context)? {
+        Value::Bool(answer) => Ok(answer),
+        _ => Err(ConditionError::NotBoolean),
     }
 }
 

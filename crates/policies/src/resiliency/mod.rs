@@ -3,39 +3,32 @@
 //! A target names its policies. A target that no resource names gets the policies with default names, the most specific
 //! first. The chosen names and their locations are kept for `policy explain`.
 
+mod convert;
 mod describe;
 mod explained;
 
 pub use explained::PolicyPart;
 
-use super::breaker_condition;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use outrigger_actors::api::ActorPolicy;
 use outrigger_calls::{
     CallFallback, CallOptions, CallPolicy, CallerBulkhead, CallerLimits, CallerRateLimit, FAILURES,
-    FallbackSettings, FaultInjection, FaultSettings, GrpcFallback, HttpCache, HttpCacheSettings,
-    LimitKey, StaticAnswer, StickyBy, grpc::Code,
+    FallbackSettings, FaultInjection, FaultSettings, HttpCache, HttpCacheSettings, Inbound,
+    StickyBy,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::{LimitName, SharedLimits};
 use outrigger_kernel::{Mono, World};
-use outrigger_resilience::{
-    BalanceSettings, BreakerSettings, OnLoss, Policy, Retry, ShareHolder, Step, cache::StoreBounds,
-};
+use outrigger_resilience::{BalanceSettings, OnLoss, Policy, Retry, ShareHolder};
 use outrigger_resources::{
-    AppTarget, BreakerPolicy, BreakerScope, CachePolicy, ComponentBlock, Direction, FallbackPolicy,
-    KeyBy, LoadBalancerPolicy, Origin, PolicyKind, PolicyNames, PolicySettings, PolicyTarget,
-    RateLimitPolicy, Resiliency, default_policy_names,
+    AppTarget, BreakerScope, ComponentBlock, Direction, Origin, PolicyKind, PolicyNames,
+    PolicySettings, PolicyTarget, RateLimitPolicy, Resiliency, default_policy_names,
 };
-use outrigger_server::{CallPolicies, Components};
+use outrigger_server::CallPolicies;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The name of the retry policy that overrides the built-in retries for unreachable apps.
 const RECONNECT: &str = "DaprBuiltInServiceRetries";
 /// Default number of circuit breakers cached per target.
 const BREAKERS_DEFAULT: u32 = 100;
-/// Maximum number of last good responses that a fallback keeps.
-const LAST_GOOD_MAX: usize = 10_000;
 
 /// The policies of all resiliency resources that apply to one app. Of two with the same kind and name, the later wins.
 #[derive(Debug, Default)]
@@ -45,7 +38,7 @@ pub struct Policies<'a> {
     /// The shared rate limits, and the namespace of the apps that share them.
     limits: Option<(Arc<SharedLimits>, &'a str)>,
     /// The policies that are defined and have no effect.
-    pub(crate) off: Vec<(PolicyKind, &'a str)>,
+    pub off: Vec<(PolicyKind, &'a str)>,
 }
 
 /// The policies that apply to one target.
@@ -75,6 +68,19 @@ pub struct EffectivePolicy<'a> {
     pub operations: u32,
 }
 
+/// The policy for calls to one type of actors.
+#[derive(Debug)]
+pub struct ActorCalls {
+    /// Empty for the types that no target names.
+    pub actor_type: String,
+    /// The policy itself.
+    pub policy: Policy,
+    /// Whether each actor has a circuit breaker of its own.
+    pub has_breaker_per_id: bool,
+    /// Maximum number of cached circuit breakers.
+    pub breakers_max: usize,
+}
+
 impl<'a> Policies<'a> {
     /// The policies of these resources.
     pub fn new(resources: Vec<&'a Resiliency>) -> Self {
@@ -86,7 +92,7 @@ impl<'a> Policies<'a> {
     }
 
     /// Turns the policies off for whose kind and name `is_off` holds.
-    pub(crate) fn without(mut self, is_off: impl Fn(PolicyKind, &str) -> bool) -> Self {
+    pub fn without(mut self, is_off: impl Fn(PolicyKind, &str) -> bool) -> Self {
         for (kind, policies) in &self.defined {
             self.off.extend(
                 policies.keys().filter(|name| is_off(*kind, name)).map(|name| (*kind, *name)),
@@ -96,7 +102,7 @@ impl<'a> Policies<'a> {
     }
 
     /// Shares rate limits among the processes of `namespace`, through `limits`.
-    pub(crate) fn sharing(mut self, limits: Arc<SharedLimits>, namespace: &'a str) -> Self {
+    pub fn sharing(mut self, limits: Arc<SharedLimits>, namespace: &'a str) -> Self {
         self.limits = Some((limits, namespace));
         self
     }
@@ -116,7 +122,7 @@ impl<'a> Policies<'a> {
     }
 
     /// The fallbacks that a feature flag switches, with the flag's name.
-    pub(crate) fn flagged(&self) -> impl Iterator<Item = (&'a str, &'a str)> + '_ {
+    pub fn flagged(&self) -> impl Iterator<Item = (&'a str, &'a str)> + '_ {
         let fallbacks = self.defined.get(&PolicyKind::Fallback).into_iter().flatten();
         fallbacks.filter_map(|(name, policy)| match &policy.settings {
             PolicySettings::Fallback(fallback) => Some((*name, fallback.flag.as_deref()?)),
@@ -131,7 +137,7 @@ impl<'a> Policies<'a> {
 
     /// The policies for outgoing calls by target, in force from `now`. `seed` decorrelates their breakers from those of
     /// other processes.
-    pub(crate) fn calls(&self, seed: u64, now: Mono) -> Result<CallPolicies, Failure> {
+    pub fn calls(&self, seed: u64, now: Mono) -> Result<CallPolicies, Failure> {
         let mut shared = Shared::default();
         let mut named = BTreeMap::new();
         for id in self.apps() {
@@ -147,26 +153,32 @@ impl<'a> Policies<'a> {
         Ok(calls.reconnecting(Retry { max_retries, ..policy.retry.clone() }))
     }
 
-    /// Components that have nothing but the policies of calls to apps and actors.
-    pub(crate) fn components(&self, world: &dyn World) -> Result<Components, Failure> {
-        let calls = self.calls(world.random(), world.mono())?;
-        let mut built = Components { resiliencies: self.names(), calls, ..Components::default() };
-        let named = self
-            .resources
-            .iter()
-            .flat_map(|resource| &resource.targets.actors)
-            .map(|(name, target)| (name.clone(), Some(target)));
-        for (name, target) in [(String::new(), None)].into_iter().chain(named) {
-            let policy = self.effective(target.map(|it| &it.policies), PolicyTarget::Actor)?.policy;
-            let is_by_id = target.is_some_and(|it| it.circuit_breaker_scope != BreakerScope::Type);
-            let breakers =
-                target.map_or(BREAKERS_DEFAULT, |it| it.circuit_breaker_cache_size) as usize;
-            built.insert(
-                name,
-                Arc::new(ActorPolicy::new(policy, is_by_id, breakers, world.random())),
-            );
+    /// The policies for calls to actors: first for the types that no target names, then for each target.
+    pub fn actors(&self) -> Result<Vec<ActorCalls>, Failure> {
+        let mut all = vec![ActorCalls {
+            actor_type: String::new(),
+            policy: self.effective(None, PolicyTarget::Actor)?.policy,
+            has_breaker_per_id: false,
+            breakers_max: BREAKERS_DEFAULT as usize,
+        }];
+        for (actor_type, target) in self.resources.iter().flat_map(|found| &found.targets.actors) {
+            all.push(ActorCalls {
+                actor_type: actor_type.clone(),
+                policy: self.effective(Some(&target.policies), PolicyTarget::Actor)?.policy,
+                has_breaker_per_id: target.circuit_breaker_scope != BreakerScope::Type,
+                breakers_max: target.circuit_breaker_cache_size as usize,
+            });
         }
-        Ok(built)
+        Ok(all)
+    }
+
+    /// The [inbound policy](Self::inbound) of the app `id`, as its channel enforces it.
+    pub fn inbound_calls(&self, id: &str, world: &dyn World) -> Result<Option<Inbound>, Failure> {
+        let Some(effective) = self.inbound(id)? else { return Ok(None) };
+        let seed = world.random();
+        let limits = CallerLimits::new(effective.limit, effective.caller_bulkhead, seed);
+        let options = CallOptions { limits, ..CallOptions::default() };
+        Ok(Some(Inbound::new(id, CallPolicy::seeded(effective.policy, 1, seed).with(options))))
     }
 
     /// The retry policy that overrides the built-in retries for unreachable apps, if one is defined.
@@ -280,12 +292,14 @@ impl<'a> Policies<'a> {
                     all.repeat_all = !retry.idempotent_only;
                 }
                 PolicySettings::CircuitBreaker(breaker) => {
-                    policy.breaker = Some(settings(breaker)?)
+                    policy.breaker = Some(convert::breaker(breaker)?)
                 }
                 PolicySettings::Bulkhead(bulkhead) => match &bulkhead.shards {
                     Some(shards) if knows_callers => {
-                        all.caller_bulkhead =
-                            Some(CallerBulkhead { by: by(&shards.by), cells: shards.shards });
+                        all.caller_bulkhead = Some(CallerBulkhead {
+                            by: convert::limit_key(&shards.by),
+                            cells: shards.shards,
+                        });
                     }
                     _ => policy.bulkhead = Some(bulkhead.settings),
                 },
@@ -295,7 +309,7 @@ impl<'a> Policies<'a> {
                     policy.algorithm = algorithm;
                     policy.share = rate.shared.then(|| self.share(name, rate));
                     if rate.by.is_some() && knows_callers {
-                        let by = by(&rate.by);
+                        let by = convert::limit_key(&rate.by);
                         let keys_max = rate.max_keys;
                         all.limit = Some(CallerRateLimit { by, quota, algorithm, keys_max });
                     } else {
@@ -310,13 +324,15 @@ impl<'a> Policies<'a> {
                 PolicySettings::Throttle(throttle) => policy.throttle = Some(*throttle),
                 PolicySettings::LoadBalancer(balancer) => {
                     all.balance = Some(balancer.settings.clone());
-                    all.sticky = sticky(balancer);
+                    all.sticky = convert::sticky(balancer);
                 }
-                PolicySettings::Cache(cache) => all.cache = Some((name, http_cache(cache))),
+                PolicySettings::Cache(cache) => {
+                    all.cache = Some((name, convert::http_cache(cache)))
+                }
                 PolicySettings::Fallback(policy) => {
                     let what = "a fallback policy cannot be used";
                     let wrong = |why| Failure::new("OUTR-0015", Exit::Usage, what).why(why);
-                    all.fallback = Some((name, fallback(policy).map_err(wrong)?));
+                    all.fallback = Some((name, convert::fallback(policy).map_err(wrong)?));
                 }
                 PolicySettings::Fault(fault) if fault.enabled => {
                     let rules = fault.rules.clone();
@@ -328,83 +344,6 @@ impl<'a> Policies<'a> {
         }
         Ok(all)
     }
-}
-
-/// The settings of a breaker, with its condition compiled.
-fn settings(breaker: &BreakerPolicy) -> Result<BreakerSettings, Failure> {
-    let Some((condition, origin)) = breaker.trip.as_ref().zip(breaker.origin.as_ref()) else {
-        return Ok(breaker.settings.clone());
-    };
-    let trip = breaker_condition::compile(condition).map_err(|reason| {
-        Failure::new("OUTR-0015", Exit::Usage, "the condition of a circuit breaker cannot be used")
-            .at(origin)
-            .why(reason)
-            .help("it is a CEL condition over requests, totalSuccesses, totalFailures, consecutiveSuccesses and consecutiveFailures")
-    })?;
-    Ok(BreakerSettings { trip, ..breaker.settings.clone() })
-}
-
-/// Parses a header name. Invalid names were already rejected when the file was read.
-fn header(name: &str) -> Option<HeaderName> {
-    HeaderName::try_from(name).ok()
-}
-
-fn by(named: &Option<KeyBy>) -> LimitKey {
-    let named = named.clone().unwrap_or_default();
-    let header = named.header.as_deref().and_then(header);
-    LimitKey { caller: named.caller, route: named.route, header }
-}
-
-fn sticky(balancer: &LoadBalancerPolicy) -> Option<StickyBy> {
-    let cookie = balancer.sticky_cookie.clone().map(StickyBy::Cookie);
-    balancer.sticky_header.as_deref().and_then(header).map(StickyBy::Header).or(cookie)
-}
-
-fn http_cache(cache: &CachePolicy) -> HttpCacheSettings {
-    HttpCacheSettings {
-        cache: cache.settings.clone(),
-        key_headers: cache.key_headers.iter().filter_map(|name| header(name)).collect(),
-        coalesce_any: cache.coalesce_any,
-    }
-}
-
-fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http::Error> {
-    let last_good = policy.last_good.map(|age_max| Step::LastGood { age_max });
-    let target = policy.target.clone();
-    let elsewhere = target.map(|target| Step::Alternate { target, time_min: policy.min_time });
-    let mut steps: Vec<_> = last_good.into_iter().chain(elsewhere).collect();
-    let mut grpc_steps = steps.clone();
-    grpc_steps.extend(policy.grpc_answer.as_ref().map(|answer| {
-        Step::Answer(match answer.status {
-            None => StaticAnswer::grpc_message(&answer.message),
-            Some(number) => {
-                let code = u8::try_from(number).ok().and_then(Code::from_number);
-                StaticAnswer::grpc_status(code.unwrap_or(Code::Unknown), &answer.words)
-            }
-        })
-    }));
-    if let Some(answer) = &policy.answer {
-        let mut headers = HeaderMap::new();
-        for (name, value) in &answer.headers {
-            headers.insert(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);
-        }
-        let status = StatusCode::from_u16(answer.status)?;
-        let body = answer.body.clone().into();
-        steps.push(Step::Answer(StaticAnswer { headers, body, ..StaticAnswer::new(status) }));
-    }
-    Ok(FallbackSettings {
-        grpc: GrpcFallback {
-            steps: grpc_steps,
-            statuses: policy.grpc_statuses.clone(),
-            safe: policy.grpc_safe.clone(),
-        },
-        flag: policy.flag.clone(),
-        steps,
-        statuses: policy.statuses.clone(),
-        all_methods: policy.all_methods,
-        bounds: StoreBounds { entries_max: LAST_GOOD_MAX, bytes_max: policy.max_bytes },
-        body_max: policy.max_body,
-    })
 }
 
 /// The caches and fallbacks, which targets that name the same one share.
