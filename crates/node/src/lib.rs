@@ -269,7 +269,7 @@ impl Node {
             self.close_store(self.settings.grace).await;
             return Err(refusal.into());
         }
-        backups::Schedule::start(self)?;
+        self.schedule_backups()?;
         self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
             || self.engines.shared_folder().is_some_and(ClusterFile::exists);

@@ -34,7 +34,7 @@ pub(super) const ALL: &[Subject] = &[
     },
     Subject {
         name: "backups",
-        it: "backup restore",
+        it: "backup clocks namespaces::erasure namespaces::lifecycle restore restore_safety",
         connectors: "backups restores",
         pages: "operate/backup",
         ..NONE

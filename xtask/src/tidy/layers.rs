@@ -17,7 +17,8 @@ const OUTSIDE: [&str; 4] = ["tests", "fuzz", "benches", "xtask"];
 const DEVELOPMENT_LAYER: &str = "dev";
 
 /// The crates that may depend on an engine.
-const ENGINE_USERS: &[&str] = &["settings", "credentials", "membership", "node", "outrigger"];
+const ENGINE_USERS: &[&str] =
+    &["backups", "settings", "credentials", "membership", "node", "outrigger"];
 
 struct Edge {
     from: String,

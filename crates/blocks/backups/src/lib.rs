@@ -1,4 +1,4 @@
-//! # Backups: where they are kept, and what a store knows of its backups and its restore
+//! # Backups: taking, keeping and restoring them
 //!
 //! The engine writes a backup to a [`Disk`](outrigger_kernel::disk::Disk). Here that is a generation of an [`Archive`]:
 //!
@@ -9,7 +9,17 @@
 //!                                             REVISION-TIME/plans-000002  and the commits since
 //! ```
 //!
-//! A generation has one writer and needs no other generation. `node` joins this crate with the engines.
+//! A generation has one writer and needs no other generation.
+//! The files have the format of `engine-local`, whichever engine holds the store.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `take`, `schedule` | one backup, and backups at intervals |
+//! | `restore`, `target` | building a store from a backup, and moving it into a data folder |
+//! | `hold` | a restored store that holds its outgoing work |
+//! | `archive`, `generation`, `transfer`, `encryption` | where the files are kept |
+//! | `payloads` | the payloads of claim checks, which are outside the store |
+//! | `tables`, `block` | what a store knows of its backups, as metrics and problems too |
 #![forbid(unsafe_code)]
 
 mod archive;
@@ -17,9 +27,16 @@ mod block;
 mod client;
 #[cfg(feature = "age")]
 mod encryption;
+mod error;
+mod files;
 mod generation;
+mod hold;
 pub mod payloads;
+mod restore;
+mod schedule;
 pub mod tables;
+mod take;
+mod target;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -31,6 +48,12 @@ pub use block::BackupsBlock;
 pub use client::Client;
 #[cfg(feature = "age")]
 pub use encryption::Keys;
+pub use error::Error;
 pub use generation::Generation;
+pub use hold::follow_hold;
+pub use restore::{FORMAT_FILE, RestoreOptions, Source, Staged, repair_times};
+pub use schedule::{Schedule, ScheduleSettings, StoreHolder};
+pub use take::{Taken, to_archive, to_folder};
+pub use target::{TargetError, TargetFolder, refuse_unfinished_restore};
 #[cfg(not(feature = "age"))]
 pub use without_encryption::Keys;

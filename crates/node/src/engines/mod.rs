@@ -216,7 +216,7 @@ impl Engines {
     /// Unlike other faults of the data folder, this one also stops a runtime that could do without the store.
     pub(super) fn refuse_unfinished_restore(&self) -> Result<(), Failure> {
         match &self.location {
-            DataLocation::Folder(folder) => crate::backups::refuse_unfinished_restore(folder),
+            DataLocation::Folder(folder) => outrigger_backups::refuse_unfinished_restore(folder),
             _ => Ok(()),
         }
     }
@@ -556,7 +556,7 @@ fn open_folder(
 
 /// Opens the data folder, or joins the process that holds it, for commands that need no full node.
 pub async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
-    crate::backups::refuse_unfinished_restore(folder)?;
+    outrigger_backups::refuse_unfinished_restore(folder)?;
     let path = folder.to_owned();
     let given = Arc::clone(&world);
     let open = move || {

@@ -1,5 +1,6 @@
 //! Access to a store in PostgreSQL, for `restore` and `doctor`.
 
+use outrigger_backups::Staged;
 use outrigger_command::{
     Context,
     failure::{Exit, Failure},
@@ -7,7 +8,6 @@ use outrigger_command::{
 use outrigger_connectors::postgres::Server;
 use outrigger_engine_postgres::{Connect, ImportError, ImportMark, Replication, import};
 use outrigger_kernel::{Deadline, within};
-use outrigger_node::backups::Staged;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// How long `doctor` waits for the server.

@@ -5,6 +5,7 @@ use super::{
     store::DataArgs,
 };
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use outrigger_backups::{RestoreOptions, Source, Staged, TargetError, TargetFolder};
 use outrigger_command::{
     Context, Outcome,
     failure::Failure,
@@ -14,7 +15,6 @@ use outrigger_engine_local::Goal;
 use outrigger_identity::{AuthorityError, HostList};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::Space;
-use outrigger_node::backups::{RestoreOptions, Source, Staged, TargetError, TargetFolder};
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},
@@ -141,7 +141,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     let mut hosts = Vec::new();
     let stage = async |folder| -> Result<Staged, Failure> {
         let staged = source
-            .stage(goal, options, folder, client(&context))
+            .stage(goal, options, folder, client(&context), &outrigger_node::BLOCKS)
             .await
             .map_err(|error| failure(&args.location, WHAT, &error))?;
         hosts = settle_hosts(&staged, choice, &context).await?;

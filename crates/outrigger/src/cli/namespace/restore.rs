@@ -98,6 +98,7 @@ async fn restore_through(
         options,
         folder,
         client(context),
+        &BLOCKS,
     );
     let staged = staging.await.map_err(|error| failure(&args.location, WHAT, &error))?;
     // Events are ordered by revision, so new ones would sort before those of the backup, and never be delivered.

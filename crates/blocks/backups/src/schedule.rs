@@ -3,18 +3,14 @@
 //! It begins a generation of its own, and adds the new commits at each interval. While it writes the full backup of the next generation,
 //! it goes on adding to the last one.
 
-use super::{
-    Error, backup_in, blocking,
+use crate::{
+    Archive, Error, Generation,
+    files::{backup_in, blocking},
+    tables::{self, STATUS, Status},
     take::{self, Engine, PIN_LIFETIME},
 };
-use crate::{Engines, Node, settings::backups::BackupSettings};
-use outrigger_backups::{
-    Archive, Client, Generation, Keys,
-    tables::{self, STATUS, Status},
-};
-use outrigger_command::failure::{Exit, Failure};
-use outrigger_engine_local::{BackupError, Goal};
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_engine_local::{BackupError, Goal, Local};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{Level, Space};
 use outrigger_namespaces::erasure;
 use outrigger_work::{LEASE, Slot, Slots, pins, until_done};
@@ -36,11 +32,34 @@ const GENERATIONS_MIN: usize = 2;
 const FULL_BACKUP_PIN: &str = "full backup";
 const INCREMENTS_PIN: &str = "increments";
 
-pub(crate) struct Schedule {
-    settings: BackupSettings,
+/// When backups are taken, and how long they are kept.
+#[derive(Clone, Debug)]
+pub struct ScheduleSettings {
+    /// The archive as the user has named it, for messages.
+    pub location: String,
+    /// Time between increments.
+    pub interval: Duration,
+    /// Time between full backups.
+    pub full_interval: Duration,
+    /// How long backups are kept.
+    pub retention: Duration,
+}
+
+/// Which process holds the store. That can change at any time.
+pub trait StoreHolder: Send + Sync {
+    /// Whether it is another process.
+    fn is_elsewhere(&self) -> bool;
+
+    /// The engine, if this process holds the store in a data folder.
+    fn local_engine(&self) -> Option<Arc<Local>>;
+}
+
+/// The part of one runtime in the scheduled backups of its store.
+pub struct Schedule {
+    settings: ScheduleSettings,
     archive: Archive,
     space: Space,
-    engines: Arc<Engines>,
+    holder: Arc<dyn StoreHolder>,
     /// The slot, since this runtime has last had it.
     slot: watch::Sender<Option<Slot>>,
     /// The generation that gets increments.
@@ -52,37 +71,35 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// Starts the schedule of `node`, if it has one.
-    pub(crate) fn start(node: &Node) -> Result<(), Failure> {
-        let Some(settings) = node.settings.backups.clone() else { return Ok(()) };
-        let Some(space) = node.engines.durable()? else { return Ok(()) };
-        let unusable =
-            |flag| Failure::new("OUTR-0031", Exit::Usage, "backups cannot be scheduled").at(flag);
-        let keys = Keys::to_recipients(&settings.recipients)
-            .map_err(|error| unusable("--backup-recipient").why(error))?;
-        let client =
-            Client::new(node.environment.pairs(), Arc::clone(&node.world), node.closing.clone());
-        let archive = Archive::open(&settings.location, client, keys)
-            .map_err(|error| unusable("--backup-to").why(error))?;
-        let schedule = Self {
+    /// A schedule for the whole store that `space` is a part of.
+    pub fn new(
+        settings: ScheduleSettings,
+        archive: Archive,
+        space: &Space,
+        holder: Arc<dyn StoreHolder>,
+    ) -> Self {
+        Self {
             settings,
             archive: archive.paced(),
             space: space.whole(),
-            engines: Arc::clone(&node.engines),
+            holder,
             slot: watch::Sender::default(),
             current: watch::Sender::default(),
             has_failed: Notify::new(),
             erasure_seen: AtomicU64::new(0),
-        };
-        node.spawn_until_closed("backups", async move {
+        }
+    }
+
+    /// Takes backups whenever it is this runtime's turn, until the future is dropped.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
             tokio::join!(
-                schedule.take_part(),
-                schedule.follow_erasures(),
-                schedule.take_full_backups(),
-                schedule.take_increments()
+                self.take_part(),
+                self.follow_erasures(),
+                self.take_full_backups(),
+                self.take_increments()
             );
-        });
-        Ok(())
+        })
     }
 
     /// The slot only says whose turn it is. A backup that is in progress outlasts its loss, as in an election.
@@ -94,7 +111,7 @@ impl Schedule {
         };
         loop {
             // Only a process that holds the store has its commits. Another one takes full backups if nobody else takes any.
-            while self.engines.shared().is_some_and(|it| !it.holds()) {
+            while self.holder.is_elsewhere() {
                 self.space.world().sleep(LEASE).await;
                 if slots.member_count().await == 0 {
                     break;
@@ -127,7 +144,7 @@ impl Schedule {
     }
 
     async fn take_full_backups(&self) {
-        let BackupSettings { interval, full_interval, .. } = self.settings;
+        let ScheduleSettings { interval, full_interval, .. } = self.settings;
         let world = &**self.space.world();
         let mut current = self.current.subscribe();
         loop {
@@ -201,10 +218,8 @@ impl Schedule {
 
     async fn update(&self, generation: &Arc<Generation>) -> Result<(), Error> {
         let engine = self
-            .engines
-            .held()
-            .local
-            .upgrade()
+            .holder
+            .local_engine()
             .map_or_else(|| Engine::Other(self.space.engine().clone()), Engine::Local);
         let taken =
             take::update(&self.space, engine, backup_in(generation), self.archive.client()).await?;

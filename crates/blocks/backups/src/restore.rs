@@ -1,9 +1,8 @@
 //! A restore: the store is built in a folder of its own, and the blocks prepare it there. So no runtime ever finds it unprepared.
 
-use super::{Error, backup_in, blocking};
-use crate::BLOCKS;
-use outrigger_backups::{
-    Archive, Client,
+use crate::{
+    Archive, Client, Error,
+    files::{backup_in, blocking},
     payloads::{self, Missing, Payloads},
     tables::{self, RESTORE, STATUS},
 };
@@ -13,6 +12,7 @@ use outrigger_events::stored_blobs;
 use outrigger_kernel::{Retimed, Wall, World};
 use outrigger_keyspace::{Committed, Space, StoreFault};
 use outrigger_namespaces::{catalog, tables::prefix_of};
+use outrigger_server::Blocks;
 use outrigger_work::AHEAD_MAX;
 use std::{
     fs::{self, File},
@@ -127,7 +127,7 @@ impl Source {
         .await
     }
 
-    /// Restores it into the absent `folder`.
+    /// Restores it into the absent `folder`, and lets `blocks` prepare it.
     ///
     /// # Errors
     /// See [`Error`]. The folder must be deleted then.
@@ -137,6 +137,7 @@ impl Source {
         options: RestoreOptions,
         folder: PathBuf,
         client: Client,
+        blocks: &Blocks,
     ) -> Result<Staged, Error> {
         let world = Arc::clone(client.world());
         let latest = options.rewinds.then(|| world.wall());
@@ -150,7 +151,7 @@ impl Source {
             Staged { restored, unfinished: 0, missing: None, folder, source_id: 0, skipped };
         let local = staged.open(client.world())?;
         let space = Space::new(local.clone(), Arc::clone(client.world()));
-        let prepared = staged.prepare(&space, &options).await;
+        let prepared = staged.prepare(&space, &options, blocks).await;
         local.close().await;
         let mut wanted = prepared?;
         if let Some(location) = &options.payloads_to {
@@ -177,6 +178,7 @@ impl Staged {
         &mut self,
         space: &Space,
         options: &RestoreOptions,
+        blocks: &Blocks,
     ) -> Result<Payloads, StoreFault> {
         let ranges = match &options.namespace {
             Some(name) => Vec::from_iter(
@@ -192,7 +194,7 @@ impl Staged {
             if !options.resumes {
                 revoke_leases(range).await?;
             }
-            for recovery in BLOCKS.recovery() {
+            for recovery in blocks.recovery() {
                 if !options.resumes {
                     recovery.suspend(range).await?;
                 }
@@ -201,7 +203,7 @@ impl Staged {
             payloads.extend(stored_blobs(range).await?);
         }
         if options.rewinds {
-            repair_times(space).await?;
+            repair_times(space, blocks).await?;
         }
         self.source_id = tables::remember_id(space).await?;
         tables::update(space, &RESTORE, |it| it.is_held = options.holds).await?;
@@ -237,11 +239,11 @@ impl Staged {
 ///
 /// # Errors
 /// When the store fails.
-pub async fn repair_times(space: &Space) -> Result<u64, StoreFault> {
+pub async fn repair_times(space: &Space, blocks: &Blocks) -> Result<u64, StoreFault> {
     let mut count = 0;
     for range in catalog::spaces(space).await? {
         repair_group_times(&range).await?;
-        for block in BLOCKS.storage() {
+        for block in blocks.storage() {
             count += block.repair_times(&range, space.now().plus(AHEAD_MAX)).await?;
         }
     }

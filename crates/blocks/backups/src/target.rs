@@ -5,7 +5,7 @@
 //! | `restoring`, without `FORMAT` | A restore is running, or was interrupted. No store is created there, and a restore starts again. |
 //! | `FORMAT` | A store. That file is moved in last, so its arrival completes the restore. |
 
-use super::{FORMAT_FILE, Staged};
+use crate::restore::{FORMAT_FILE, Staged};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_local::folder_content;
 use std::{

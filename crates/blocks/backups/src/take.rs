@@ -1,8 +1,8 @@
 //! One backup: the store, and then the payloads that its events refer to. A pin keeps those from being deleted in between.
 
-use super::{Error, backup_in, blocking};
-use outrigger_backups::{
-    Archive, Client, Generation,
+use crate::{
+    Archive, Client, Error, Generation,
+    files::{backup_in, blocking},
     payloads::{self, Missing},
     tables::{self, STATUS},
 };
@@ -16,7 +16,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 
 /// How long a pin lasts if its process is killed.
-pub(super) const PIN_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
+pub(crate) const PIN_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 /// How long a command waits for its pin.
 const PINNED_WITHIN: Duration = Duration::from_secs(2);
 /// How many of the newest generations are searched for the highest revision.
@@ -35,7 +35,7 @@ pub struct Taken {
 
 impl Taken {
     /// Notes it in the store's status.
-    pub(super) fn record(&self, status: &mut tables::Status) {
+    pub(crate) fn record(&self, status: &mut tables::Status) {
         if self.missing.is_none() {
             status.good_ms = status.good_ms.max(self.began.0);
         }
@@ -44,12 +44,12 @@ impl Taken {
 
 /// Where the commits come from.
 #[derive(Clone)]
-pub(super) enum Engine {
+pub(crate) enum Engine {
     Local(Arc<Local>),
     Other(Arc<dyn KeySpace>),
 }
 
-pub(super) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Generation>, Error> {
+pub(crate) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Generation>, Error> {
     let id = tables::store_id(space).await?;
     let listed = archive.clone();
     let backed_up = blocking(move || last_revision(&listed, id)).await?;
@@ -85,7 +85,7 @@ fn last_revision(archive: &Archive, id: u64) -> Result<u64, Error> {
 }
 
 /// Brings `backup` up to date. The manifest comes last, so that an interruption leaves no event without its payload.
-pub(super) async fn update(
+pub(crate) async fn update(
     space: &Space,
     engine: Engine,
     backup: Backup,
