@@ -5,13 +5,16 @@ use crate::{
     fields::{Fields, Report},
     issue::{Issue, Origin, Severity},
     mention::Noun,
-    protection::lists,
+    protective::lists,
     spellings::nearest,
-    type_catalog::{self, Block},
+    type_catalog::{
+        self, Block,
+        address::{HostPort, addresses_in},
+    },
     value::{Head, NamedValue, ValueSource, named_values},
     yaml::Position,
 };
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 /// The default of `spec.initTimeout`: how long a component may take to start.
 pub const INIT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -114,7 +117,7 @@ impl Component {
     #[must_use]
     pub fn protections(&self) -> Vec<&'static str> {
         let declared =
-            crate::protection::declared::entries_of(&self.type_name).map(|setting| setting.path);
+            crate::protective::declared::entries_of(&self.type_name).map(|setting| setting.path);
         let scopes = (!self.head.scopes.is_empty()).then_some("scopes");
         declared.filter(|name| self.entry(name).is_some()).chain(scopes).collect()
     }
@@ -172,4 +175,19 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
             report.push(issue.remedy(format!("Did you mean {block}.{near}?")));
         }
     }
+}
+
+/// The servers a component points at, as far as its file gives them in the clear. Empty for types that have none, and
+/// when a part of the address is a secret or an environment variable: then it is unknown until that is resolved.
+#[must_use]
+pub fn addresses(component: &Component) -> Vec<HostPort> {
+    let is_unknown = Cell::new(false);
+    let found = addresses_in(&component.type_name, &|name| match &component.entry(name)?.value {
+        ValueSource::Literal(text) => Some(text.clone()),
+        ValueSource::Secret { .. } | ValueSource::Env(_) => {
+            is_unknown.set(true);
+            None
+        }
+    });
+    if is_unknown.get() { Vec::new() } else { found }
 }

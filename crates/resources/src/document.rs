@@ -7,10 +7,10 @@ use crate::{
     fields::{Fields, Report},
     http_endpoint::HttpEndpoint,
     issue::{Issue, Severity},
-    load::{Body, Other, Resource},
     mention::{Mentions, Noun},
     protection,
     resiliency::Resiliency,
+    resource::{Body, Other, Resource},
     saga::{self, WorkflowResource},
     spellings::nearest,
     subscription::{Subscription, SubscriptionVersion},
@@ -42,8 +42,9 @@ const KINDS: [(&str, &[&str]); 7] = [
 /// Reads a document; a configuration is merged into `base`. Returns `None` if the document is unusable, after reporting
 /// why.
 pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Option<Resource> {
-    if let Some(resource) = crate::gateway::read(report, root) {
-        return Some(resource);
+    if let Some(gateway) = crate::gateway::read(report, root) {
+        let origin = gateway.origin.clone();
+        return Some(Resource { origin, body: Body::Gateway(Box::new(gateway)) });
     }
     let resource = read_kind(report, root, base);
     let mut mentions = std::mem::take(&mut report.mentions);

@@ -100,7 +100,7 @@ impl Issue {
 /// Makes a message that quotes a file safe to print: hides passwords and keys, replaces control characters with blanks and truncates long text.
 pub(crate) fn printable(message: String) -> String {
     const CHARACTERS_MAX: usize = 400;
-    let message = crate::render::masked(&message);
+    let message = masked(&message);
     if message.len() <= CHARACTERS_MAX && !message.contains(char::is_control) {
         return message;
     }
@@ -129,3 +129,19 @@ impl fmt::Display for Issue {
 }
 
 impl std::error::Error for Issue {}
+
+/// `text` with stars in place of the logins in URLs and of hexadecimal keys. Every character stays in its column.
+pub(crate) fn masked(text: &str) -> String {
+    /// The digits of the shortest encryption key, less a few for one that was cut off.
+    const KEY_DIGITS_MIN: usize = 28;
+    let logins = text.split("://").skip(1).filter_map(|rest| {
+        let url = rest.split([' ', '"']).next()?;
+        Some(url.rsplit_once('@')?.0).filter(|login| login.contains(':'))
+    });
+    let keys = text
+        .split(|c: char| !c.is_ascii_hexdigit())
+        .filter(|digits| digits.len() >= KEY_DIGITS_MIN);
+    logins.chain(keys).fold(text.to_owned(), |text, secret| {
+        text.replace(secret, &"*".repeat(secret.chars().count()))
+    })
+}

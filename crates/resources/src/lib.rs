@@ -14,7 +14,8 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `protection/` | which settings protect something, and which mistakes in them are refused |
+//! | `protective/` | which settings protect something |
+//! | `protection/`, `skipped.rs` | which mistakes in them are refused |
 //! | `metadata_keys.rs` | the check of a component's metadata keys |
 //! | `load/folder.rs` | why a reload sees one version of the files |
 //! | `saga/` | the document that defines a saga |
@@ -61,14 +62,18 @@ mod load;
 mod manifest;
 mod mention;
 mod metadata_keys;
+mod node_text;
 mod protection;
+mod protective;
 mod render;
 mod report;
 mod resiliency;
 mod resolve;
+mod resource;
 pub mod run_file;
 pub mod saga;
 mod settings;
+mod skipped;
 pub mod spellings;
 mod subscription;
 pub mod system;
@@ -89,9 +94,7 @@ pub use http_endpoint::{
 };
 pub use issue::{Issue, Origin, Severity};
 pub use leaves::{Leaf, leaves};
-pub use load::{
-    Body, FilesVersion, Other, Resource, check_together, load, load_configuration, parse,
-};
+pub use load::{FilesVersion, check_together, load, load_configuration, parse};
 pub use manifest::{Manifest, manifests};
 pub use mention::Mentions;
 pub use metadata_keys::{MetadataKey, MetadataKeys, Support};
@@ -109,6 +112,7 @@ pub use resolve::{
     EnvReader, SecretReader, Templates, TlsTexts, is_runtime_secret, require_secrets, resolve,
     resolve_headers, resolve_tls,
 };
+pub use resource::{Body, Other, Resource};
 pub use settings::Settings;
 pub use subscription::{BulkSubscribe, RouteRule, Routes, Subscription, is_topic_pattern};
 pub use topic_scopes::TopicScopes;

@@ -6,7 +6,7 @@
 use crate::{
     codes,
     issue::{Issue, Severity},
-    protection::declared,
+    protective::declared,
     settings::Settings,
     spellings::{self, nearest},
 };

@@ -1,6 +1,6 @@
 //! Renders a diagnostic for a person: position, message, the source line with a caret, and the remedy.
 
-use crate::issue::{Issue, Origin};
+use crate::issue::{Issue, Origin, masked};
 
 /// The maximum number of characters shown of a line.
 const WIDTH: usize = 120;
@@ -29,22 +29,6 @@ pub fn excerpt(origin: &Origin, source: &str) -> Option<String> {
     let margin = " ".repeat(number.len());
     let caret = format!("{}{}", " ".repeat(column), "^".repeat(length));
     Some(format!("{number} | {line}\n{margin} | {caret}"))
-}
-
-/// `text` with stars in place of the logins in URLs and of hexadecimal keys. Every character stays in its column.
-pub(crate) fn masked(text: &str) -> String {
-    /// The digits of the shortest encryption key, less a few for one that was cut off.
-    const KEY_DIGITS_MIN: usize = 28;
-    let logins = text.split("://").skip(1).filter_map(|rest| {
-        let url = rest.split([' ', '"']).next()?;
-        Some(url.rsplit_once('@')?.0).filter(|login| login.contains(':'))
-    });
-    let keys = text
-        .split(|c: char| !c.is_ascii_hexdigit())
-        .filter(|digits| digits.len() >= KEY_DIGITS_MIN);
-    logins.chain(keys).fold(text.to_owned(), |text, secret| {
-        text.replace(secret, &"*".repeat(secret.chars().count()))
-    })
 }
 
 /// The line's text, and the caret's column and length.

@@ -4,7 +4,7 @@ use crate::{
     codes::Code,
     issue::{Issue, Origin, Severity},
     mention::{Mention, Noun},
-    protection::Protections,
+    protective::Protections,
     yaml::Position,
 };
 use std::{collections::BTreeMap, path::Path, sync::Arc};

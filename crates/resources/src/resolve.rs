@@ -5,7 +5,7 @@ use crate::{
     component::Component,
     http_endpoint::{ClientTls, HttpEndpoint},
     issue::{Issue, Severity},
-    protection::declared,
+    protective::declared,
     value::{NamedValue, ValueSource},
 };
 use std::collections::BTreeMap;

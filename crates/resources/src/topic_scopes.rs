@@ -2,8 +2,8 @@
 
 use crate::{
     mention::Noun,
-    protection::{
-        Item,
+    protective::{
+        items::Item,
         lists::{self, BadItem},
     },
 };

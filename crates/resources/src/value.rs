@@ -5,9 +5,8 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Origin},
-    json::Json,
     mention::Mentions,
-    yaml::{Node, Value},
+    node_text::text,
 };
 use std::{collections::BTreeMap, fmt};
 
@@ -195,28 +194,4 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
         report.warn(codes::VALUE_SOURCE, fields.position(), message);
     }
     chosen
-}
-
-/// A value as the text a component gets: scalars as written, lists and mappings as compact JSON.
-pub(crate) fn text(node: &Node) -> String {
-    match &node.value {
-        Value::Scalar(scalar) => scalar.text.clone(),
-        Value::List(_) | Value::Map(_) => exact(node).to_string(),
-    }
-}
-
-/// `node` as JSON. A number that is written as in JSON keeps its digits.
-fn exact(node: &Node) -> Json {
-    match &node.value {
-        Value::List(items) => Json::Array(items.iter().map(|item| exact(item)).collect()),
-        Value::Map(entries) => {
-            Json::Object(entries.iter().map(|one| (one.key.clone(), exact(&one.node))).collect())
-        }
-        Value::Scalar(scalar) => match node.to_json() {
-            number if number.is_f64() => {
-                serde_json::from_str(&scalar.text).unwrap_or_else(|_| number.into())
-            }
-            other => other.into(),
-        },
-    }
 }

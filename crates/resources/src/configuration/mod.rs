@@ -8,6 +8,7 @@ mod access;
 mod idempotency;
 mod read;
 pub(crate) mod replaced;
+mod section;
 mod telemetry;
 
 pub use access::{

@@ -3,6 +3,7 @@
 use super::{
     Action, ApiProtocol, ApiRule, AppPolicy, Configuration, Feature, Handler, Idempotency, Mtls,
     Operation, SecretScope, Workflow,
+    section::{section, set},
     telemetry::{read_metrics, read_tracing},
 };
 use crate::{
@@ -122,26 +123,6 @@ fn note_no_effect(report: &mut Report, fields: &Fields<'_>, name: &str, feature:
         let message =
             format!("{} has no effect: this build has no {feature}", fields.path_of(name));
         report.note(codes::NO_EFFECT, fields.position_of(name), message);
-    }
-}
-
-/// Overrides `field` if the file gives a value.
-pub(super) fn set<T>(field: &mut Option<T>, value: Option<T>) {
-    if value.is_some() {
-        *field = value;
-    }
-}
-
-/// Reads a mapping if it is present, and reports its unknown fields.
-pub(super) fn section(
-    report: &mut Report,
-    fields: &mut Fields<'_>,
-    name: &'static str,
-    read: impl FnOnce(&mut Report, &mut Fields<'_>),
-) {
-    if let Some(mut nested) = fields.object(report, name) {
-        read(report, &mut nested);
-        nested.finish(report);
     }
 }
 

@@ -1,6 +1,6 @@
 //! `tracing` and `metrics` of a configuration.
 
-use super::read::{section, set};
+use super::section::{section, set};
 use crate::{
     codes,
     fields::{Fields, Report},

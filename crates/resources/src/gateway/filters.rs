@@ -1,7 +1,10 @@
-//! The filters of a rule or a backend.
+//! Filters and backends. A backend has filters, and the filter that mirrors requests has a backend.
 
-use super::{Backend, Mirror, OWN_GROUP, RuleOptions, each, hostname, one_of, section, wrong};
-use crate::fields::{Fields, Report};
+use super::{Mirror, OWN_GROUP, RuleOptions, each, hostname, one_of, section, wrong};
+use crate::{
+    fields::{Fields, Report},
+    mention::Noun,
+};
 
 /// The type of each filter, and the field with its settings. A backend can have the first two.
 const TYPES: [(&str, &str); 7] = [
@@ -253,5 +256,44 @@ impl Mirror {
                 None
             }
         }
+    }
+}
+
+/// An app, an endpoint or a composition.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Backend {
+    /// Its name; that of an app may have a namespace, as in a call.
+    pub name: String,
+    /// Whether it is a composition.
+    pub is_composition: bool,
+    /// Its share in relation to the others.
+    pub weight: u32,
+    /// The changes of headers that only it has.
+    pub filters: Filters,
+}
+
+impl Backend {
+    pub(super) fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        fields.get("port");
+        one_of(report, fields, "group", &["core", "dapr.io", OWN_GROUP]);
+        let is_composition =
+            one_of(report, fields, "kind", &["Service", "HTTPEndpoint", "Composition"])
+                == Some("Composition");
+        let mut name = fields.required(report, "name");
+        name.extend(
+            fields
+                .text(report, "namespace")
+                .filter(|_| !is_composition)
+                .into_iter()
+                .flat_map(|it| [".", it]),
+        );
+        if !name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
+            wrong(report, fields, "name", "is the id of an app, or the name of an HTTPEndpoint");
+        }
+        if !is_composition {
+            report.mention(Noun::Callee, &name, "backendRefs", fields.position_of("name"));
+        }
+        let weight = fields.integer(report, "weight", 0..=1_000_000).unwrap_or(1);
+        Self { name, is_composition, weight, filters: Filters::read(report, fields, None) }
     }
 }

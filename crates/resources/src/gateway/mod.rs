@@ -10,18 +10,17 @@ mod policy;
 mod route;
 
 pub use composition::{Composition, Part};
-pub use filters::{Cors, Filters, HeaderChanges, NewPath, Redirect};
+pub use filters::{Backend, Cors, Filters, HeaderChanges, NewPath, Redirect};
 pub use options::{
     Acme, ClientValidation, Compression, ExternalAuth, GatewayOptions, ListenerOptions, Mirror,
     PolicyOptions, RuleOptions,
 };
 pub use policy::{File, Jwt, RateLimit, RoutePolicy};
-pub use route::{Backend, Match, Parent, PathMatch, Route, Rule, Session, ValueMatch};
+pub use route::{Match, Parent, PathMatch, Route, Rule, Session, ValueMatch};
 
 use crate::{
     Head, Issue, Origin, codes,
     fields::{Fields, Report},
-    load::{Body, Resource},
     mention::Mentions,
     protection,
     saga::API_VERSION,
@@ -149,7 +148,7 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
 }
 
 /// `None` if the document is of another kind. `file` is the report on its file, which does not get its mistakes.
-pub(crate) fn read(file: &Report, root: &Node) -> Option<Resource> {
+pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     let origin = file.origin(root.position);
     let mut own = file.apart();
     let report = &mut own;
@@ -174,9 +173,7 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<Resource> {
     top.finish(report);
     head.mentions = Mentions(std::mem::take(&mut report.mentions));
     let spec = spec.filter(|_| report.errors() == 0).ok_or_else(|| own.into_issues());
-    let body =
-        Body::Gateway(Box::new(GatewayResource { head, kind, origin: origin.clone(), spec }));
-    Some(Resource { origin, body })
+    Some(GatewayResource { head, kind, origin, spec })
 }
 
 /// Reads the mapping `name`, if there is one.

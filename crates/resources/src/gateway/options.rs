@@ -1,8 +1,8 @@
-//! The settings of listeners, rules and policies that [`super::Listener`], [`Rule`] and [`super::RoutePolicy`] have no fields for.
+//! The settings of listeners, rules and policies that [`super::Listener`], [`Rule`](super::Rule) and [`super::RoutePolicy`] have no fields for.
 //!
 //! Programs construct those types, so they cannot gain fields. These types can, and travel as notes among the annotations.
 
-use super::{GatewayResource, Rule, Spec};
+use super::{GatewayResource, Spec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
@@ -148,7 +148,7 @@ impl<'a> Notes<'a> {
 }
 
 impl GatewayResource {
-    fn note<T: DeserializeOwned>(&self, index: usize) -> Option<T> {
+    pub(super) fn note<T: DeserializeOwned>(&self, index: usize) -> Option<T> {
         serde_json::from_str(self.head.annotations.get(&format!("{NOTE}{index}"))?).ok()
     }
 
@@ -162,16 +162,6 @@ impl GatewayResource {
     #[must_use]
     pub fn policy_options(&self) -> PolicyOptions {
         self.note(0).unwrap_or_default()
-    }
-
-    /// The options of one of its own rules.
-    #[must_use]
-    pub fn rule_options(&self, rule: &Rule) -> RuleOptions {
-        let rules = if let Ok(Spec::Route(route)) = &self.spec { &route.rules[..] } else { &[] };
-        let index = rules.iter().position(|it| it.origin == rule.origin);
-        let mut options: RuleOptions = index.and_then(|it| self.note(it)).unwrap_or_default();
-        options.policies.splice(..0, rule.filters.policy.clone());
-        options
     }
 
     /// Whether it is a `RoutePolicy` that keeps anybody out.

@@ -1,12 +1,12 @@
 //! `HTTPRoute` and `GRPCRoute`.
 
 use super::{
-    Filters, GROUP, OWN_GROUP, RuleOptions, each, hostname, one_of, options::Notes, section, wrong,
+    Filters, GROUP, GatewayResource, RuleOptions, Spec, each, filters::Backend, hostname, one_of,
+    options::Notes, section, wrong,
 };
 use crate::{
     Origin,
     fields::{Fields, Report},
-    mention::Noun,
 };
 use std::time::Duration;
 
@@ -93,19 +93,6 @@ pub struct ValueMatch {
     pub value: String,
     /// Whether that is a regular expression.
     pub is_regex: bool,
-}
-
-/// An app, an endpoint or a composition.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Backend {
-    /// Its name; that of an app may have a namespace, as in a call.
-    pub name: String,
-    /// Whether it is a composition.
-    pub is_composition: bool,
-    /// Its share in relation to the others.
-    pub weight: u32,
-    /// The changes of headers that only it has.
-    pub filters: Filters,
 }
 
 /// A cookie or a header that keeps a client with one instance.
@@ -278,32 +265,6 @@ impl Match {
     }
 }
 
-impl Backend {
-    pub(super) fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
-        fields.get("port");
-        one_of(report, fields, "group", &["core", "dapr.io", OWN_GROUP]);
-        let is_composition =
-            one_of(report, fields, "kind", &["Service", "HTTPEndpoint", "Composition"])
-                == Some("Composition");
-        let mut name = fields.required(report, "name");
-        name.extend(
-            fields
-                .text(report, "namespace")
-                .filter(|_| !is_composition)
-                .into_iter()
-                .flat_map(|it| [".", it]),
-        );
-        if !name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
-            wrong(report, fields, "name", "is the id of an app, or the name of an HTTPEndpoint");
-        }
-        if !is_composition {
-            report.mention(Noun::Callee, &name, "backendRefs", fields.position_of("name"));
-        }
-        let weight = fields.integer(report, "weight", 0..=1_000_000).unwrap_or(1);
-        Self { name, is_composition, weight, filters: Filters::read(report, fields, None) }
-    }
-}
-
 impl Session {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
         let is_header = one_of(report, fields, "type", &["Cookie", "Header"]) == Some("Header");
@@ -321,5 +282,17 @@ impl Session {
             fields.missing(report, "absoluteTimeout");
         }
         Self { name: name.to_owned(), is_header, lifetime, is_permanent }
+    }
+}
+
+impl GatewayResource {
+    /// The options of one of its own rules.
+    #[must_use]
+    pub fn rule_options(&self, rule: &Rule) -> RuleOptions {
+        let rules = if let Ok(Spec::Route(route)) = &self.spec { &route.rules[..] } else { &[] };
+        let index = rules.iter().position(|it| it.origin == rule.origin);
+        let mut options: RuleOptions = index.and_then(|it| self.note(it)).unwrap_or_default();
+        options.policies.splice(..0, rule.filters.policy.clone());
+        options
     }
 }

@@ -1,11 +1,11 @@
 //! Policies and targets of one `Resiliency` that another replaces. The later one wins, as in Dapr, and the order of file names
 //! decides which that is.
 
-use super::{Body, Resource};
 use crate::{
     codes,
     issue::{Issue, Origin, Severity},
     resiliency::{PolicyKind, PolicyNames, PolicySettings, Resiliency},
+    resource::{Body, Resource},
     value::Head,
 };
 use std::collections::BTreeMap;

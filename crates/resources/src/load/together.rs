@@ -1,10 +1,10 @@
 //! Validation across resources, such as for duplicates and undefined policies.
 
-use super::{Body, Resource};
 use crate::{
     codes,
     issue::{Issue, Severity},
     resiliency::{BUILT_IN_POLICIES, PolicyKind, PolicyNames, Resiliency},
+    resource::{Body, Resource},
     spellings::nearest,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub fn check_together(resources: &mut Vec<Resource>) -> Vec<Issue> {
     check_policies(resources, &mut issues);
     super::resiliencies::check(resources, &mut issues);
     check_subscriptions(resources, &mut issues);
-    crate::saga::link(resources, &mut issues);
+    super::link::link(resources, &mut issues);
     issues
 }
 

@@ -1,18 +1,16 @@
 //! The protective metadata entries of a component. Their keys are values of `name`, and their values may be references.
 
-use super::{
-    Form, Place, RefusedKeys, Setting, declared, lists,
-    values::{accept, may_be_empty, refuse_altered},
-};
+use super::values::{accept, may_be_empty, refuse_altered};
 use crate::{
     codes,
     issue::Issue,
     mention::Noun,
+    node_text::text,
+    protective::{Form, Place, RefusedKeys, Setting, declared, lists},
     report::Report,
     spellings::is_slip,
     topic_scopes::parse_scopes,
     type_catalog::{self, Block},
-    value,
     yaml::Node,
 };
 use std::collections::BTreeMap;
@@ -88,7 +86,7 @@ fn check_entry(report: &mut Report, setting: &'static Setting, item: &Node) {
 }
 
 fn check_value(report: &mut Report, setting: &'static Setting, node: &Node) {
-    let text = value::text(node);
+    let text = text(node);
     let origin = report.origin(node.position);
     let name = setting.path;
     let is_scalar_wanted = matches!(setting.form, Form::One(_));

@@ -1,9 +1,9 @@
 //! Decides whether a key that no reader knows is harmless, or is a protection that is misspelt or misplaced.
 
-use super::{Form, Protections, RefusedKeys, Setting, declared};
 use crate::{
     codes,
     issue::Issue,
+    protective::{Form, Protections, RefusedKeys, Setting, declared},
     report::Report,
     spellings::{fold, is_slip},
     yaml::{Entry, Node, Position, Value},
@@ -88,7 +88,7 @@ impl Protections {
 }
 
 /// The first protective setting among `settings` that `node` holds at any depth, as a key or as the name of a metadata entry.
-pub(super) fn held_by(node: &Node, settings: &[&'static Setting]) -> Option<&'static Setting> {
+pub(crate) fn held_by(node: &Node, settings: &[&'static Setting]) -> Option<&'static Setting> {
     node.find_below(&|entry| {
         let entry_name = if entry.key == "name" { entry.node.text() } else { None };
         let is_held = |setting: &&Setting| {

@@ -1,7 +1,8 @@
 //! Walks a document along the paths of its protective settings, and checks the value of each.
 
-use super::{Empty, Form, Item, Place, RefusedKeys, Setting, keys, lists};
+use super::keys;
 use crate::{
+    protective::{Empty, Form, Place, RefusedKeys, Setting, items::Item, lists},
     report::Report,
     yaml::{Entry, Node, Value},
 };

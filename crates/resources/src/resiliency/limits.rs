@@ -7,10 +7,8 @@
 //!   cells: {maxConcurrent: 160, shards: {by: caller, count: 16, perKey: 4}}    a caller that fills its own leaves the others theirs
 //! ```
 
-use super::setting::{
-    COUNTS, Given, NAME, PERCENT, Setting, SettingsTable, Slot, accept, settings,
-};
-use crate::fields::{Fields, Report};
+use super::setting::{COUNTS, Given, KeyBy, NAME, PERCENT, Setting, SettingsTable, Slot, settings};
+use crate::fields::Report;
 use outrigger_resilience::{
     Algorithm, BalanceSettings, BulkheadSettings, CellBulkheadSettings, Concurrency, LimitSettings,
     OutlierSettings, Quota, ShareTerms, Strategy, ThrottleSettings,
@@ -203,43 +201,6 @@ impl SettingsTable for RateLimitPolicy {
             given.refuse(report, "shared", "needs a limit of at least one call a second");
         }
     }
-}
-
-/// The key of a per-caller limit or shard. The parts combine: by caller and route, each caller has a limit for each
-/// route.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyBy {
-    /// `caller`: the app that calls.
-    pub caller: bool,
-    /// `route`: method and path.
-    pub route: bool,
-    /// `header`: the value of the header with this name, which is in lower case.
-    pub header: Option<String>,
-}
-
-/// Reads a `by` field: a word, or a mapping.
-pub(super) fn read_by(
-    report: &mut Report,
-    fields: &mut Fields<'_>,
-    name: &'static str,
-) -> Option<KeyBy> {
-    if fields.is_text(name) {
-        let is_caller = fields.choice(report, name, &[("caller", true), ("route", false)])?;
-        return Some(KeyBy { caller: is_caller, route: !is_caller, header: None });
-    }
-    let mut by = fields.object(report, name)?;
-    let errors = report.errors();
-    let header = by.string(report, "header");
-    let header = header
-        .filter(|name| accept(report, &by, "header", NAME, std::slice::from_ref(name)))
-        .map(|name| name.to_ascii_lowercase());
-    let mut switch = |name| by.switch(report, name).unwrap_or(false);
-    let read = KeyBy { caller: switch("caller"), route: switch("route"), header };
-    if read == KeyBy::default() && report.errors() == errors {
-        by.missing(report, "caller, route or header");
-    }
-    by.finish(report);
-    Some(read)
 }
 
 impl SettingsTable for ThrottleSettings {

@@ -25,8 +25,9 @@ pub use kind::{
     BUILT_IN_POLICIES, ComponentBlock, Direction, PolicyKind, PolicySettings, PolicyTarget,
     default_policy_names,
 };
-pub use limits::{BulkheadPolicy, KeyBy, LoadBalancerPolicy, RateLimitPolicy, ShardPolicy};
+pub use limits::{BulkheadPolicy, LoadBalancerPolicy, RateLimitPolicy, ShardPolicy};
 pub use reference::{SettingRow, policy_settings, resiliency_schema};
+pub use setting::KeyBy;
 use std::collections::BTreeMap;
 pub use targets::{ActorTarget, AppTarget, BreakerScope, ComponentTarget, PolicyNames, Targets};
 

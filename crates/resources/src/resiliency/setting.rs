@@ -2,7 +2,6 @@
 //! value, and the description. Parsing, the JSON Schema and the tables of the reference page all derive from the rows;
 //! a setting's default is that of the struct that holds it.
 
-use super::limits::{KeyBy, read_by};
 use crate::{
     codes,
     fields::{Fields, Report, alternatives},
@@ -464,4 +463,41 @@ fn headers(
 fn is_header_name(text: &str) -> bool {
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     !text.is_empty() && text.len() <= 256 && text.bytes().all(is_token)
+}
+
+/// The key of a per-caller limit or shard. The parts combine: by caller and route, each caller has a limit for each
+/// route.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyBy {
+    /// `caller`: the app that calls.
+    pub caller: bool,
+    /// `route`: method and path.
+    pub route: bool,
+    /// `header`: the value of the header with this name, which is in lower case.
+    pub header: Option<String>,
+}
+
+/// Reads a `by` field: a word, or a mapping.
+pub(super) fn read_by(
+    report: &mut Report,
+    fields: &mut Fields<'_>,
+    name: &'static str,
+) -> Option<KeyBy> {
+    if fields.is_text(name) {
+        let is_caller = fields.choice(report, name, &[("caller", true), ("route", false)])?;
+        return Some(KeyBy { caller: is_caller, route: !is_caller, header: None });
+    }
+    let mut by = fields.object(report, name)?;
+    let errors = report.errors();
+    let header = by.string(report, "header");
+    let header = header
+        .filter(|name| accept(report, &by, "header", NAME, std::slice::from_ref(name)))
+        .map(|name| name.to_ascii_lowercase());
+    let mut switch = |name| by.switch(report, name).unwrap_or(false);
+    let read = KeyBy { caller: switch("caller"), route: switch("route"), header };
+    if read == KeyBy::default() && report.errors() == errors {
+        by.missing(report, "caller, route or header");
+    }
+    by.finish(report);
+    Some(read)
 }

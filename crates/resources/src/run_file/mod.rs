@@ -106,9 +106,7 @@ pub fn parse(
     let mut report = Report::new(file);
     let trees = trees(&mut report, source, None);
     for rest in trees.iter().skip(1) {
-        if let Some(protection) =
-            crate::protection::skipped::protection_in_rest_of_run_file(&rest.root)
-        {
+        if let Some(protection) = crate::skipped::protection_in_rest_of_run_file(&rest.root) {
             let message = format!(
                 "all after the first `---` is skipped, and with it the protection {protection}"
             );

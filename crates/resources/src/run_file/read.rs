@@ -5,7 +5,9 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Severity},
-    protection, spellings,
+    protection,
+    protective::RUN_FILE,
+    spellings,
     yaml::{Node, Position, Value},
 };
 use std::{collections::BTreeMap, path::Path};
@@ -74,7 +76,7 @@ struct Shared {
 }
 
 pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> Option<RunFile> {
-    protection::enforce(report, protection::RUN_FILE, root);
+    protection::enforce(report, RUN_FILE, root);
     let mut fields = Fields::open(report, root, String::new())?;
     let version = match fields.get("version") {
         Some(_) => fields.integer(report, "version", 0..=u32::MAX),

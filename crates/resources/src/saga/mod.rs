@@ -2,15 +2,14 @@
 //!
 //! A [`Definition`] is stored in its JSON form for as long as instances may need it, so its fields keep their names.
 
-mod link;
 mod options;
 mod read;
+mod reader;
 mod steps;
 mod template;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use link::link;
 pub use options::{Flow, Options, Overlap, Rate, SchedulePolicy};
 pub use template::{Expression, Template};
 

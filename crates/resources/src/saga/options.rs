@@ -2,7 +2,7 @@
 //!
 //! Programs construct that type, so it cannot gain fields. These types can, and travel as a note among the annotations.
 
-use super::{Template, WorkflowResource, read::Reader};
+use super::{Template, WorkflowResource, reader::Reader};
 use crate::{codes, fields::Fields, value::Head};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};

@@ -2,7 +2,7 @@
 
 use super::{
     Action, Locks, Retries, Step, StepKind, Target, Template, TopicName,
-    read::{OF_STEP, Reader},
+    reader::{OF_STEP, Reader},
 };
 use crate::{
     codes,

@@ -22,7 +22,6 @@ pub mod url;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 pub use duration::{duration, duration_or};
-pub(crate) use encoding::hidden_character;
 pub use encoding::{NotText, text};
 pub use glob::Glob;
 pub use schedule::Schedule;

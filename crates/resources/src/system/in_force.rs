@@ -232,7 +232,7 @@ fn encryption(store: &Component) -> String {
 }
 
 fn topics(broker: &Component) -> Vec<String> {
-    let declared = crate::protection::declared::entries_of("pubsub.");
+    let declared = crate::protective::declared::entries_of("pubsub.");
     let mut entries = declared.filter_map(|setting| broker.entry(setting.path));
     if let Some(entry) = entries.find(|entry| !matches!(entry.value, ValueSource::Literal(_))) {
         return vec![format!("not shown: {} comes from a secret or a variable", entry.name)];

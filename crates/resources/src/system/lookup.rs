@@ -8,7 +8,7 @@ use super::{
 use crate::{
     Body, Component, Configuration, Head, Issue, Resource, Severity, TopicScopes, codes,
     mention::{Mention, Noun},
-    protection::lists,
+    protective::lists,
     type_catalog::Block,
 };
 use std::collections::{BTreeMap, BTreeSet};

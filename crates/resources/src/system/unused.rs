@@ -4,7 +4,7 @@ use super::{AppGroup, ComponentSource, Extent, System};
 use crate::{
     Body, Issue, Origin, Resource, Severity, ValueSource, codes,
     gateway::Spec,
-    protection::{Empty, declared},
+    protective::{Empty, declared},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

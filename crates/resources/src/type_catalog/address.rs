@@ -1,8 +1,7 @@
 //! Reading server addresses out of settings, whose forms differ from driver to driver.
 
 use super::find;
-use crate::{component::Component, value::ValueSource};
-use std::{cell::Cell, fmt, net::IpAddr};
+use std::{fmt, net::IpAddr};
 
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,22 +42,7 @@ const PORT: &str = "port";
 /// Redis's name for [`PORT`].
 const REDIS_PORT: &str = "redisPort";
 
-/// The servers a component points at, as far as its file gives them in the clear. Empty for types that have none, and
-/// when a part of the address is a secret or an environment variable: then it is unknown until that is resolved.
-#[must_use]
-pub fn addresses(component: &Component) -> Vec<HostPort> {
-    let is_unknown = Cell::new(false);
-    let found = addresses_in(&component.type_name, &|name| match &component.entry(name)?.value {
-        ValueSource::Literal(text) => Some(text.clone()),
-        ValueSource::Secret { .. } | ValueSource::Env(_) => {
-            is_unknown.set(true);
-            None
-        }
-    });
-    if is_unknown.get() { Vec::new() } else { found }
-}
-
-/// As [`addresses`], from settings that are resolved already; `setting` finds one by name, whatever its case.
+/// As [`addresses`](super::addresses), from settings that are resolved already; `setting` finds one by name, whatever its case.
 #[must_use]
 pub fn addresses_in(type_name: &str, setting: &dyn Fn(&str) -> Option<String>) -> Vec<HostPort> {
     let Some(known) = find(type_name) else { return Vec::new() };

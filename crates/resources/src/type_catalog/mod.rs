@@ -4,10 +4,11 @@
 //! a typo; does it need an external system; and is that system supposed to run on this machine, so that Outrigger's
 //! built-in implementation may replace a missing one.
 
-mod address;
+pub(crate) mod address;
 mod table;
 
-pub use address::{HostPort, addresses, addresses_in};
+pub use crate::component::addresses;
+pub use address::{HostPort, addresses_in};
 pub use table::ALL;
 
 /// A block of the API, by the first part of a component's type.

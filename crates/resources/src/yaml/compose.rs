@@ -4,21 +4,13 @@
 //! size are checked while the tree grows, aliases by the size of what they repeat, so a file that would unfold into
 //! gigabytes is refused after a few kilobytes.
 
-use super::{DEPTH_MAX, DOCUMENTS_MAX, Entry, Node, Position, Scalar, VALUES_MAX, Value, repair};
-use crate::{
-    codes::{self, Code},
-    spellings::hidden_character,
+use super::{
+    DEPTH_MAX, DOCUMENTS_MAX, Entry, Node, Position, Scalar, VALUES_MAX, Value,
+    hidden::hidden_character, repair, syntax_error::SyntaxError,
 };
+use crate::codes;
 use serde_saphyr::granit_parser::{self as parser, Event, ScalarStyle, Span};
 use std::{borrow::Cow, collections::HashMap, sync::Arc};
-
-/// A syntax error in the YAML text.
-#[derive(Debug)]
-pub(crate) struct SyntaxError {
-    pub(crate) code: &'static Code,
-    pub(crate) position: Position,
-    pub(crate) message: String,
-}
 
 /// One document: its tree (none if it is empty or could not be parsed) and its syntax errors.
 #[derive(Debug, Default)]

@@ -8,8 +8,10 @@
 //! large, so that walking one recursively is safe and cheap.
 
 mod compose;
+pub(crate) mod hidden;
 mod repair;
 mod scalar;
+mod syntax_error;
 
 pub(crate) use compose::documents;
 pub(crate) use scalar::Scalar;

@@ -1,8 +1,8 @@
 //! Tolerance for common YAML mistakes: re-indents multi-line quoted strings that other parsers accept, and explains syntax
 //! errors whose cause is not where the parser reports them.
 
-use super::{Position, compose::SyntaxError};
-use crate::{codes, spellings::hidden_character};
+use super::{Position, hidden::hidden_character, syntax_error::SyntaxError};
+use crate::codes;
 
 /// The maximum number of times a file is re-indented and parsed again.
 pub(super) const ROUNDS_MAX: usize = 16;

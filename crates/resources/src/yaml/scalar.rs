@@ -4,7 +4,7 @@
 //! YAML 1.1 where Dapr does (`yes`, `on`), except that digits with a leading zero are not a number: some parsers read
 //! them as octal and some do not, and no author means the difference.
 
-use crate::spellings::hidden_character;
+use super::hidden::hidden_character;
 
 /// A scalar as written.
 #[derive(Clone, Debug, PartialEq, Eq)]

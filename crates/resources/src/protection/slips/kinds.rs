@@ -1,7 +1,7 @@
 //! The kinds of slips that people make in YAML, each as a change of a right file.
 
 use super::{Sample, Slip, parent, slot};
-use crate::protection::{Empty, Form, Item, RUN_FILE};
+use crate::protective::{Empty, Form, RUN_FILE, items::Item};
 use serde_json::{Value, json};
 
 impl Sample {

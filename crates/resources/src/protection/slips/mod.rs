@@ -4,7 +4,7 @@
 
 mod kinds;
 
-use super::{RUN_FILE, Setting, declared};
+use crate::protective::{RUN_FILE, Setting, declared};
 use serde_json::{Value, json};
 
 /// The name that a document must have where the path of a setting has `*`.

@@ -5,7 +5,7 @@
 mod reference;
 mod sample;
 
-use crate::{Severity, protection::Form, slips::Slip};
+use crate::{Severity, protective::Form, slips::Slip};
 use proptest::prelude::{ProptestConfig, any};
 use sample::{Outcome, samples};
 

@@ -1,6 +1,6 @@
 //! The table in `docs/reference/protections.md` is that of the declarations. `WRITE_GENERATED=1` writes it again.
 
-use crate::protection::{Empty, Form, Item, Setting, declared};
+use crate::protective::{Empty, Form, Setting, declared, items::Item};
 use std::{fs, path::Path};
 
 const MARK: &str = "<!-- generated from the declarations -->\n";

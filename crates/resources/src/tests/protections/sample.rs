@@ -2,7 +2,7 @@
 
 use crate::{
     Body, Configuration, Issue, Settings, Severity, check_together,
-    protection::{Form, Item, RUN_FILE, declared},
+    protective::{Form, RUN_FILE, declared, items::Item},
     run_file,
     slips::{Sample, pointer_of, slot},
 };

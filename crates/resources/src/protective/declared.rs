@@ -1,6 +1,6 @@
 //! The declarations of all protective settings. A new row is enforced, documented and tested without further code.
 
-use super::{Empty, Form, Item, RUN_FILE, RefusedKeys, Setting};
+use super::{Empty, Form, RUN_FILE, RefusedKeys, Setting, items::Item};
 use crate::mention::Noun;
 
 /// Settings, and the kinds of documents or the types of components that have them.

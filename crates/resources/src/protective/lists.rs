@@ -1,6 +1,6 @@
 //! Lists as people write them: in YAML, in JSON, in lines, or with commas, semicolons or blanks between the items.
 
-use super::{Item, items::NeverMatches};
+use super::items::{Item, NeverMatches};
 use serde_json::Value;
 
 /// An item of a list that can never match.

@@ -1,10 +1,10 @@
 //! Puts the steps of each saga that another one runs into that one, and checks what only the whole shows.
 
-use super::{Definition, Step, StepKind};
 use crate::{
     codes,
     issue::{Issue, Origin},
-    load::{Body, Resource},
+    resource::{Body, Resource},
+    saga::{Definition, Step, StepKind},
     spellings::nearest,
     value::Head,
 };

@@ -2,8 +2,9 @@
 
 use crate::{
     mention::Noun,
-    spellings::{hidden_character, is_slip, nearest},
+    spellings::{is_slip, nearest},
     type_catalog::{self, Block},
+    yaml::hidden::hidden_character,
 };
 
 /// The methods of HTTP and of its extensions, with blanks between them.

@@ -3,8 +3,12 @@
 //! A folder may hold the documents of other systems, some with the same kinds and keys as ours. So a document counts only if
 //! both its kind and its content are those of a protection.
 
-use super::{RUN_FILE, Setting, declared, keys::held_by};
-use crate::{spellings::nearest, yaml::Node};
+use crate::{
+    protection::keys::held_by,
+    protective::{RUN_FILE, Setting, declared},
+    spellings::nearest,
+    yaml::Node,
+};
 
 /// The kinds whose documents are recognised here. Those of the gateway are recognised by its own reader.
 const KINDS: [&str; 6] =
