@@ -5,7 +5,9 @@
 //! together; when none is left, more groups are cleaned up, and sooner.
 
 use super::{
-    GroupError, Groups, Joining, MEMBERS_MAX, STORE_SLOTS_MAX, ranges,
+    GroupError, Groups, MEMBERS_MAX, STORE_SLOTS_MAX,
+    joining::Joining,
+    ranges,
     tables::{GROUPS, MEMBERS, SLOTS, SlotRow},
 };
 use outrigger_kernel::{Deadline, Wall};

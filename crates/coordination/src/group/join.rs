@@ -4,15 +4,15 @@
 //! lost response loses nothing, and a slot that the member no longer works on is released without a separate call.
 
 use super::{
-    Assignment, CAPACITY_MAX, DRAIN_MAX, GroupError, Groups, MEMBER_BYTES_MAX, MEMBERS_MAX,
-    ROWS_MAX, Running, check_name, check_slots,
+    Assignment, GroupError, Groups, MEMBERS_MAX,
     cleanup::{ROUTINE, WHEN_FULL},
+    joining::Joining,
     reconcile::{Reconciler, SlotChanges},
     state::GroupState,
-    tables::{GROUPS, MEMBERS, MemberRow, SLOTS},
+    tables::{GROUPS, MEMBERS, SLOTS},
     view::DEBOUNCE,
 };
-use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError};
+use crate::SessionError;
 use futures_util::future::{try_join_all, try_join4};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
 use outrigger_keyspace::{StoreFault, TransactError, Tx, Watch};
@@ -30,79 +30,6 @@ const REMIND_AFTER: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The longest that a waiting member goes without reconciling.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
-
-/// The request that a member sends with each join.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joining {
-    /// The group.
-    pub group: String,
-    /// The member's name: unique in the group, and the same after a restart.
-    pub member: String,
-    /// The session of the last response; `None` the first time.
-    pub session: Option<String>,
-    /// How many slots the group has if this is its first member; without effect later.
-    pub slots: u32,
-    /// Its weight: slots are assigned in proportion to capacity.
-    pub capacity: u32,
-    /// How long the membership lasts after each call. The first call decides.
-    pub lifetime: Duration,
-    /// How long the member may take to give up a slot that is to move.
-    pub drain: Duration,
-    /// The slots that the member works on.
-    pub running: Vec<Running>,
-    /// The running slots that the member is already draining.
-    pub draining: Vec<u32>,
-}
-
-impl Joining {
-    /// A request of `member` to join `group` (of one slot, if it is new), with default settings.
-    #[must_use]
-    pub fn new(group: &str, member: &str) -> Self {
-        Self {
-            group: group.to_owned(),
-            member: member.to_owned(),
-            session: None,
-            slots: 1,
-            capacity: 1,
-            // After this the member counts as dead, and its slots are reassigned a moment later.
-            lifetime: Duration::from_secs(2),
-            drain: Duration::from_secs(30),
-            running: Vec::new(),
-            draining: Vec::new(),
-        }
-    }
-
-    fn check(&self) -> Result<(), GroupError> {
-        check_name(&self.group)?;
-        check_slots(self.slots)?;
-        if !(1..=MEMBER_BYTES_MAX).contains(&self.member.len()) {
-            return Err(GroupError::Member(self.member.len()));
-        }
-        if !(1..=CAPACITY_MAX).contains(&self.capacity) {
-            return Err(GroupError::Capacity(self.capacity));
-        }
-        if !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&self.lifetime) {
-            return Err(GroupError::Lifetime(self.lifetime));
-        }
-        if self.drain > DRAIN_MAX {
-            return Err(GroupError::Drain(self.drain));
-        }
-        let running = self.running.len().max(self.draining.len());
-        if running > ROWS_MAX {
-            return Err(GroupError::Running(running));
-        }
-        Ok(())
-    }
-
-    fn row(&self, session: &str, since: Wall) -> MemberRow {
-        MemberRow {
-            session: session.to_owned(),
-            capacity: self.capacity,
-            drain_ms: self.drain.as_millis() as u64,
-            since_ms: since.0,
-        }
-    }
-}
 
 /// The result of a reconciliation.
 struct Reconciled {

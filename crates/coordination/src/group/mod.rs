@@ -9,7 +9,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `join.rs` | [`Groups::join`]: joining, renewing the membership, waiting for changes |
+//! | `join.rs`, `joining.rs` | [`Groups::join`]: joining, renewing the membership, waiting for changes |
 //! | `cleanup.rs` | creation of groups, and removal of abandoned ones |
 //! | `reconcile.rs` | which slots a member takes, drains or releases: pure |
 //! | `assignment.rs`, `score.rs` | which member should own which slot: pure, the same for all members |
@@ -33,6 +33,7 @@ mod assignment;
 mod cleanup;
 mod error;
 mod join;
+mod joining;
 mod leave;
 mod ranges;
 mod reconcile;
@@ -46,7 +47,7 @@ mod tests;
 mod view;
 
 pub use error::GroupError;
-pub use join::Joining;
+pub use joining::Joining;
 pub use rewind::repair_group_times;
 pub use status::{GroupStatus, MemberStatus, SlotStatus};
 

@@ -3,7 +3,7 @@
 mod abandoned;
 mod many;
 
-use super::{Assignment, GroupError, GroupStatus, Groups, Joining, Running};
+use super::{Assignment, GroupError, GroupStatus, Groups, Running, joining::Joining};
 use crate::Fence;
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Space, TransactError, Tx, memory::Memory};

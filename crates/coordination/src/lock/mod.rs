@@ -10,8 +10,9 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `acquire.rs` | [`Locks::try_acquire`], [`Locks::acquire`], and undoing a cancelled request |
-//! | `wait.rs` | waiting in the queue |
+//! | `acquire.rs` | [`Locks::try_acquire`]: one attempt |
+//! | `wait.rs` | [`Locks::acquire`]: waiting in the queue |
+//! | `pending.rs` | undoing a cancelled request |
 //! | `queue.rs` | the tasks that grant the lock to its queue when a lifetime ends |
 //! | `upgrade.rs` | from a shared to an exclusive hold |
 //! | `release.rs` | [`Locks::release`], [`Locks::renew`], [`Locks::force`] |
@@ -43,6 +44,7 @@ mod deadlock;
 mod error;
 mod external;
 mod moving;
+mod pending;
 mod queue;
 mod release;
 mod revoke;

@@ -1,7 +1,7 @@
 //! The state of one lock within a transaction: its holders, granting it, and passing it to the next in its queue.
 
 use super::{
-    HOLDERS_MAX, LockError, Locks, Mode,
+    HOLDERS_MAX, Held, LockError, Locks, Mode,
     tables::{
         HOLDERS, HOLDS, HolderRow, IndexRow, OWNER_WAITS, SESSION_LOCKS, WAITERS, WAITS, WaiterRow,
     },
@@ -302,6 +302,39 @@ impl<'a> LockState<'a> {
     fn is_shared(&self) -> bool {
         self.holders.iter().all(|holder| Mode::from_number(holder.row.mode) != Mode::Exclusive)
     }
+
+    /// Whether `waiter` is one of the holders, with the same session.
+    pub(super) fn is_shared_by(&self, waiter: &WaiterRow) -> bool {
+        self.holders.iter().any(|holder| is_of(holder, waiter))
+    }
+
+    /// The entry of `waiter`, if it is the only holder.
+    pub(super) fn sole_holder(&self, waiter: &WaiterRow) -> Option<HolderEntry> {
+        match &*self.holders {
+            [holder] if is_of(holder, waiter) => Some(holder.clone()),
+            _ => None,
+        }
+    }
+
+    /// Upgrades the only holder to exclusive, until `expires_at` at least. Returns its expiry and depth.
+    pub(super) fn upgrade(
+        &mut self,
+        shared: HolderEntry,
+        waiter: &WaiterRow,
+        expires_at: Wall,
+    ) -> (Wall, u32) {
+        self.remove_holder(shared.slot);
+        // Never shorten the lifetime: the first request relies on it.
+        let expires_at = expires_at.max(shared.expires_at);
+        let depth = shared.row.depth.saturating_add(1);
+        let mode = waiter.mode;
+        let grant = waiter.grant;
+        let ttl_ms = waiter.ttl_ms;
+        let row = HolderRow { mode, grant, ttl_ms, depth, token: 0, ..shared.row };
+        // Under the key that the waiting request watches.
+        self.put_holder(HolderEntry { slot: grant, row, token: 0, expires_at });
+        (expires_at, depth)
+    }
 }
 
 impl Locks {
@@ -324,4 +357,14 @@ impl Locks {
             Err(other) => Err(ReadError::Unavailable(other.to_string()).into()),
         }
     }
+}
+
+impl Held {
+    pub(super) fn of(holder: &HolderEntry) -> Self {
+        Self { token: holder.token, expires_at: holder.expires_at, depth: holder.row.depth }
+    }
+}
+
+pub(super) fn is_of(holder: &HolderEntry, waiter: &WaiterRow) -> bool {
+    holder.row.owner == waiter.owner && holder.row.session == waiter.session
 }

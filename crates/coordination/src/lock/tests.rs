@@ -337,7 +337,7 @@ async fn a_queue_without_a_task_is_served_by_the_next_request() {
     // A queue entry of a process that was killed.
     let dead = Locks::new(f.locks.space.clone(), "locks");
     let deadline = f.within(MINUTE);
-    let pending = super::acquire::PendingRequest::new(&dead, &request("r", "dead"));
+    let pending = super::pending::PendingRequest::new(&dead, &request("r", "dead"));
     let until = f.locks.space.now().plus(MINUTE);
     assert!(
         dead.submit(&request("r", "dead"), &pending, Some(until), deadline)

@@ -5,12 +5,12 @@
 //! expired before the request noticed, or the store was unavailable for longer than an entry lasts.
 
 use super::{
-    COMMIT_TIMEOUT, Held, LockError, LockRequest, Locks,
-    acquire::{PendingRequest, RequestState},
+    COMMIT_TIMEOUT, Held, LockError, LockRequest, Locks, WAIT_MAX,
+    pending::{PendingRequest, RequestState},
     state::LockState,
     tables::{HOLDERS, HOLDS, IndexRow, OWNER_WAITS, WAITERS, WAITS},
 };
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::{Durability, Tx};
 use std::time::Duration;
 
@@ -118,5 +118,33 @@ impl Locks {
     pub(super) fn relaxed(&self) -> Self {
         let space = self.space.clone().with_durability(Durability::Relaxed);
         Self { space, ..self.clone() }
+    }
+
+    /// Acquires the lock, waiting in its queue until `deadline`. Dropping the future leaves the queue, and releases the lock
+    /// if it was granted a moment before.
+    ///
+    /// # Errors
+    /// [`LockError::TimedOut`] if it was not granted by `deadline`, [`LockError::Deadlock`] if it never would be.
+    pub fn acquire<'a>(
+        &'a self,
+        request: &'a LockRequest,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Held, LockError>> {
+        Box::pin(async move {
+            // Try without a queue entry first: most locks are free.
+            if let Some(held) = self.try_acquire(request, deadline).await? {
+                return Ok(held);
+            }
+            let world = &**self.space.world();
+            let deadline = deadline.earliest(Deadline::after(world, WAIT_MAX));
+            loop {
+                if let Some(held) = self.wait_in_queue(request, deadline).await? {
+                    return Ok(held);
+                }
+                if deadline.expired(world.mono()) {
+                    return Err(LockError::TimedOut);
+                }
+            }
+        })
     }
 }

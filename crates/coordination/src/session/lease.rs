@@ -13,9 +13,8 @@
 //! A process that suspects itself (it was paused, its clock jumped, or it is isolated) shortens its leases: a session
 //! that the store does not confirm soon counts as lost.
 
-use super::{Alive, Sessions};
-use futures_util::future::{abortable, join, pending};
-use outrigger_kernel::{Deadline, Mono, Wall, within};
+use super::Sessions;
+use outrigger_kernel::{Deadline, Mono, Wall, sandbox, within};
 use outrigger_keyspace::{KeyRange, Watch, watch::Registry};
 use std::{
     collections::HashMap,
@@ -84,6 +83,11 @@ impl Lease {
     /// Whether it is worth renewing along with another one that is due.
     pub(super) fn is_nearly_due(&self, now: Mono) -> bool {
         !self.lost && (self.suspected_at.is_some() || now >= self.sent_at.plus(self.ttl / 6))
+    }
+
+    /// When a little more than half of its lifetime has passed.
+    pub(super) fn past_half(&self) -> Deadline {
+        Deadline(self.sent_at.plus(self.ttl / 20 * 11))
     }
 
     pub(super) fn ttl(&self) -> Duration {
@@ -166,30 +170,6 @@ impl Sessions {
         self.leases.with(id, |lease| lease.until().since(now) < lease.ttl / 3).unwrap_or(false)
     }
 
-    /// Runs `work`, and renews `session` meanwhile if the store is so slow that more than half of its lifetime passes.
-    pub(crate) async fn renewed_during<T>(
-        &self,
-        session: &str,
-        work: impl Future<Output = T>,
-        deadline: Deadline,
-    ) -> T {
-        let late = |lease: &mut Lease| Deadline(lease.sent_at.plus(lease.ttl / 20 * 11));
-        let (mut has_ended, end) = abortable(pending::<()>());
-        let work = async {
-            let output = work.await;
-            end.abort();
-            output
-        };
-        // A renewal that has begun is completed: the next call could not make up for it in time.
-        let renewing = async {
-            while let Some(due) = self.leases.with(session, late)
-                && within(&**self.space.world(), due, &mut has_ended).await.is_err()
-                && self.renew(session, deadline).await.is_ok()
-            {}
-        };
-        join(work, renewing).await.0
-    }
-
     /// Runs `work` as long as the local lease of `session` is valid; `None` if the lease ends first. If it had ended
     /// before the call, `work` gets a tenth of the lifetime.
     pub(crate) async fn while_relied_on<T>(
@@ -227,4 +207,27 @@ impl Sessions {
             }
         }
     }
+
+    /// The store's time for local leases, which leaves out all jumps.
+    pub(super) fn lease_time(&self) -> Wall {
+        self.without_jumps(self.space.now())
+    }
+
+    /// `alive` with its expiry in [lease time](Sessions::lease_time).
+    pub(super) fn for_lease(&self, alive: Alive) -> Alive {
+        Alive { expires_at: self.without_jumps(alive.expires_at), ..alive }
+    }
+
+    fn without_jumps(&self, time: Wall) -> Wall {
+        Wall(time.0.saturating_sub(sandbox::skipped(&**self.space.world()).as_millis() as u64))
+    }
+}
+
+/// The token and expiry of a live session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Alive {
+    /// As in [`Session::token`](super::Session::token).
+    pub token: u64,
+    /// When it expires unless it is renewed, by the store's clock.
+    pub expires_at: Wall,
 }

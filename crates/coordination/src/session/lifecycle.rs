@@ -3,9 +3,11 @@
 use super::{
     RENEWED_PER_COMMIT, SESSION_NAME_BYTES_MAX, SESSION_TTL_MAX, SESSION_TTL_MIN, SESSIONS_MAX,
     SessionError, Sessions,
+    lease::{Alive, Lease},
     tables::{SESSIONS, SessionRow},
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use futures_util::future::{abortable, join, pending};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::{ReadError, Space, StoreFault, TransactError, Tx, Watch};
 use std::time::Duration;
 
@@ -20,15 +22,6 @@ pub struct Session {
     /// Its id, which no other session has: 32 hexadecimal digits that cannot be guessed.
     pub id: String,
     /// The revision of the commit that opened it: greater than that of every earlier session.
-    pub token: u64,
-    /// When it expires unless it is renewed, by the store's clock.
-    pub expires_at: Wall,
-}
-
-/// The token and expiry of a live session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Alive {
-    /// As in [`Session::token`].
     pub token: u64,
     /// When it expires unless it is renewed, by the store's clock.
     pub expires_at: Wall,
@@ -264,6 +257,30 @@ impl Sessions {
 
     fn store(&self) -> String {
         (*self.store).to_owned()
+    }
+
+    /// Runs `work`, and renews `session` meanwhile if the store is so slow that more than half of its lifetime passes.
+    pub(crate) async fn renewed_during<T>(
+        &self,
+        session: &str,
+        work: impl Future<Output = T>,
+        deadline: Deadline,
+    ) -> T {
+        let late = |lease: &mut Lease| lease.past_half();
+        let (mut has_ended, end) = abortable(pending::<()>());
+        let work = async {
+            let output = work.await;
+            end.abort();
+            output
+        };
+        // A renewal that has begun is completed: the next call could not make up for it in time.
+        let renewing = async {
+            while let Some(due) = self.leases.with(session, late)
+                && within(&**self.space.world(), due, &mut has_ended).await.is_err()
+                && self.renew(session, deadline).await.is_ok()
+            {}
+        };
+        join(work, renewing).await.0
     }
 }
 

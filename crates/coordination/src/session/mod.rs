@@ -39,7 +39,8 @@ pub(crate) mod tables;
 mod tests;
 
 pub use error::SessionError;
-pub use lifecycle::{Alive, Session, SessionStatus};
+pub use lease::Alive;
+pub use lifecycle::{Session, SessionStatus};
 pub use renewal::{RenewedSession, SessionRenewer};
 
 use crate::capacity::Capacity;

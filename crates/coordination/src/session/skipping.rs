@@ -1,7 +1,6 @@
 //! Sessions in a test runtime, whose wall clock jumps. Their owners renew them in real time, so they must expire in real time.
 
-use super::{Alive, Sessions, tables::SESSIONS};
-use outrigger_kernel::{Wall, sandbox};
+use super::{Sessions, tables::SESSIONS};
 use outrigger_keyspace::{Direction, Level, Record, Space, StoreFault, Write};
 use std::time::Duration;
 
@@ -42,19 +41,5 @@ impl Sessions {
                 space.write(writes).await?;
             }
         }
-    }
-
-    /// The store's time for local leases, which leaves out all jumps.
-    pub(super) fn lease_time(&self) -> Wall {
-        self.without_jumps(self.space.now())
-    }
-
-    /// `alive` with its expiry in [lease time](Sessions::lease_time).
-    pub(super) fn for_lease(&self, alive: Alive) -> Alive {
-        Alive { expires_at: self.without_jumps(alive.expires_at), ..alive }
-    }
-
-    fn without_jumps(&self, time: Wall) -> Wall {
-        Wall(time.0.saturating_sub(sandbox::skipped(&**self.space.world()).as_millis() as u64))
     }
 }

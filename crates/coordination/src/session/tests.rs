@@ -2,7 +2,10 @@
 
 mod suspicion;
 
-use super::{Alive, SessionError, SessionRenewer, Sessions, lease::Lease};
+use super::{
+    SessionError, SessionRenewer, Sessions,
+    lease::{Alive, Lease},
+};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World};
 use outrigger_keyspace::{

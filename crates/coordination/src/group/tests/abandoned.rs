@@ -2,8 +2,9 @@
 
 use super::{Fixture, SECOND, Worker, fixture};
 use crate::group::{
-    GroupError, Joining, SLOTS_MAX, STORE_SLOTS_MAX,
+    GroupError, SLOTS_MAX, STORE_SLOTS_MAX,
     cleanup::RETENTION,
+    joining::Joining,
     tables::{GROUPS, GroupRow, MEMBERS, SLOTS, SlotRow},
 };
 use outrigger_kernel::World;

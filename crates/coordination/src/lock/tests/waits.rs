@@ -1,7 +1,7 @@
 //! Long waits, and queue entries that are lost.
 
 use super::{MINUTE, SECOND, fixture, proxy::Proxy, request};
-use crate::lock::{Held, LockError, LockRequest, Locks, acquire::PendingRequest};
+use crate::lock::{Held, LockError, LockRequest, Locks, pending::PendingRequest};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::Durability::{Flush, Relaxed};
 use std::time::Duration;
