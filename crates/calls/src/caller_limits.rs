@@ -9,16 +9,17 @@
 //! the key that has used the least of its quota, and cells are assigned by a hash. Calls that lack a part of the key,
 //! such as the header, share one key.
 
-use crate::{Body, CallError, CallPolicy, http_client::Outgoing};
+use crate::{
+    Body, CallError, CallPolicy,
+    http_client::Outgoing,
+    marks::{RATE_LIMIT, RATE_LIMIT_POLICY},
+};
 use http::{HeaderName, HeaderValue, Response};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
     Algorithm, Bulkhead, CellBulkhead, CellBulkheadSettings, KeyedRateLimiter, Quota, reason,
 };
 use std::{borrow::Cow, sync::Arc};
-
-pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
-pub(crate) const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
 /// The parts of a call that make up its key. Calls that are equal in all selected parts share a limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,8 +5,8 @@
 
 use crate::{
     BadPath, BoxError, Refusal,
-    caller_limits::{RATE_LIMIT, RATE_LIMIT_POLICY},
-    grpc::Code,
+    grpc_wire::Code,
+    marks::{RATE_LIMIT, RATE_LIMIT_POLICY, RETRY},
     without_secrets,
 };
 use http::{HeaderName, HeaderValue};
@@ -264,7 +264,7 @@ impl CallError {
             advice.extend(HeaderValue::try_from(text).map(|value| (name, value)));
         };
         match self {
-            Self::Tried { .. } => add(crate::RETRY, "no".to_owned()),
+            Self::Tried { .. } => add(RETRY, "no".to_owned()),
             Self::AlreadySent(error) => return error.advice(),
             Self::Shared(error) => return error.advice(),
             Self::Relayed { advice, .. } => return advice.clone(),

@@ -23,9 +23,12 @@ mod replayable;
 
 use crate::{
     Body, CallError, CallPolicy, CanonicalPath, HeaderEdits, Invocation, Invoker, Target, body,
-    grpc,
-    http_client::{NEVER, is_grpc},
-    invoke::{CallKind, check_access, grpc_class, named_deadline, rewrite_timeout_headers},
+    grpc_wire,
+    http_client::{
+        NEVER, is_grpc,
+        timeout_headers::{named_deadline, rewrite_timeout_headers},
+    },
+    invoke::{CallKind, check_access, grpc_class},
     response_cache::DEGRADED,
 };
 use bytes::Bytes;
@@ -147,16 +150,16 @@ impl StaticAnswer {
 
     /// A gRPC response with this status and no message.
     #[must_use]
-    pub fn grpc_status(code: grpc::Code, message: &str) -> Self {
-        let headers = grpc::refusal(code, message).into_parts().0.headers;
+    pub fn grpc_status(code: grpc_wire::Code, message: &str) -> Self {
+        let headers = grpc_wire::refusal(code, message).into_parts().0.headers;
         Self { headers, ..Self::new(StatusCode::OK) }
     }
 
     /// A successful gRPC response with `message`, which is already encoded for its service.
     #[must_use]
     pub fn grpc_message(message: &[u8]) -> Self {
-        let (headers, trailers) = grpc::ok_response();
-        let body = grpc::framed(message);
+        let (headers, trailers) = grpc_wire::ok_response();
+        let body = grpc_wire::framed(message);
         Self { headers, body, trailers, ..Self::new(StatusCode::OK) }
     }
 

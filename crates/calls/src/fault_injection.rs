@@ -2,7 +2,7 @@
 //!
 //! `outrigger_resilience::Faults` decides which calls are hit, and until when; this file applies the faults.
 
-use crate::{Body, CallError, Phase, body, grpc, http_client::Outgoing, invoke::Terms};
+use crate::{Body, CallError, Phase, body, grpc_wire, http_client::Outgoing, invoke::Terms};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::{Frame, SizeHint};
@@ -167,8 +167,9 @@ fn aborted(status: u16) -> Response<Body> {
 }
 
 fn refused(code: u16) -> Response<Body> {
-    let code = u8::try_from(code).ok().and_then(grpc::Code::from_number);
-    let mut response = grpc::refusal(code.unwrap_or(grpc::Code::Unknown), "an injected fault");
+    let code = u8::try_from(code).ok().and_then(grpc_wire::Code::from_number);
+    let mut response =
+        grpc_wire::refusal(code.unwrap_or(grpc_wire::Code::Unknown), "an injected fault");
     response.headers_mut().insert(FAULT, HeaderValue::from_static("abort"));
     response
 }

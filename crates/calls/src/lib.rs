@@ -12,7 +12,9 @@
 //!
 //! | | what |
 //! |---|---|
-//! | `invoke/` | one call: access list, headers, path, policy, attempts, both bodies; HTTP and gRPC |
+//! | `invoke/` | one call: headers, policy, attempts, both bodies; HTTP and gRPC |
+//! | `access.rs`, `path.rs` | the access list of an app, and the form of a path that it checks |
+//! | `grpc_wire.rs` | the status codes, timeouts and frames of gRPC |
 //! | `directory/` | which apps and endpoints exist, and the channel to each instance |
 //! | `directory/requirements.rs` | which version of an app gets a call |
 //! | `identity.rs` | which request a call is, and which attempt |
@@ -38,8 +40,11 @@
 //! values.
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod app_health;
+mod base_url;
 pub mod body;
+mod call_info;
 mod caller_limits;
 mod directory;
 pub mod discovery;
@@ -47,12 +52,15 @@ mod error;
 mod external;
 mod fallback;
 mod fault_injection;
+mod grpc_wire;
 mod http_client;
 pub mod identity;
 mod invoke;
 pub mod marks;
+mod observed_body;
 mod opaque;
 mod outbound;
+mod path;
 mod peers;
 mod redirects;
 mod response_cache;
@@ -63,14 +71,16 @@ mod work_watch;
 mod tests;
 mod url_login;
 
+pub use access::{AccessList, Caller, Over, Refusal};
 pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
+pub use base_url::Base;
 pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
-    AppChannel, AppProtocol, AppTarget, Base, Border, CallGrant, CallbackTest, Cells,
-    ChannelSettings, Directory, HttpEndpoint, Instances, Lookup, LookupSettings, PODS_SUFFIX,
-    PeerInstance, ProvenNamespace, Registration, RequestFilter, ResponseHook, RuntimeService,
-    Target, UnknownProtocol, app_namespace, split_invocation,
+    AppChannel, AppProtocol, AppTarget, Border, CallGrant, CallbackTest, Cells, ChannelSettings,
+    Directory, HttpEndpoint, Instances, Lookup, LookupSettings, PODS_SUFFIX, PeerInstance,
+    ProvenNamespace, Registration, RequestFilter, ResponseHook, RuntimeService, Target,
+    UnknownProtocol, app_namespace, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};
@@ -80,19 +90,18 @@ pub use fallback::{
 };
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
-    BodyError, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer, REPLAY_BYTES_MAX,
-    STREAM_IDLE_DEFAULT, Timeouts, Trust, poll_read_in_budget, remove_headers, resolve,
-    strip_hop_by_hop,
+    AddressScope, BadTls, BodyError, ClientTls, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer,
+    REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, Timeouts, Trust, poll_read_in_budget, remove_headers,
+    resolve, strip_hop_by_hop,
 };
 pub use invoke::{
-    ABANDONED_AFTER, AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, CallWatch, Caller,
-    CanonicalPath, FAILURES, Forwarding, Gate, GatedCall, HeaderEdits, Inbound, Invocation,
-    Invoker, Over, PATH_BYTES_MAX, RETRY, Refusal, StickyBy, access, grpc,
+    ABANDONED_AFTER, AttemptLog, CallOptions, CallPolicy, FAILURES, Forwarding, Gate, GatedCall,
+    HeaderEdits, Inbound, Invocation, Invoker, StickyBy, grpc,
 };
+pub use marks::RETRY;
 pub use opaque::Opaque;
-pub use outbound::{
-    AddressScope, BadTls, ClientTls, ConnectionLimits, NoProxy, OutboundClient, OutboundSettings,
-};
+pub use outbound::{ConnectionLimits, NoProxy, OutboundClient, OutboundSettings};
+pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use peers::{
     AppDescription, DirectRoute, PeerAddress, PeerApp, PeerConnector, PeerCredentials,
     PeerIdentity, Relay, Relayed,
@@ -101,7 +110,7 @@ pub use redirects::Redirects;
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;
 pub use url_login::{split_login, without_secrets};
-pub use work_watch::{WatchedWork, WorkKind};
+pub use work_watch::{CallWatch, WatchedWork, WorkKind};
 
 /// The header that says why a request with an idempotency key was not handled.
 pub const IDEMPOTENCY: &str = "outrigger-idempotency";

@@ -1,6 +1,7 @@
-//! The request headers that steer a call through the runtimes on its way.
+//! The headers that steer a call through the runtimes on its way.
 
 use http::HeaderName;
+use outrigger_resilience::header;
 
 /// Marks a call from outside. Its value is the host that the app sees in the request.
 pub const GATEWAY: HeaderName = HeaderName::from_static("outrigger-gateway");
@@ -42,10 +43,8 @@ pub(crate) fn is_awaited(head: &http::request::Parts, is_serial: bool) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct SessionInstance(pub u64);
 
-impl SessionInstance {
-    pub(crate) fn of(channel: &std::sync::Arc<crate::AppChannel>) -> Self {
-        Self(outrigger_resilience::sticky_key(
-            crate::invoke::instance_name(channel, true).as_bytes(),
-        ))
-    }
-}
+/// The header in which a callee says whether to retry, and this runtime tells its caller.
+pub const RETRY: HeaderName = HeaderName::from_static(header::RETRY);
+
+pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
+pub(crate) const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");

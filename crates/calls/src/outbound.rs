@@ -1,12 +1,13 @@
 //! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated, directly or through a proxy.
 
 use crate::{
-    Base, Body, CallError, External, HttpEndpoint, Instances, Redirects, Target, Timeouts, body,
+    Base, Body, CallError, ClientTls, External, HttpEndpoint, Instances, Redirects, Target,
+    Timeouts, body,
     discovery::DnsClient,
     external::{ServiceLocation, next_hop},
     http_client::{
-        Address, Connector, Dialer, Host, Outgoing, Protocol, Proxies, ProxyRoute, Reach,
-        RetryMemory, Security, Upload,
+        Address, AddressScope, Connector, Dialer, Host, Outgoing, Protocol, Proxies, ProxyRoute,
+        Reach, RetryMemory, Security, Upload,
     },
     invoke::any_instance,
     redirects::FirstHop,
@@ -21,13 +22,8 @@ use std::{
     time::Duration,
 };
 
-pub use crate::http_client::{BadTls, ClientTls};
-
 /// The maximum number of origins whose connections are kept.
 const ORIGINS_MAX: usize = 256;
-
-/// The `User-Agent` of a request that has none.
-pub(crate) const AGENT: &str = concat!("outrigger/", env!("CARGO_PKG_VERSION"));
 
 /// The extension of a request that [`OutboundClient::send`] sends without a proxy.
 #[derive(Clone, Copy, Debug)]
@@ -65,18 +61,6 @@ pub struct ConnectionLimits {
     pub age_max: Option<Duration>,
     /// How long a connection may be idle before it is closed.
     pub idle_for: Option<Duration>,
-}
-
-/// The addresses that calls to external services may go to. It is checked after name resolution, on the address that is
-/// then connected to, so DNS rebinding cannot bypass it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AddressScope {
-    /// Any address.
-    #[default]
-    Anywhere,
-    /// Only addresses of the public internet: not this machine, not the local network, not a cloud's metadata service.
-    /// No proxy is used, since the address that a proxy connects to cannot be checked.
-    Public,
 }
 
 /// Calls external services, keeping connections to each.

@@ -1,8 +1,7 @@
 //! The kinds of work that a runtime hands to its app, and how a block reports one piece of it to a [`CallWatch`].
 
-use crate::CallWatch;
 use outrigger_kernel::{Mono, World};
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 /// A kind of work that a rollout judges by itself. Events are reported with their topics, as observations. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,5 +51,19 @@ impl WatchedWork {
 impl fmt::Debug for WatchedWork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("WatchedWork")
+    }
+}
+
+/// Is told of each call of an app.
+pub trait CallWatch: Send + Sync {
+    /// A call begins. The result is dropped when its response is complete, or has begun as a stream.
+    fn begin(&self) -> Box<dyn Send + Sync>;
+
+    /// A call has ended. Its response `took` so long to begin.
+    fn end(&self, took: Duration, has_failed: bool);
+
+    /// The watch for one kind of work, if this one tells kinds apart.
+    fn of_kind(&self, _kind: WorkKind) -> Option<Arc<dyn CallWatch>> {
+        None
     }
 }

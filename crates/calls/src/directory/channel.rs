@@ -9,17 +9,17 @@ pub use settings::ChannelSettings;
 use super::{AppProtocol, Requirements, requirements::REQUIREMENTS};
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, Timeouts, body,
+    call_info::CallInfo,
+    grpc_wire::GRPC_STATUS,
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
-    invoke::{CallWatch, NoRetryTraces, Unanswered, UnansweredHook, Watched, grpc::GRPC_STATUS},
+    invoke::{NoRetryTraces, Unanswered, UnansweredHook, Watched},
     marks,
     opaque::Opaque,
-    peers::{
-        self, AppDescription, CallInfo, DirectRoute, PeerAddress, PeerApp, PeerCredentials,
-        RemoteApp,
-    },
+    peers::{self, AppDescription, DirectRoute, PeerAddress, PeerApp, PeerCredentials, RemoteApp},
     strip_hop_by_hop,
+    work_watch::CallWatch,
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderName, HeaderValue, Request, Response, request::Parts};

@@ -10,12 +10,13 @@
 mod border;
 mod cells;
 mod channel;
+pub(crate) mod instance_name;
 mod lookup;
 mod protocol;
 mod requirements;
 mod resolve;
 mod runtimes;
-mod table;
+pub(crate) mod table;
 mod target;
 
 pub use border::{Border, CallGrant, PODS_SUFFIX, ProvenNamespace, app_namespace};
@@ -29,11 +30,10 @@ pub use protocol::{AppProtocol, UnknownProtocol};
 #[cfg(test)]
 pub(crate) use requirements::REQUIREMENTS;
 pub(crate) use requirements::Requirements;
-pub(crate) use resolve::key;
 pub use resolve::split_invocation;
 pub use runtimes::RuntimeService;
 pub(crate) use target::Member;
-pub use target::{Base, HttpEndpoint, Instances, Target};
+pub use target::{HttpEndpoint, Instances, Target};
 
 use crate::{CallError, PeerConnector, discovery::Endpoint};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -43,10 +43,12 @@ use resolve::not_found;
 use std::{
     collections::HashMap,
     fmt,
-    sync::atomic::{AtomicBool, Ordering},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
-use table::Table;
+use table::{Table, key};
 
 /// The apps and external services that can be called.
 #[derive(Default)]

@@ -1,7 +1,11 @@
 //! Resolves the address of a call (app id, endpoint name or URL) to its target.
 
-use super::{Base, Directory, Instances, Target, border::without_grant, table::Table};
-use crate::CallError;
+use super::{
+    Directory, Instances, Target,
+    border::without_grant,
+    table::{Table, key},
+};
+use crate::{CallError, base_url::Base};
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Deadline, namespace_or_default};
 use percent_encoding::percent_decode_str;
 use std::{
@@ -161,11 +165,6 @@ pub(super) fn not_found(app: &str, namespace: &str) -> CallError {
         app: app.to_owned(),
         namespace: namespace_or_default(namespace).to_owned(),
     }
-}
-
-/// The key `id.namespace`. An app without a namespace is in `default`, and can be called by that full name.
-pub(crate) fn key(app_id: &str, namespace: &str) -> String {
-    AppName::new(namespace, app_id).address()
 }
 
 /// A parsed address; the target need not exist.

@@ -1,7 +1,8 @@
 //! An immutable snapshot of the directory: the instances of each app, and the apps that lost their last one recently.
 
-use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, RemoteInstances, key};
+use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, RemoteInstances};
 use crate::discovery::{Endpoint, EndpointAddress};
+use outrigger_kernel::AppName;
 use outrigger_resilience::{WEIGHT_MAX, rollout::Split};
 use std::{
     collections::{HashMap, HashSet},
@@ -107,4 +108,9 @@ impl Member {
         let zone = remote.zone.clone();
         Some(Self { channel, weight, priority, zone, here: false })
     }
+}
+
+/// The key `id.namespace`. An app without a namespace is in `default`, and can be called by that full name.
+pub(crate) fn key(app_id: &str, namespace: &str) -> String {
+    AppName::new(namespace, app_id).address()
 }

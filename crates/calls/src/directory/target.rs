@@ -2,12 +2,16 @@
 
 use super::{Directory, Requirements, lookup::ResolvedApp};
 use crate::{
-    AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, http_client::Outgoing,
+    AppChannel, AppProtocol, CallError, ClientTls, External,
+    base_url::Base,
+    http_client::{AGENT, Outgoing},
+    identity::RequestIdentity,
+    marks,
     opaque::Opaque,
 };
-use http::{HeaderName, HeaderValue, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_kernel::{AppName, Mono};
-use outrigger_resilience::{rollout::Split, sticky_score};
+use outrigger_resilience::{header, rollout::Split, sticky_key, sticky_score};
 use std::{
     borrow::Cow,
     fmt, iter,
@@ -84,7 +88,7 @@ impl Target {
             Self::Url(base) => (base, None),
         };
         if !own.is_some_and(|own| own.is_backend()) {
-            let agent = HeaderValue::from_static(crate::outbound::AGENT);
+            let agent = HeaderValue::from_static(AGENT);
             request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
         }
         if let Some(login) = &base.login {
@@ -405,117 +409,64 @@ pub struct HttpEndpoint {
     pub own: Option<Arc<External>>,
 }
 
-/// The part of a URL that paths are appended to: scheme, host, port, and perhaps a path of its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Base {
-    text: String,
-    https: bool,
-    host: String,
-    port: u16,
-    authority: HeaderValue,
-    path_start: usize,
-    /// The user and password that the URL had, as the value of `Authorization`.
-    login: Option<HeaderValue>,
-}
+impl Requirements {
+    /// The same with the choice of session and version among `instances`. `key` is the session key of a sticky balancer.
+    pub(crate) fn of_call(
+        headers: &HeaderMap,
+        instances: &Instances,
+        key: Option<u64>,
+        is_retry: bool,
+    ) -> Self {
+        let session =
+            (instances.channels().len() > 1).then(|| headers.get(marks::SESSION)).flatten();
+        let mut parts =
+            session.into_iter().flat_map(|it| it.as_bytes().splitn(2, |it| *it == b'~'));
+        let session = parts.next().map(sticky_key);
+        let instance =
+            parts.next().and_then(|it| u64::from_str_radix(std::str::from_utf8(it).ok()?, 16).ok());
+        let mut required = Self { session, instance, ..Self::of(headers) };
+        if let Some(split) = &instances.split {
+            let trace_id = || Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?));
+            let hash = required.session.or(key).or_else(trace_id);
+            let is_for_new =
+                !is_retry && RequestIdentity::of(headers).is_for_new(split, hash.unwrap_or(0));
+            required.side = Some((Arc::clone(split), is_for_new));
+            required.version = headers.get(marks::VERSION).cloned();
+        }
+        required
+    }
 
-impl Base {
-    /// Parses `http(s)://[user:password@]host[:port][/path]`. A login is sent with each request that has no `Authorization`, and
-    /// is never shown.
-    ///
-    /// # Errors
-    /// [`CallError::BadTarget`] for anything else, such as a URL with a query or fragment.
-    pub fn parse(url: &str) -> Result<Self, CallError> {
-        let bad = |reason| CallError::BadTarget { target: url.to_owned(), reason };
-        let (url, login) = crate::split_login(url);
-        let uri: Uri = url.parse().map_err(|_| bad("it is not a URL"))?;
-        let https = match uri.scheme_str() {
-            Some("http") => false,
-            Some("https") => true,
-            _ => return Err(bad("only http and https URLs can be called")),
+    /// The test for the instances that may get an attempt: they meet the requirements, and no version that comes before theirs has
+    /// an instance that is reachable and not `tried`.
+    pub(crate) fn among<'a>(
+        &'a self,
+        all: &[Arc<AppChannel>],
+        tried: &[Arc<AppChannel>],
+        is_retry: bool,
+    ) -> impl Fn(&Arc<AppChannel>) -> bool + use<'a> {
+        let rank = move |channel: &Arc<AppChannel>| {
+            self.side.as_ref().map_or(0, |(split, is_for_new)| {
+                split.rank(&channel.version(), *is_for_new && !is_retry)
+            })
         };
-        let authority = uri.authority().ok_or_else(|| bad("the URL has no host"))?;
-        if uri.query().is_some() || url.contains('#') {
-            return Err(bad("the URL must end before the query"));
-        }
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
-        if host.is_empty() {
-            return Err(bad("the URL has no host"));
-        }
-        let port = match &authority.as_str()[authority.host().len()..] {
-            "" if https => 443,
-            "" => 80,
-            port => {
-                let number = port.strip_prefix(':').and_then(|digits| digits.parse().ok());
-                number.ok_or_else(|| bad("the URL's port is not a port number"))?
-            }
+        let is_fresh = |it: &&Arc<AppChannel>| {
+            it.takes(self) && !tried.iter().any(|other| Arc::ptr_eq(it, other))
         };
-        let path = crate::CanonicalPath::parse(uri.path())?;
-        let ambiguity = path.ambiguity().filter(|bad| *bad != BadPath::EmptySegment);
-        if let Some(ambiguity) = ambiguity {
-            return Err(CallError::BadPath(ambiguity));
-        }
-        let path = path.as_str().trim_end_matches('/');
-        let scheme = if https { "https" } else { "http" };
-        let host_and_port = authority.as_str().to_ascii_lowercase();
-        let root = format!("{scheme}://{host_and_port}");
-        let value =
-            HeaderValue::try_from(host_and_port).map_err(|_| bad("the host is not valid"))?;
-        let path_start = root.len();
-        Ok(Self { text: root + path, https, host, port, authority: value, path_start, login })
-    }
-
-    pub(crate) fn login(&self) -> Option<&HeaderValue> {
-        self.login.as_ref()
-    }
-
-    pub(crate) fn has_login(&self) -> bool {
-        self.login.is_some()
-    }
-
-    /// The URL without its login, in lower case up to the path, without a trailing slash.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.text
-    }
-
-    /// Whether it is reached over TLS.
-    #[must_use]
-    pub fn https(&self) -> bool {
-        self.https
-    }
-
-    /// The host, without brackets.
-    #[must_use]
-    pub fn host(&self) -> &str {
-        &self.host
-    }
-
-    /// The port; the scheme's default if the URL has none.
-    #[must_use]
-    pub fn port(&self) -> u16 {
-        self.port
-    }
-
-    /// The path that comes before the caller's; empty or without a trailing slash.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        &self.text[self.path_start..]
-    }
-
-    pub(crate) fn authority(&self) -> &HeaderValue {
-        &self.authority
-    }
-
-    /// The origin: scheme, host and port.
-    #[must_use]
-    pub fn root(&self) -> &str {
-        &self.text[..self.path_start]
+        let best = self.side.as_ref().and_then(|_| {
+            // Without the store all are suspected, and the shares must stay as they are.
+            let fresh = || all.iter().filter(is_fresh);
+            let is_there = |it: &&Arc<AppChannel>| {
+                !it.is_away() || it.is_reached_directly() && !it.is_refusing()
+            };
+            fresh().filter(is_there).map(rank).min().or_else(|| fresh().map(rank).min())
+        });
+        move |channel| channel.takes(self) && best.is_none_or(|best| rank(channel) == best)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Base;
+    use crate::base_url::Base;
 
     #[test]
     fn parts_of_a_base() {

@@ -7,8 +7,8 @@
 
 use super::{CallFallback, ReplayableBody, StaticAnswer};
 use crate::{
-    Body, Invocation, fault_injection, grpc,
-    invoke::{PolledFrame, observed},
+    Body, Invocation, fault_injection, grpc_wire,
+    observed_body::{PolledFrame, observed},
     response_cache::{DEGRADED, is_no_store},
 };
 use bytes::{Bytes, BytesMut};
@@ -78,7 +78,7 @@ impl LastGoodKey {
         if self.message.is_none() {
             return Some(self.head.clone());
         }
-        let message = message.filter(|message| grpc::is_one_message(message))?;
+        let message = message.filter(|message| grpc_wire::is_one_message(message))?;
         let mut key = [&self.head, "\n\n"].concat();
         key.extend(message.iter().map(|byte| char::from(*byte)));
         Some(key)
@@ -190,8 +190,8 @@ impl Recorder {
                 }
                 (_, Some(trailers))
                     if self.is_grpc()
-                        && trailers.get(grpc::GRPC_STATUS).is_some_and(|code| code == "0")
-                        && grpc::is_one_message(&self.seen) =>
+                        && trailers.get(grpc_wire::GRPC_STATUS).is_some_and(|code| code == "0")
+                        && grpc_wire::is_one_message(&self.seen) =>
                 {
                     self.copy.trailers.clone_from(trailers);
                     self.finish();

@@ -1,7 +1,7 @@
 //! Errors of a response body after its headers have arrived.
 
 use super::idle_timeout::TimedOut;
-use crate::{BoxError, grpc::Code};
+use crate::{BoxError, grpc_wire::Code};
 use std::time::Duration;
 
 /// Why a response body ended early. The body's boxed error downcasts to this.

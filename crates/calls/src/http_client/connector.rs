@@ -6,7 +6,7 @@ use super::{
     stream::{CountedStream, Socket, Transport},
     tls::Security,
 };
-use crate::{CallError, PeerApp, Phase};
+use crate::{CallError, Phase};
 use futures_util::FutureExt;
 use http::HeaderValue;
 use outrigger_kernel::{Deadline, World, within};
@@ -246,7 +246,7 @@ impl Connector {
         Ok((CountedStream::tls(stream, self.security.clone()), http2))
     }
 
-    fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, super::tls::BadTls> {
+    fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, super::tls_setup::BadTls> {
         if let Some(config) = self.tls.get() {
             return Ok(config.clone());
         }
@@ -260,10 +260,13 @@ impl Connector {
     }
 }
 
+/// The byte with which a connection to a tunnel begins, and which that sends back once it is through.
+pub(crate) const TUNNEL_CONFIRM: u8 = 0;
+
 /// Connects to the tunnel at `path`, and waits for its confirmation.
 async fn tunnel(path: &Path) -> io::Result<UnixStream> {
     let mut socket = UnixStream::connect(path).await?;
-    socket.write_u8(PeerApp::CONFIRM).await?;
+    socket.write_u8(TUNNEL_CONFIRM).await?;
     let unreached = |_| io::Error::other("the store's host is away, or does not reach the runtime");
     socket.read_u8().await.map_err(unreached)?;
     Ok(socket)

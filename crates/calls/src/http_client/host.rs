@@ -4,11 +4,8 @@
 //! external host are cached for their DNS TTL, and longer while DNS does not respond.
 
 use super::{address_order::AddressOrder, happy_eyeballs::connect_first};
-use crate::{
-    AddressScope,
-    discovery::{
-        Discovery, DiscoverySettings, DnsClient, DnsSource, Endpoint, EndpointAddress, EndpointSet,
-    },
+use crate::discovery::{
+    Discovery, DiscoverySettings, DnsClient, DnsSource, Endpoint, EndpointAddress, EndpointSet,
 };
 use outrigger_kernel::{Deadline, World};
 use socket2::{SockRef, TcpKeepalive};
@@ -290,6 +287,18 @@ fn embedded(v6: Ipv6Addr) -> Option<std::net::Ipv4Addr> {
     let s = v6.segments();
     let nat64 = s[..6] == [0x64, 0xff9b, 0, 0, 0, 0];
     nat64.then(|| std::net::Ipv4Addr::from(u32::from(s[6]) << 16 | u32::from(s[7])))
+}
+
+/// The addresses that calls to external services may go to. It is checked after name resolution, on the address that is
+/// then connected to, so DNS rebinding cannot bypass it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AddressScope {
+    /// Any address.
+    #[default]
+    Anywhere,
+    /// Only addresses of the public internet: not this machine, not the local network, not a cloud's metadata service.
+    /// No proxy is used, since the address that a proxy connects to cannot be checked.
+    Public,
 }
 
 #[cfg(test)]

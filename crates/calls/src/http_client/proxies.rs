@@ -2,7 +2,7 @@
 //!
 //! Beyond Go's rule for loopback, no proxy is used for a name or address that would mean something else at the proxy, or nothing.
 
-use super::{ProxyRoute, host::is_local_host};
+use super::{ProxyRoute, host::is_local_host, proxy_route::BadProxy};
 use crate::Base;
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
@@ -19,12 +19,6 @@ pub(crate) struct Proxies {
     /// The entries of `NO_PROXY`, and our own.
     exceptions: String,
 }
-
-/// A variable that names no usable proxy. Requests then fail, since they were not meant to go directly. Its value may have a
-/// password, and is not quoted.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("{0} is not an http:// or https:// URL; correct it, or add the host to NO_PROXY")]
-pub(crate) struct BadProxy(&'static str);
 
 impl Proxies {
     /// Reads the variables through `environment`. Upper case comes first, and an empty value counts as none.
@@ -102,7 +96,8 @@ impl Proxies {
 
 #[cfg(test)]
 mod tests {
-    use super::{Base, Proxies};
+    use super::Proxies;
+    use crate::base_url::Base;
 
     fn proxy(variables: &[(&str, &str)], url: &str) -> Option<String> {
         let route = Proxies::of(variables).route(&Base::parse(url).unwrap())?;

@@ -2,10 +2,10 @@
 
 use super::{
     Security,
-    proxies::BadProxy,
+    request::AGENT,
     stream::{Socket, Transport},
 };
-use crate::{Base, outbound::AGENT};
+use crate::Base;
 use http::{
     HeaderValue, Request, StatusCode, Uri,
     header::PROXY_AUTHORIZATION,
@@ -119,3 +119,9 @@ fn status(head: &[u8]) -> Option<StatusCode> {
     let code = head.strip_prefix(b"HTTP/1.")?.split(u8::is_ascii_whitespace).nth(1)?;
     StatusCode::from_bytes(code).ok()
 }
+
+/// A variable that names no usable proxy. Requests then fail, since they were not meant to go directly. Its value may have a
+/// password, and is not quoted.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("{0} is not an http:// or https:// URL; correct it, or add the host to NO_PROXY")]
+pub(crate) struct BadProxy(pub(super) &'static str);

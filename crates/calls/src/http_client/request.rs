@@ -5,7 +5,7 @@
 //! `Connection` header names included.
 
 use super::{NEVER, Timeouts};
-use crate::{Body, BoxError, CallError, body, peers::CallInfo};
+use crate::{Body, BoxError, CallError, body, call_info::CallInfo};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request,
@@ -263,6 +263,9 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
+
+/// The `User-Agent` of a request that has none.
+pub(crate) const AGENT: &str = concat!("outrigger/", env!("CARGO_PKG_VERSION"));
 
 #[cfg(test)]
 mod tests {

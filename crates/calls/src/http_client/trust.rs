@@ -1,6 +1,6 @@
 //! The verification of a server's certificate, for the HTTP client and for connectors.
 
-use super::tls::{BadTls, builder, certificates, provider};
+use super::tls_setup::{BadTls, builder, certificates, provider};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{

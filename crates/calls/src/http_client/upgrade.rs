@@ -7,7 +7,7 @@ use super::{
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::{Connection, Pool},
 };
-use crate::{Body, CallError, Phase, Timeouts, body, invoke::observed, marks};
+use crate::{Body, CallError, Phase, Timeouts, body, marks, observed_body::observed};
 use http::{
     HeaderValue, Response, StatusCode,
     header::{CONNECTION, UPGRADE},

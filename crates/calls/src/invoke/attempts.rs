@@ -29,12 +29,12 @@ use super::{
 };
 use crate::{
     Body, CallError, External, Instances, Redirects, Target, Timeouts,
-    directory::{Requirements, key},
+    call_info::CallInfo,
+    directory::{Requirements, table::key},
     fault_injection,
     http_client::{NEVER, Outgoing, Upload, is_grpc},
     identity,
     marks::{REDIRECTS, SESSION, SessionInstance, UPGRADE},
-    peers::CallInfo,
     redirects::FirstHop,
 };
 use http::{Method, Response};

@@ -5,8 +5,8 @@
 //! Either way a call fails over from an unreachable instance, which has received nothing.
 
 use crate::{
-    AppChannel, AppTarget, Instances,
-    directory::{Member, Requirements},
+    AppChannel, Instances,
+    directory::{Member, Requirements, instance_name::name},
 };
 use http::{HeaderMap, HeaderName, header::COOKIE};
 use outrigger_kernel::{Mono, World};
@@ -126,22 +126,6 @@ impl InstanceBalancer {
             let first = instances.members.iter().filter(|one| Some(one.priority) == first);
             self.balancer.update(first.map(endpoint), now);
         }
-    }
-}
-
-/// The balancer's name for an instance. Usually the channel's identity, so a new channel to the same address starts
-/// with fresh statistics. For sticky balancing the address, so that all processes map a session to the same instance.
-pub(crate) fn name(channel: &Arc<AppChannel>, is_sticky: bool) -> String {
-    if !is_sticky {
-        return format!("{:p}", Arc::as_ptr(channel));
-    }
-    if let Some((host, address)) = channel.home() {
-        return address.map_or_else(|| host.to_string(), |address| address.to_string());
-    }
-    let AppTarget { host, port, socket, .. } = channel.target();
-    match socket {
-        Some(path) => path.display().to_string(),
-        None => format!("{host}:{port}"),
     }
 }
 

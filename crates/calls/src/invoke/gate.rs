@@ -1,9 +1,8 @@
 //! [`Gate`]: sees whole invocations of an app, and decides whether they reach it. Idempotency keys are checked there.
 
-use super::headers::remove_timeout_headers;
 use crate::{
     AppChannel, Body, CallError, Phase, Timeouts,
-    http_client::{Outgoing, Upload},
+    http_client::{Outgoing, Upload, timeout_headers::remove_timeout_headers},
 };
 use bytes::Bytes;
 use http::{Response, request::Parts};

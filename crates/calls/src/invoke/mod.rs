@@ -8,7 +8,6 @@
 //! A response is returned whatever its status; errors are only for calls that got none. Whether a request is sent again
 //! is decided in `attempts.rs`.
 
-pub mod access;
 mod attempt_log;
 mod attempts;
 mod balancing;
@@ -18,42 +17,36 @@ mod headers;
 mod inbound;
 mod no_retry;
 mod outcome;
-mod path;
 mod policy;
 mod response;
 mod target_breaker;
 mod unanswered;
 mod watched;
 
-pub use access::{AccessList, Caller, Over, Refusal};
 pub use attempt_log::AttemptLog;
 pub(crate) use attempts::{Terms, any_instance};
 pub(crate) use balancing::Preferred;
 pub use balancing::StickyBy;
-pub(crate) use balancing::name as instance_name;
 pub(crate) use gate::Admitted;
 pub use gate::{Gate, GatedCall};
 pub use headers::{Forwarding, HeaderEdits};
-pub(crate) use headers::{named_deadline, rewrite_timeout_headers};
 pub use inbound::Inbound;
 pub(crate) use no_retry::NoRetryTraces;
 pub use outcome::FAILURES;
 pub(crate) use outcome::{Classify, grpc_class};
-pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
-pub use policy::{CallOptions, CallPolicy, RETRY};
-pub(crate) use response::{PolledFrame, observed};
+pub use policy::{CallOptions, CallPolicy};
 pub(crate) use unanswered::{Unanswered, UnansweredHook};
+pub use watched::ABANDONED_AFTER;
 pub(crate) use watched::Watched;
-pub use watched::{ABANDONED_AFTER, CallWatch};
 
 use crate::{
-    Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,
+    Alternates, Body, CallError, Caller, CanonicalPath, Instances, OutboundClient, Over, Target,
+    Timeouts,
+    call_info::CallInfo,
     directory::OwedFilter,
-    http_client::{Outgoing, correct_length, is_grpc},
+    http_client::{Outgoing, correct_length, is_grpc, timeout_headers::named_deadline},
     identity::RecentKeys,
-    marks,
-    peers::CallInfo,
-    strip_hop_by_hop,
+    marks, strip_hop_by_hop,
 };
 use http::{
     HeaderMap, Method, Response, StatusCode, Uri,
@@ -323,5 +316,13 @@ fn uri(path: &CanonicalPath, query: Option<&str>) -> Option<Uri> {
 impl fmt::Debug for Invoker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Invoker")
+    }
+}
+
+impl CallInfo {
+    /// The info with the caller and operation of `query`.
+    pub(crate) fn from_access_query(query: &AccessQuery<'_>) -> Arc<Self> {
+        let operation = query.operation.map(|path| path.as_str().to_owned());
+        Arc::new(Self { caller: query.caller.cloned(), operation, is_describe: false })
     }
 }

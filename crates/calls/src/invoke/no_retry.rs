@@ -11,8 +11,8 @@
 //! the trace context, so the app's runtime remembers for a few seconds the traces in which a call made by the app
 //! exhausted its retries, and adds the header to the app's own failure responses in those traces.
 
-use super::{RETRY, grpc_class};
-use crate::{AppChannel, Body, CallError};
+use super::grpc_class;
+use crate::{AppChannel, Body, CallError, marks::RETRY};
 use http::{HeaderValue, Response};
 use outrigger_kernel::{Mono, TraceContext, World};
 use outrigger_resilience::Class;

@@ -9,8 +9,8 @@
 //!
 //! So it makes no difference whether an app refuses itself, or the runtime beside it does, or in which process that is.
 
-use super::{AttemptLog, CallPolicy, RETRY, grpc};
-use crate::{Body, CallError, Phase};
+use super::{AttemptLog, CallPolicy, grpc};
+use crate::{Body, CallError, Phase, grpc_wire, marks::RETRY};
 use http::{HeaderValue, Response, StatusCode};
 use outrigger_kernel::{Kind, World};
 use outrigger_resilience::{
@@ -145,10 +145,11 @@ fn is_in_progress(response: &Response<Body>) -> bool {
 
 /// Classifies a response by its gRPC status. A trailers-only response has it in the headers, in time for a retry.
 pub(crate) fn grpc_class(response: &Response<Body>) -> Class {
-    let status = response.headers().get(grpc::GRPC_STATUS).and_then(|value| value.to_str().ok());
+    let status =
+        response.headers().get(grpc_wire::GRPC_STATUS).and_then(|value| value.to_str().ok());
     match status.map(str::parse::<u16>) {
         None | Some(Ok(0)) if response.status().is_success() => Class::Success,
-        Some(Ok(_)) if is_in_progress(response) => Class::Grpc(grpc::Code::Unavailable as u16),
+        Some(Ok(_)) if is_in_progress(response) => Class::Grpc(grpc_wire::Code::Unavailable as u16),
         Some(Ok(code)) => Class::Grpc(code),
         _ => Class::Http(response.status().as_u16()),
     }
@@ -157,7 +158,7 @@ pub(crate) fn grpc_class(response: &Response<Body>) -> Class {
 #[cfg(test)]
 mod tests {
     use super::{Classify, grpc_class, http_class};
-    use crate::{CallError, CallPolicy, grpc::Code};
+    use crate::{CallError, CallPolicy, grpc_wire::Code};
     use http::{HeaderValue, header::RETRY_AFTER};
     use outrigger_kernel::Kind;
     use outrigger_resilience::{

@@ -12,7 +12,6 @@
 use super::{
     Invocation,
     balancing::{Balancing, InstanceBalancer, StickyBy},
-    grpc::GRPC_TIMEOUT,
     target_breaker::TargetBreaker,
 };
 use crate::{
@@ -20,6 +19,7 @@ use crate::{
     Timeouts,
     directory::Requirements,
     fault_injection,
+    grpc_wire::GRPC_TIMEOUT,
     http_client::{NEVER, Outgoing},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -32,9 +32,6 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-
-/// The header in which a callee says whether to retry, and this runtime tells its caller.
-pub const RETRY: HeaderName = HeaderName::from_static(header::RETRY);
 
 /// The settings of a policy beyond those of `outrigger_resilience`.
 #[derive(Clone, Debug, Default)]

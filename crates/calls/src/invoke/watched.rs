@@ -1,9 +1,11 @@
 //! The outcomes of the calls that reach an app, as its own runtime sees them.
 
-use super::{grpc::GRPC_STATUS, observed};
 use crate::{
     Body, CallError, WorkKind,
+    grpc_wire::GRPC_STATUS,
     identity::{RequestIdentity, lacks_route},
+    observed_body::observed,
+    work_watch::CallWatch,
 };
 use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
@@ -11,20 +13,6 @@ use std::{sync::Arc, time::Duration};
 
 /// A call whose caller gives up after this time, without a response or the rest of one, has failed.
 pub const ABANDONED_AFTER: Duration = Duration::from_secs(1);
-
-/// Is told of each call of an app.
-pub trait CallWatch: Send + Sync {
-    /// A call begins. The result is dropped when its response is complete, or has begun as a stream.
-    fn begin(&self) -> Box<dyn Send + Sync>;
-
-    /// A call has ended. Its response `took` so long to begin.
-    fn end(&self, took: Duration, has_failed: bool);
-
-    /// The watch for one kind of work, if this one tells kinds apart.
-    fn of_kind(&self, _kind: WorkKind) -> Option<Arc<dyn CallWatch>> {
-        None
-    }
-}
 
 /// One call. It is reported when this is dropped, so also if its caller has given up.
 pub(crate) struct Watched {

@@ -27,11 +27,12 @@ pub use remote::{PeerAddress, PeerConnector, PeerCredentials};
 use crate::{
     AppProtocol, Body, CallError, Caller, CanonicalPath, Directory, HeaderEdits, Invocation,
     Invoker, RETRY, Target, Timeouts, body,
-    caller_limits::{RATE_LIMIT, RATE_LIMIT_POLICY},
-    directory::key,
-    grpc::{self, Code},
-    http_client::{Outgoing, RetryMemory, is_grpc},
-    invoke::AccessQuery,
+    call_info::CallInfo,
+    directory::table::key,
+    grpc,
+    grpc_wire::Code,
+    http_client::{Outgoing, RetryMemory, TUNNEL_CONFIRM, is_grpc},
+    marks::{RATE_LIMIT, RATE_LIMIT_POLICY},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use outrigger_kernel::{
@@ -86,7 +87,7 @@ pub struct PeerApp {
 
 impl PeerApp {
     /// The byte with which a connection to a [tunnel](Self::tunnelled) begins, and which that sends back once it is through.
-    pub const CONFIRM: u8 = 0;
+    pub const CONFIRM: u8 = TUNNEL_CONFIRM;
 
     /// The app `app_id` of `namespace`. `on_gone` is run whenever a call finds that nothing listens at the socket.
     #[must_use]
@@ -236,29 +237,6 @@ pub(crate) fn read(
         answer.extensions_mut().insert(AppDescription { protocol, clock });
     }
     Ok(answer)
-}
-
-/// The caller and operation of a call, for access lists and per-caller limits.
-#[derive(Clone, Debug)]
-pub(crate) struct CallInfo {
-    pub(crate) caller: Option<Caller>,
-    /// The method name inside a message, if the operation is not the path.
-    pub(crate) operation: Option<String>,
-    /// Whether this is a describe request, which the runtime answers itself.
-    is_describe: bool,
-}
-
-impl CallInfo {
-    /// The info for a describe request of `caller` to a peer runtime.
-    pub(crate) fn describe(caller: Caller) -> Self {
-        Self { caller: Some(caller), operation: None, is_describe: true }
-    }
-
-    /// The info with the caller and operation of `query`.
-    pub(crate) fn from_access_query(query: &AccessQuery<'_>) -> Arc<Self> {
-        let operation = query.operation.map(|path| path.as_str().to_owned());
-        Arc::new(Self { caller: query.caller.cloned(), operation, is_describe: false })
-    }
 }
 
 /// The owner's end of the peer protocol: forwards calls of other processes to the apps of this one.
@@ -542,7 +520,7 @@ fn refused(headers: &HeaderMap) -> Option<CallError> {
 #[cfg(test)]
 mod tests {
     use super::{CALLEE, joined, parts, refusal, refused};
-    use crate::{CallError, Phase, grpc::Code};
+    use crate::{CallError, Phase, grpc_wire::Code};
     use outrigger_kernel::Kind;
     use outrigger_resilience::Quota;
     use std::time::Duration;

@@ -6,8 +6,8 @@ use crate::{
     AppProtocol::Grpc,
     Body, CallError, CallFallback, CallOptions, CallPolicy, CanonicalPath, Directory,
     FallbackSettings, GrpcFallback, HeaderEdits, Invocation, Invoker, OutboundClient,
-    OutboundSettings, Registration, StaticAnswer, Target, Timeouts, body,
-    grpc::{self, Code},
+    OutboundSettings, Registration, StaticAnswer, Target, Timeouts, body, grpc,
+    grpc_wire::{self, Code},
 };
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
@@ -33,10 +33,10 @@ async fn echo(world: &Arc<SimWorld>, name: &'static str, up: &Arc<AtomicBool>) -
         async move {
             let sent = request.into_body().collect().await.unwrap().to_bytes();
             if !is_up {
-                return grpc::refusal(Code::Unavailable, "down");
+                return grpc_wire::refusal(Code::Unavailable, "down");
             }
-            let (headers, trailers) = grpc::ok_response();
-            let message = grpc::framed(&[name.as_bytes(), &sent[5..]].concat());
+            let (headers, trailers) = grpc_wire::ok_response();
+            let message = grpc_wire::framed(&[name.as_bytes(), &sent[5..]].concat());
             let mut answer =
                 Response::new(pieces([Frame::data(message), Frame::trailers(trailers)]));
             *answer.headers_mut() = headers;
@@ -118,7 +118,7 @@ impl Fixture {
         };
         let status = text(&head.headers, "grpc-status").or_else(|| text(&trailers, "grpc-status"));
         let message = whole.to_bytes();
-        assert!(message.is_empty() || grpc::is_one_message(&message));
+        assert!(message.is_empty() || grpc_wire::is_one_message(&message));
         let message = String::from_utf8(message.get(5..).unwrap_or_default().to_vec()).unwrap();
         [status.unwrap(), message, text(&head.headers, "outrigger-degraded").unwrap_or_default()]
     }
@@ -143,7 +143,7 @@ fn under(steps: Vec<Step<String, StaticAnswer>>, all_methods: bool) -> CallPolic
 
 /// A message that is known to be the only one when the body has ended.
 fn message(text: &'static str) -> Body {
-    pieces([Frame::data(grpc::framed(text.as_bytes())), Frame::data(Bytes::new())])
+    pieces([Frame::data(grpc_wire::framed(text.as_bytes())), Frame::data(Bytes::new())])
 }
 
 #[tokio::test]

@@ -2,10 +2,9 @@
 
 use super::servers::{LONG, SHORT, Server, fed, hangs, pieces, soon};
 use crate::{
-    AppProtocol::Grpc,
-    Body, CallPolicy, CanonicalPath, ChannelSettings, Directory, HeaderEdits, Invocation, Invoker,
-    OutboundClient, OutboundSettings, Registration, Target, Timeouts, body,
-    grpc::{self, Code},
+    AppProtocol::Grpc, Body, CallPolicy, CanonicalPath, ChannelSettings, Directory, HeaderEdits,
+    Invocation, Invoker, OutboundClient, OutboundSettings, Registration, Target, Timeouts, body,
+    grpc, grpc_wire::Code,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};

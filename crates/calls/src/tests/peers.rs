@@ -2,8 +2,8 @@
 
 use super::servers::{LONG, Server, Spawner, fed, hangs, pieces, soon, text, within_long};
 use crate::{
-    AccessList, AppChannel, AppProtocol,
-    AppProtocol::{Grpc, H2c, Http},
+    AccessList, AppChannel,
+    AppProtocol::{self, Grpc, H2c, Http},
     Body, CallError, Caller, CanonicalPath, Directory, HeaderEdits, Invocation, Invoker,
     OutboundClient, OutboundSettings, PeerApp, PeerInstance, Registration, Relay, Timeouts,
     access::{Action, CallerPolicy, Operation},
