@@ -2,9 +2,8 @@
 //! can tell it for an app without instances.
 
 use crate::{
-    host::{Host, HostParts, Settings},
+    host::{Host, HostParts, registry_view::local_hosts, settings::Settings},
     metrics::{Declared, Metrics, Sample},
-    registry::forward::local_hosts,
     trace::NoTelemetry,
 };
 use futures_util::future::{join_all, try_join, try_join_all};

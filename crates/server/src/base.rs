@@ -1,7 +1,7 @@
 //! The part of the API that every runtime has, described like a block.
 
 use crate::{
-    Block, Description, FromStore, Host, backlog, calls,
+    Block, Blocks, Description, FromStore, Host, backlog, calls,
     errors::catalogue,
     grpc::Rpc,
     health,
@@ -10,9 +10,9 @@ use crate::{
     metrics::{self, Sample},
     ownership::{Owned, Ownership, StoredRow},
     policies,
-    problems::{self, Apps, ListedProblem},
-    registry,
-    roles::{Diagnostics, Lifecycle, Roles, Storage},
+    problem::ListedProblem,
+    problems, registry,
+    roles::{Diagnostics, Lifecycle, Roles, Storage, diagnostics::Apps},
     unsupported,
 };
 use futures_util::future::join;
@@ -20,7 +20,15 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use std::sync::Arc;
 
-pub(crate) struct Base;
+impl Blocks {
+    /// `blocks`, and what every runtime serves: calls, health, metadata, policies and the registry.
+    #[must_use]
+    pub fn new(blocks: &[&'static dyn Block]) -> Self {
+        Self::of([&[&Base as &dyn Block], blocks].concat())
+    }
+}
+
+struct Base;
 
 static ROUTES: &[&[Route]] = &[
     calls::ROUTES,

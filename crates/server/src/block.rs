@@ -2,6 +2,7 @@
 
 use crate::{
     errors::Entry,
+    factory::Factory,
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
     metrics::Declared,
@@ -11,12 +12,7 @@ use crate::{
     },
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::StoreFault;
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
-
-/// A list that a block reads from the store.
-pub type FromStore<'a, T> = BoxFuture<'a, Result<Vec<T>, StoreFault>>;
 
 /// The parts of a block that the server and the reference pages list.
 #[derive(Clone, Debug, Default)]
@@ -58,10 +54,8 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// `blocks`, and what every runtime serves: calls, health, metadata, policies and the registry.
-    #[must_use]
-    pub fn new(blocks: &[&'static dyn Block]) -> Self {
-        let all = [&[&crate::base::Base as &dyn Block], blocks].concat();
+    /// Exactly these blocks.
+    pub(crate) fn of(all: Vec<&'static dyn Block>) -> Self {
         let described = || all.iter().map(|block| block.describe());
         let routes = Table::new(described().flat_map(|block| block.routes).copied().flatten());
         let methods = Methods::new(described().flat_map(|block| block.rpcs).copied().flatten());
@@ -101,6 +95,20 @@ impl Blocks {
     #[must_use]
     pub fn routes(&self) -> &Table {
         &self.routes
+    }
+
+    /// The factory of a component type.
+    #[must_use]
+    pub fn factory(&self, type_name: &str) -> Option<&'static dyn Factory> {
+        let (block, _) = type_name.split_once('.').unwrap_or((type_name, ""));
+        self.factory_naming(type_name).or_else(|| self.factory_naming(&format!("{block}.*")))
+    }
+
+    /// The factory that has exactly this text among its types.
+    #[must_use]
+    pub fn factory_naming(&self, text: &str) -> Option<&'static dyn Factory> {
+        let mut all = self.component_types().flat_map(|block| block.factories()).copied();
+        all.find(|factory| factory.types().iter().any(|known| known.eq_ignore_ascii_case(text)))
     }
 }
 

@@ -1,9 +1,7 @@
 //! The paths at which the runtime calls an app. The app serves them on its one port, so whoever could reach them through a gateway
 //! could forge events.
 
-use crate::Host;
 use percent_encoding::percent_decode_str;
-use std::sync::Arc;
 
 /// A path without the differences that some server ignores: case, percent-encoding, parameters, blanks and extra slashes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,26 +69,13 @@ impl FoldedPath {
     }
 
     /// Whether a request for it has the very form of a callback. An app may have that handler before it has a job or hosts an actor.
-    fn has_form_of_callback(&self, method: &http::Method) -> bool {
+    pub(crate) fn has_form_of_callback(&self, method: &http::Method) -> bool {
         match self.0.split_once('/') {
             Some(("job", _)) => !method.is_safe(),
             Some(("actors", rest)) => rest.split('/').skip(2).any(|it| it == "method"),
             _ => self.is_reserved(),
         }
     }
-}
-
-pub(crate) fn hide(host: &Arc<Host>) {
-    let (Some(app), host) = (&host.app, Arc::downgrade(host)) else { return };
-    app.hide_requests(move |head| {
-        let host = host.upgrade()?;
-        FoldedPath::all(head.uri.path()).try_fold(false, |found, path| {
-            let found = found || path.has_form_of_callback(&head.method);
-            host.blocks
-                .callbacks()
-                .try_fold(found, |found, block| Some(found || block.is_callback(&host, &path)?))
-        })
-    });
 }
 
 #[test]

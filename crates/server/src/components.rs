@@ -3,18 +3,23 @@
 //! The node builds a [`Components`] from resource files and swaps it in whole, so that a request sees either the old
 //! set or the new one. Names are unique across kinds; the name is what requests address.
 
+pub(crate) mod call_policies;
+pub(crate) mod policy;
+pub(crate) mod probe;
+
 use crate::{
     errors::{Entry, Fault},
-    health::Probe,
     middleware::Pipeline,
-    policies::{CallPolicies, ComponentPolicy},
 };
+use call_policies::CallPolicies;
 use outrigger_calls::HttpEndpoint;
 use outrigger_resources::{
     Configuration, Subscription, WorkflowAccessPolicy, saga::WorkflowResource,
     type_catalog::HostPort,
 };
 use percent_encoding::percent_decode_str;
+use policy::ComponentPolicy;
+use probe::Probe;
 use std::{
     any::{Any, TypeId},
     collections::BTreeMap,

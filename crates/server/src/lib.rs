@@ -4,8 +4,8 @@
 //! their SDKs know, error codes, metrics and traces. It knows no block: a runtime gives it a list of them.
 //!
 //! ```text
-//!   Listener -- serve_http -- http::handle -------+
-//!            '- serve_grpc -- grpc::GrpcRouter ---+-- a route or method of a Block -- Host: the state of one app
+//!   Listener -- serve_http -- pipeline::http ---+
+//!            '- serve_grpc -- pipeline::grpc ---+-- a route or method of a Block -- Host: the state of one app
 //! ```
 //!
 //! | module | what |
@@ -14,7 +14,10 @@
 //! | [`roles`] | the traits through which the runtime calls a block: lifecycle, storage, diagnostics and more |
 //! | [`Host`], [`Components`] | the state of one app, from which its requests are served |
 //! | `listener` | connections, limits and drain |
-//! | [`http`], [`grpc`] | the pipeline that all requests share, and the context of a handler |
+//! | `setup.rs`, `base.rs` | how a host and the list of blocks are joined with the features that every runtime has |
+//! | `pipeline` | what every request passes before and after its handler |
+//! | [`http`], [`grpc`] | routes and methods, and the context of a handler |
+//! | `request.rs`, `reply.rs`, `body_memory.rs` | reading a request, building a response, and the memory that their bodies may take |
 //! | [`middleware`] | the configured handlers that requests pass before they are served |
 //! | [`oauth`] | tokens from an identity provider, for middleware and connectors |
 //! | `calls`, `health`, `metadata`, `policies`, `registry` | the routes and methods that every runtime has |
@@ -25,24 +28,32 @@
 //! | `http/typed.rs`, `http/admin.rs` | how a route is declared; the token check of `Admin` and `Owner` routes |
 //! | `callbacks.rs` | which paths of an app are callbacks |
 //! | `calls/presence.rs` | whether an app is down or has failed a request |
-//! | `health/outages.rs` | when a dependency counts as unreachable, and where that shows |
+//! | `outages.rs` | when a dependency counts as unreachable, and where that shows |
 //! | `registry/forward.rs` | how the console reaches another process, for routes marked `console:` |
 //! | [`hold`] | which requests a store that is on hold refuses |
 //! | `recovery.rs` | the part of a block in a restore |
+//!
+//! The modules stand in three layers. Plain types, such as errors, components and metrics, know no host. Above them is the core:
+//! `host`, `block`, `roles`, `http` and `grpc`, with `hold` and `access_log`, which every handler passes. These depend on each
+//! other, because a host has the blocks whose handlers are given that host. The features, the pipeline and the listeners are on top.
 //!
 //! Invariants: every request gets a response, with a stable code when it fails; nothing a client sends makes this crate
 //! panic, grow without bound or wait forever; a request that fails has written nothing.
 #![forbid(unsafe_code)]
 
+mod access_log;
+mod app_service;
 pub mod backlog;
 mod base;
 mod block;
+mod body_memory;
 mod callbacks;
 pub mod calls;
 pub mod clock;
 pub mod components;
 pub mod errors;
 pub mod factory;
+mod from_store;
 pub mod grpc;
 pub mod health;
 pub mod hold;
@@ -51,48 +62,63 @@ pub mod http;
 pub mod idempotency;
 pub mod key_prefix;
 mod leftover;
+mod listed_runtime;
 mod listener;
 pub mod metadata;
 pub mod middleware;
 pub mod names;
 pub mod oauth;
+mod outages;
 pub mod ownership;
+mod peer_status;
+mod pipeline;
 pub mod placement;
 pub mod policies;
+mod problem;
 pub mod problems;
 mod queue;
 pub mod quotes;
 mod random_id;
 pub mod recovery;
 pub mod registry;
+mod reply;
+mod request;
 pub mod roles;
 pub mod scoping;
+mod setup;
 mod telemetry;
 mod type_map;
 mod unsupported;
 
-pub use self::http::{AdminToken, Surface, handle};
-pub use block::{Block, Blocks, Description, FromStore};
+pub use self::http::Surface;
+pub use block::{Block, Blocks, Description};
+pub use body_memory::BodyMemory;
 pub use callbacks::FoldedPath;
-pub use calls::presence::HealthWatch;
-pub use components::{Component, Components, Registered};
-pub use errors::Fault;
-pub use health::{
-    Health, Probe, note_restart, watch_app, watch_outages, watch_standby, watch_store,
+pub use components::{
+    Component, Components, Registered, call_policies::CallPolicies, policy::ComponentPolicy,
+    probe::Probe,
 };
+pub use errors::Fault;
+pub use from_store::FromStore;
+pub use health::{note_restart, watch_app, watch_outages, watch_standby, watch_store};
 pub use host::{
-    AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
+    Host, HostParts, HostState, Shutdown,
+    attributes::AppMetadata,
+    readiness::Health,
+    registry_view::{RegisteredNode, RegistryView},
+    settings::{AdminToken, AppConnection, AppHealthCheck, Settings},
+    storage_name,
 };
 pub use leftover::{Adopts, Leftover, Waits};
 pub use listener::{
-    BodyMemory, BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
+    BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade,
     Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients, serve_direct, serve_grpc,
     serve_guest, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
-pub use metadata::AppMetadata;
-pub use policies::{CallPolicies, ComponentPolicy};
+pub use peer_status::HostStatus;
+pub use pipeline::http::handle;
 pub use queue::Queue;
 pub use random_id::fresh_id;
-pub use registry::{HostStatus, RegisteredNode, RegistryView};
+pub use roles::lifecycle::HealthWatch;
 pub use telemetry::{metrics, observation, trace};

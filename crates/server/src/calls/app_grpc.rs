@@ -3,105 +3,22 @@
 //! [`AppService`] calls the sidecar's own app. [`OnInvoke`] calls any app through the invoker, under access list and policy
 //! like every other invocation.
 
+pub use crate::app_service::{AppService, call_error, keep_metadata_names, probe};
+
 use super::operation::{Callee, invocation, record_result};
-use crate::{errors::grpc_of, host::Host, trace::Trace};
+use crate::{
+    app_service::{errors_as_status, message_bytes_max},
+    host::Host,
+    trace::Trace,
+};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use outrigger_calls::{
-    AppChannel, Body, BodyError, BoxError, CallError, CanonicalPath, Invocation, body,
-};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
+use outrigger_calls::{Body, CallError, CanonicalPath, Invocation, body};
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_proto::{
-    common::v1 as common,
-    runtime::v1::{
-        app_callback_client::AppCallbackClient,
-        app_callback_health_check_client::AppCallbackHealthCheckClient,
-    },
-};
-use std::{
-    sync::Arc,
-    task::{Context, Poll},
-};
+use outrigger_proto::{common::v1 as common, runtime::v1::app_callback_client::AppCallbackClient};
+use std::task::{Context, Poll};
 use tonic::{Status, metadata::MetadataMap};
 use tower_service::Service;
-
-/// The maximum size of a buffered message to or from an app, unless the body limit is larger.
-const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-fn message_bytes_max(host: &Host) -> usize {
-    host.settings.max_body_bytes.max(MESSAGE_BYTES_MAX)
-}
-
-/// The channel to the sidecar's app as a `tower` service for the generated clients: one call, with a deadline.
-#[derive(Clone, Debug)]
-pub struct AppService {
-    channel: Arc<AppChannel>,
-    deadline: Deadline,
-    bypasses_limit: bool,
-    is_admitted: bool,
-}
-
-impl AppService {
-    /// Calls that wait for their turn at the app, until `deadline`.
-    pub fn new(channel: &Arc<AppChannel>, deadline: Deadline) -> Self {
-        let channel = Arc::clone(channel);
-        Self { channel, deadline, bypasses_limit: false, is_admitted: false }
-    }
-
-    /// For a caller that holds a [turn](AppChannel::turn). There is no idle timeout.
-    pub fn admitted(channel: &Arc<AppChannel>, deadline: Deadline) -> Self {
-        Self { is_admitted: true, ..Self::new(channel, deadline) }
-    }
-}
-
-impl Service<Request<tonic::body::Body>> for AppService {
-    type Response = Response<Body>;
-    type Error = CallError;
-    type Future = BoxFuture<'static, Result<Self::Response, CallError>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), CallError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
-        let Self { channel, deadline, bypasses_limit, is_admitted } = self.clone();
-        let mut request = request.map(body::streamed);
-        keep_metadata_names(request.headers_mut());
-        Box::pin(async move {
-            if is_admitted {
-                channel.send_admitted(request, deadline).await
-            } else if bypasses_limit {
-                channel.probe(request, deadline).await
-            } else {
-                channel.send(request, deadline).await
-            }
-        })
-    }
-}
-
-/// Removes the headers whose names gRPC does not allow. For one of them, some implementations fail the whole call.
-pub fn keep_metadata_names(headers: &mut http::HeaderMap) {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-    let others = headers.keys().filter(|name| !name.as_str().bytes().all(is_allowed));
-    for name in others.cloned().collect::<Vec<_>>() {
-        headers.remove(name);
-    }
-}
-
-/// The transport error behind a status; `None` if the status came from the app.
-pub fn call_error(status: &Status) -> Option<&CallError> {
-    std::error::Error::source(status)?.downcast_ref()
-}
-
-/// Probes the health of the sidecar's app, bypassing its concurrency limit.
-pub async fn probe(channel: &Arc<AppChannel>, deadline: Deadline) -> Result<(), String> {
-    let service = AppService { bypasses_limit: true, ..AppService::new(channel, deadline) };
-    let response = AppCallbackHealthCheckClient::new(service).health_check(()).await;
-    response.map(drop).map_err(|status| match call_error(&status) {
-        Some(error) => error.to_string(),
-        None => format!("{}: {}", status.code(), status.message()),
-    })
-}
 
 /// A call of `OnInvoke` of another app, with all that an invocation goes through.
 #[derive(Clone, Copy)]
@@ -170,26 +87,6 @@ impl<'a> Service<Request<tonic::body::Body>> for OnInvoke<'a> {
             Ok(errors_as_status(response?))
         })
     }
-}
-
-/// Converts a response that is not gRPC, or an error of its body, into a gRPC status.
-fn errors_as_status(response: Response<Body>) -> Response<Body> {
-    if response.status() != StatusCode::OK {
-        let message = format!("the app answered with the HTTP status {}", response.status());
-        let status = Status::new(grpc_of(response.status()), message);
-        return status.into_http();
-    }
-    response.map(|rest| {
-        body::streamed(http_body_util::BodyExt::map_err(rest, |error: BoxError| {
-            let timed_out = matches!(
-                error.downcast_ref(),
-                Some(BodyError::Stalled { .. } | BodyError::OutOfTime { .. })
-            );
-            let code =
-                if timed_out { tonic::Code::DeadlineExceeded } else { tonic::Code::Unavailable };
-            Status::new(code, error.to_string())
-        }))
-    })
 }
 
 /// Converts an HTTP request into the message that `OnInvoke` takes.

@@ -2,14 +2,15 @@
 
 use super::{
     app_grpc,
-    observed::{ObservedCall, grpc_cause},
+    ending::grpc_cause,
+    observed::ObservedCall,
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
+    access_log::{self, open_spans::OpenSpans},
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
     grpc::{Answer, Arriving, Call, Rpc, rpc},
     names,
-    telemetry::{access_log, open_spans::OpenSpans},
     trace::SpanStatus,
 };
 use bytes::Bytes;

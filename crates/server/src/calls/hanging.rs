@@ -2,7 +2,7 @@
 
 use crate::{
     host::Host,
-    problems::{HANGS_AFTER, ListedProblem, Severity},
+    problem::{HANGS_AFTER, ListedProblem, Severity},
 };
 use outrigger_kernel::Wall;
 use outrigger_work::{Tracked, Tracker};

@@ -13,24 +13,23 @@ use crate::{
     Host,
     errors::{Fault, catalogue, http_of, malformed},
     http::{
-        Exchange, Reply, Request,
+        Exchange, Request,
         answer::Answer,
-        data,
+        document::Responses,
         json::json_as,
-        openapi::Responses,
         route::{Route, unlisted},
     },
     idempotency, names,
+    reply::{Reply, data},
+    request::split_raw_path,
     trace::Trace,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, Method, StatusCode, header};
-use outrigger_calls::{
-    Body, CallError, CanonicalPath, Invocation, body, split_invocation, strip_hop_by_hop,
-};
+use outrigger_calls::{Body, CallError, CanonicalPath, Invocation, body, strip_hop_by_hop};
 use outrigger_kernel::{BoxFuture, Deadline};
 use serde_json::json;
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
 crate::routes! {
     /// Calls another app or an HTTP endpoint, with any method. Query, headers and body are passed on, and the response is
@@ -74,29 +73,6 @@ async fn by_path(
         .send(address, method, x.parts.headers.clone(), request.into_body())
         .await
         .map(Forwarded)
-}
-
-/// The target app and path, from the raw path: normalising would remove slashes that may matter to the app. Extra slashes
-/// before the app's id are ignored, since base URLs end in one.
-fn split_raw_path(path: &str) -> Option<(&str, &str)> {
-    let mut rest = path;
-    for name in ["v1.0", "invoke"] {
-        rest = rest.trim_start_matches('/').strip_prefix(name)?;
-    }
-    let (address, method) = split_invocation(rest.trim_start_matches('/'))?;
-    Some((address.trim_end_matches('/'), method))
-}
-
-/// The path of a request for logs, spans and metrics. That of a call by URL can have a password in it.
-pub(crate) fn shown_path(path: &str) -> Cow<'_, str> {
-    let has_login = |text: &str| text.contains('@') || text.contains("%40");
-    if has_login(path)
-        && let Some((address, _)) = split_raw_path(path)
-        && has_login(address)
-    {
-        return path.replacen(address, &outrigger_calls::without_secrets(address), 1).into();
-    }
-    path.into()
 }
 
 async fn by_header(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {

@@ -1,6 +1,7 @@
 //! Service invocation API: calls of other apps over HTTP and gRPC.
 
 pub mod app_grpc;
+mod ending;
 mod grpc;
 pub(crate) mod hanging;
 pub mod http;
@@ -14,4 +15,4 @@ pub(crate) use grpc::{RPCS, proxy};
 pub(crate) use http::{BY_HEADER, NOT_FOUND, ROUTES};
 #[cfg(test)]
 pub(crate) use operation::resolve;
-pub(crate) use operation::{CallerIdentity, fault, policy};
+pub(crate) use operation::{fault, policy};

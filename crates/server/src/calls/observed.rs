@@ -1,42 +1,25 @@
 //! [`ObservedCall`]: records the end of a call in metrics, counts and traces, also if its caller has stopped waiting.
 
-use super::{hanging, observed_body::ObservedBody, operation::Callee};
+use super::{
+    ending::{CALLER_LEFT, Ending, abandoned, grpc_cause, is_failure},
+    hanging,
+    observed_body::ObservedBody,
+    operation::{Callee, callee_span},
+};
 use crate::{
+    access_log::open_spans::OpenSpans,
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
-    telemetry::open_spans::OpenSpans,
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use http::{HeaderMap, Method, Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use outrigger_calls::{Body, CallError, Target};
-use outrigger_kernel::{TraceContext, non_default_namespace};
+use outrigger_kernel::non_default_namespace;
 use outrigger_work::Tracked;
-use percent_encoding::percent_decode;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tonic::Code;
-
-/// The cause of the failure of a call that was cancelled.
-pub(super) const CALLER_LEFT: &str = "the caller stopped waiting for the response";
-
-/// The gRPC status in `headers`, with its message.
-pub(super) fn grpc_cause(headers: &HeaderMap) -> Option<String> {
-    let code = Code::from_bytes(headers.get("grpc-status")?.as_bytes());
-    let message = headers.get("grpc-message").map(|it| percent_decode(it.as_bytes()));
-    let message = message.map(|it| format!(": {}", it.decode_utf8_lossy())).unwrap_or_default();
-    Some(format!("gRPC status {code:?}{message}"))
-}
-
-/// What is known about the end of a call, besides its status.
-#[derive(Debug)]
-pub(super) enum Ending {
-    /// There was no response.
-    Failed { cause: String, nothing_sent: bool },
-    /// The response is a substitute, as this value of its header says; the cause follows, if it is known.
-    Degraded(String),
-}
 
 /// A call that has begun. Dropping it before its end records a failure.
 pub(super) struct ObservedCall<'a> {
@@ -220,21 +203,6 @@ impl Drop for ObservedCall<'_> {
 /// The name that Dapr gives to the spans on both sides of a call.
 fn span_name(app_id: &str, path: &str) -> String {
     format!("CallLocal/{app_id}/{}", path.trim_start_matches('/'))
-}
-
-/// The status in metrics of a call whose caller has left, as nginx logs it.
-pub(super) fn abandoned() -> StatusCode {
-    StatusCode::from_u16(499).unwrap_or(StatusCode::REQUEST_TIMEOUT)
-}
-
-/// Whether a call with this status counts as failed.
-pub(super) fn is_failure(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
-}
-
-/// The callee's span below the span `call`. Its id is derived, so that the headers and the export agree without sharing state.
-pub(super) fn callee_span(call: TraceContext) -> TraceContext {
-    TraceContext { span_id: (!call.span_id).rotate_left(17).max(1), ..call }
 }
 
 /// A namespace, unless it is the default one.

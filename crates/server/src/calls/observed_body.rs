@@ -1,14 +1,14 @@
 //! [`ObservedBody`]: counts a call when its response has ended, since a body can break, and gRPC has its status in the trailers.
 
 use super::{
+    ending::{CALLER_LEFT, abandoned, grpc_cause, is_failure},
     hanging,
-    observed::{CALLER_LEFT, abandoned, grpc_cause, is_failure},
 };
 use crate::{
+    access_log::open_spans::OpenSpans,
     errors::http_of,
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
-    telemetry::open_spans::OpenSpans,
     trace::Started,
 };
 use bytes::Bytes;

@@ -1,21 +1,21 @@
 //! Service invocation shared by HTTP and gRPC: resolves target and policy, sets the caller's headers, maps call errors to
 //! API errors.
 
-use super::observed::{Ending, callee_span};
+use super::ending::Ending;
 use crate::{
     errors::{Effect, Fault, catalogue},
     health,
-    host::{Host, HostParts, Settings},
+    host::{Host, settings::Settings},
     metrics::policies::Direction,
     names,
     trace::{Trace, add_binary},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use outrigger_calls::{
-    Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, Caller,
-    CanonicalPath, Forwarding, HeaderEdits, Invocation, ReplacedFailure, Target, Timeouts, body,
+    Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, CanonicalPath,
+    HeaderEdits, Invocation, ReplacedFailure, Target, Timeouts, body,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Kind, namespace_or_default, within};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, TraceContext, within};
 use outrigger_resilience::Retry;
 use std::{
     fmt,
@@ -40,36 +40,6 @@ static DEGRADED: HeaderName = HeaderName::from_static(names::DEGRADED);
 static CALLER_APP_ID: HeaderName = HeaderName::from_static(names::CALLER_APP_ID);
 static CALLER_NAMESPACE: HeaderName = HeaderName::from_static(names::CALLER_NAMESPACE);
 static CALLEE_APP_ID: HeaderName = HeaderName::from_static(names::CALLEE_APP_ID);
-
-/// The identity of an app towards the apps it calls.
-pub(crate) struct CallerIdentity {
-    /// The identity that the callee's access list sees. Within one process it needs no authentication.
-    caller: Caller,
-    /// Id and namespace as header values, made once.
-    pub(super) headers: [HeaderValue; 2],
-    forwarding: Option<Forwarding>,
-}
-
-impl CallerIdentity {
-    pub(crate) fn new(parts: &HostParts) -> Self {
-        // An app without a namespace is in the one that access lists call "default".
-        let namespace = namespace_or_default(&parts.namespace).to_owned();
-        let trust_domain = parts.configuration.access_control.trust_domain.clone();
-        // Ids come from the command line and are plain; one that is not a valid header value becomes empty.
-        let value = |text: &str| {
-            HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
-        };
-        Self {
-            headers: [value(&parts.app_id), value(&namespace)],
-            caller: Caller {
-                app_id: parts.app_id.clone(),
-                namespace,
-                trust_domain: trust_domain.unwrap_or_else(|| "public".to_owned()),
-            },
-            forwarding: parts.forwarding.clone(),
-        }
-    }
-}
 
 /// A call's target and the policy it is made under.
 pub(crate) struct Callee {
@@ -360,4 +330,9 @@ pub(crate) fn fault(address: &str, error: &CallError) -> Fault {
         (_, Kind::Exhausted) => fault.retry_after(Duration::from_secs(1)),
         _ => fault,
     }
+}
+
+/// The callee's span below the span `call`. Its id is derived, so that the headers and the export agree without sharing state.
+pub(super) fn callee_span(call: TraceContext) -> TraceContext {
+    TraceContext { span_id: (!call.span_id).rotate_left(17).max(1), ..call }
 }

@@ -8,7 +8,7 @@ use super::{
         Callee, FallbackTargets, RUNTIME_HEADERS, fault, invocation, record_result, resolve,
     },
 };
-use crate::{Host, errors::http_of, http::Reply, trace::Trace};
+use crate::{Host, errors::http_of, reply::Reply, request::VIA_GATEWAY, trace::Trace};
 use http::{HeaderMap, Method};
 use outrigger_calls::{
     Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, Target,
@@ -16,17 +16,6 @@ use outrigger_calls::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, Kind};
 use std::sync::Arc;
-
-/// Stands for [`outrigger_calls::marks::GATEWAY`] in a call of `OnInvoke`, which with that mark would be refused as a callback.
-/// Its value is the gateway's app id, so it does not count in a call to which an app has copied it.
-const VIA_GATEWAY: &str = "outrigger-via-gateway";
-
-/// Whether a gateway has made the call with these headers for a client.
-pub(crate) fn is_from_client(headers: &HeaderMap) -> bool {
-    let caller = headers.get(crate::names::CALLER_APP_ID);
-    headers.contains_key(outrigger_calls::marks::GATEWAY)
-        || caller.is_some() && caller == headers.get(VIA_GATEWAY)
-}
 
 /// A request from outside, as it goes to a backend.
 #[derive(Debug)]

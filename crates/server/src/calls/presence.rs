@@ -1,5 +1,7 @@
 //! Whether the sidecar's own app is there for background work: it is healthy, and accepts connections.
 
+pub use crate::roles::lifecycle::HealthWatch;
+
 use crate::Host;
 use outrigger_calls::{AppChannel, CallError, Health};
 use outrigger_kernel::{BoxFuture, Deadline, Kind};
@@ -10,9 +12,6 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the port of an app that refuses connections is tried.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The app's health, if it is checked.
-pub type HealthWatch = Option<watch::Receiver<Health>>;
 
 /// What one kind of work knows of the app.
 pub struct Presence {

@@ -2,8 +2,8 @@
 
 use super::Fault;
 use crate::{
-    http::{ErrorCode, Reply, reply},
     names,
+    reply::{ErrorCode, Reply, reply},
 };
 use http::{HeaderValue, header};
 use schemars::JsonSchema;

@@ -1,10 +1,10 @@
 //! [`Assembly`]: the components of one app while they are being built, and what the runtime offers for that.
 
 use super::{Backend, unusable};
-use crate::{ComponentPolicy, Components, storage_name};
+use crate::{ComponentPolicy, Components};
 use http::Extensions;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{World, non_default_namespace};
+use outrigger_kernel::{AppName, World, non_default_namespace};
 use outrigger_keyspace::Space;
 use outrigger_resilience::Policy;
 use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Severity};
@@ -123,7 +123,7 @@ impl<'a> Assembly<'a> {
     /// The name under which the app's data is stored.
     #[must_use]
     pub fn storage_name(&self) -> String {
-        storage_name(self.namespace, self.app_id)
+        AppName::new(self.namespace, self.app_id).storage_name()
     }
 
     /// The resiliency policy of the component `name`, with a fresh state.

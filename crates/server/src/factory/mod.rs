@@ -9,7 +9,6 @@ mod spec;
 pub use assembly::{Assembly, Facilities, OnUse};
 pub use spec::{Backend, Connectors, Spec};
 
-use crate::Blocks;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Component, Issue, Settings};
@@ -81,22 +80,6 @@ pub trait Factory: Sync {
         _spec: Spec<'a>,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(ready(Ok(())))
-    }
-}
-
-impl Blocks {
-    /// The factory of a component type.
-    #[must_use]
-    pub fn factory(&self, type_name: &str) -> Option<&'static dyn Factory> {
-        let (block, _) = type_name.split_once('.').unwrap_or((type_name, ""));
-        self.factory_naming(type_name).or_else(|| self.factory_naming(&format!("{block}.*")))
-    }
-
-    /// The factory that has exactly this text among its types.
-    #[must_use]
-    pub fn factory_naming(&self, text: &str) -> Option<&'static dyn Factory> {
-        let mut all = self.component_types().flat_map(|block| block.factories()).copied();
-        all.find(|factory| factory.types().iter().any(|known| known.eq_ignore_ascii_case(text)))
     }
 }
 

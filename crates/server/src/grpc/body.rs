@@ -4,7 +4,7 @@
 //! clients then fail or hang (curl 7.88 does both). So a short message is read before its call is refused. Clients that
 //! send their whole message with the call, as gRPC libraries do, are not delayed by that.
 
-use crate::listener::body_memory::{BodyMemory, Held};
+use crate::body_memory::{BodyMemory, Held};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -41,11 +41,11 @@ impl Arriving {
 
 /// The unread rest of a body, once its reader is gone.
 #[derive(Clone, Default)]
-pub(super) struct Rest(Arc<Mutex<Option<Incoming>>>);
+pub(crate) struct Rest(Arc<Mutex<Option<Incoming>>>);
 
 impl Rest {
     /// Wraps `body`; when the wrapper is dropped, its unread rest is stored here.
-    pub(super) fn of(&self, body: Incoming) -> Arriving {
+    pub(crate) fn of(&self, body: Incoming) -> Arriving {
         Arriving { body: Some(body), rest: self.clone(), kept: None }
     }
 
@@ -54,7 +54,7 @@ impl Rest {
     }
 
     /// Reads and discards the rest of a short body.
-    pub(super) async fn drain(&self, world: &dyn World) {
+    pub(crate) async fn drain(&self, world: &dyn World) {
         let Some(mut body) = self.lock().take() else { return };
         let rest = async {
             let mut taken = 0;

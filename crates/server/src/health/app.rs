@@ -1,9 +1,9 @@
 //! The periodic health check of the app, over HTTP or gRPC, with its metrics, and the problem of an app that takes no work.
 
 use crate::{
-    calls::app_grpc,
+    app_service,
     host::Host,
-    problems::{ListedProblem, Severity},
+    problem::{ListedProblem, Severity},
 };
 use outrigger_calls::{AppHealth, Probe, ProbeSettings, http_probe};
 use outrigger_kernel::Wall;
@@ -101,7 +101,7 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
         let channel = Arc::clone(channel);
         Box::new(move |deadline| {
             let channel = Arc::clone(&channel);
-            Box::pin(async move { app_grpc::probe(&channel, deadline).await })
+            Box::pin(async move { app_service::probe(&channel, deadline).await })
         })
     } else {
         let slash = if check.path.starts_with('/') { "" } else { "/" };

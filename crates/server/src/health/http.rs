@@ -1,17 +1,18 @@
 //! HTTP readiness probes: `healthz` and `healthz/outbound`.
 
-use super::outages::{Entry as Outage, State};
 use crate::{
     clock::rfc3339,
     errors::{Entry, ErrorBody, Fault, catalogue},
     host::Host,
     http::{
-        ErrorCode, Exchange, Reply, Request,
+        Exchange, Request,
         answer::{Answer, Empty},
+        document::Responses,
         json::json_as,
-        openapi::Responses,
         query::Parameter,
     },
+    outages::{Entry as Outage, State},
+    reply::{ErrorCode, Reply},
 };
 use http::StatusCode;
 use schemars::JsonSchema;

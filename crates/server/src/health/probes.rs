@@ -3,14 +3,17 @@
 //! A dependency is away when two probes in a row fail, or when it is silent for five seconds. A store in this process is
 //! not probed, and its disk only after it has refused a write.
 
-use super::outages::{Dependency, Kind, Outages, State};
-use crate::{Components, host::Host, metrics::Metrics};
-use futures_util::future::{join, join_all, select_ok};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use crate::{
+    Components,
+    components::probe::{INTERVAL, Probe},
+    host::Host,
+    metrics::Metrics,
+    outages::{Dependency, Kind, Outages, State},
+};
+use futures_util::future::{join, join_all};
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{CommitError, ReadError, Space};
-use outrigger_resources::type_catalog::HostPort;
 use std::{
-    fmt,
     future::pending,
     pin::pin,
     sync::{
@@ -19,12 +22,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::net::TcpStream;
 
-/// The pause between probes.
-const INTERVAL: Duration = Duration::from_secs(2);
-/// The same for probes that open a connection each.
-const CONNECT_INTERVAL: Duration = Duration::from_secs(10);
 /// The same during an outage.
 const AWAY_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause before a failed probe is repeated.
@@ -42,53 +40,6 @@ const PROBE_MAX: Duration = Duration::from_secs(30);
 
 const STORE: Dependency<'static> = ("", Kind::Store, "store");
 const DISK: Dependency<'static> = ("", Kind::Disk, "store");
-
-type Ping = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-
-/// Finds out whether the external system of a component answers.
-#[derive(Clone)]
-pub struct Probe {
-    ping: Ping,
-    interval: Duration,
-}
-
-impl Probe {
-    /// A probe that calls `ping`, whose error is a cause without secrets.
-    #[must_use]
-    pub fn new(ping: Ping) -> Self {
-        Self { ping, interval: INTERVAL }
-    }
-
-    /// Asks the system once, without a timeout. The error is a cause without secrets.
-    #[must_use]
-    pub fn ping(&self) -> BoxFuture<'static, Result<(), String>> {
-        (self.ping)()
-    }
-
-    /// A probe that connects to one of `addresses`, for systems that have no ping; `None` without addresses.
-    #[must_use]
-    pub fn connecting(addresses: Vec<HostPort>) -> Option<Self> {
-        addresses.first()?;
-        let connect = |at: &HostPort| {
-            let at = at.clone();
-            Box::pin(async move {
-                let connected = TcpStream::connect((at.host.as_str(), at.port)).await;
-                connected.map_err(|error| format!("cannot connect to {at}: {error}"))
-            })
-        };
-        let ping: Ping = Arc::new(move || {
-            let first = select_ok(addresses.iter().map(connect));
-            Box::pin(async { first.await.map(drop) })
-        });
-        Some(Self { ping, interval: CONNECT_INTERVAL })
-    }
-}
-
-impl fmt::Debug for Probe {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Probe")
-    }
-}
 
 /// Reports the outages of the runtime's own store, which is at `place`, until the future is dropped.
 pub fn watch_store(

@@ -1,9 +1,9 @@
 //! Outages, as entries of the list of problems.
 
-use super::outages::{Kind, State};
 use crate::{
     Host,
-    problems::{ListedProblem, Severity},
+    outages::{Kind, State},
+    problem::{ListedProblem, Severity},
 };
 
 /// The outages of the app and of its process, and the nodes that fail.
@@ -29,19 +29,6 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     .chain(super::store::problems(host))
     .chain(super::app::problem(host))
     .collect()
-}
-
-impl Host {
-    /// Whether the runtime's own store is known to be away.
-    #[must_use]
-    pub fn is_store_away(&self) -> bool {
-        let outages = self.outages();
-        outages.has_trouble()
-            && outages
-                .troubles("")
-                .iter()
-                .any(|one| one.kind == Kind::Store && one.state == State::Away)
-    }
 }
 
 /// Whether the runtime's store refuses writes for lack of space.

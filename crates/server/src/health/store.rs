@@ -1,11 +1,14 @@
 //! The store as this process sees it: its disk, the nodes of its cluster, and the runtimes that share it.
 
+pub use crate::peer_status::ClusterNode;
+
 use crate::{
     Host,
     errors::Fault,
     http::{Exchange, Request, answer::Json},
-    problems::{ListedProblem, Severity},
-    registry::versions::{self, ListedRuntime},
+    listed_runtime::ListedRuntime,
+    problem::{ListedProblem, Severity},
+    registry::versions,
 };
 use outrigger_kernel::{Deadline, within};
 use schemars::JsonSchema;
@@ -36,22 +39,6 @@ pub struct StoreStatus {
     pub nodes: Vec<ClusterNode>,
     /// The runtimes that share it. Those of an isolated namespace are listed only there and in the default namespace.
     pub runtimes: Vec<ListedRuntime>,
-}
-
-/// A node of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ClusterNode {
-    /// Where the others reach it.
-    pub address: String,
-    /// `leader`, `voter` or `learner`.
-    pub role: String,
-    /// The last revision that it has applied; null if it does not answer.
-    pub revision: Option<u64>,
-    /// The free bytes of its disk.
-    pub free_bytes: Option<u64>,
-    /// What is wrong with it.
-    pub problem: Option<String>,
 }
 
 async fn get(x: &Exchange<'_>, _: Request<'_, GetStore>) -> Result<Json<StoreStatus>, Fault> {

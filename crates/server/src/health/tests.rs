@@ -1,9 +1,9 @@
 //! Outages as `healthz` and the metrics show them, in simulated time.
 
-use super::{Probe, watch_outages, watch_store};
+use super::{watch_outages, watch_store};
 use crate::{
-    CallPolicies, Components, Host, HostParts, Settings, Surface, handle, metrics::Metrics,
-    trace::NoTelemetry,
+    CallPolicies, Components, Host, HostParts, Settings, Surface, components::probe::Probe,
+    metrics::Metrics, pipeline::http::handle, trace::NoTelemetry,
 };
 use futures_util::FutureExt;
 use http::Request;

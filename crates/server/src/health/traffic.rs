@@ -1,7 +1,6 @@
 //! Outages that the app's own traffic shows: callees that do not answer, and open circuit breakers. Nothing is probed.
 
-use super::outages::Kind;
-use crate::host::Host;
+use crate::{host::Host, outages::Kind};
 use http::Response;
 use outrigger_calls::{Body, CallError, CallPolicy, Phase as Stage};
 use outrigger_kernel::{AppName, Deadline, Kind as Problem, within};

@@ -4,41 +4,11 @@ use super::{Exchange, route::Access};
 use crate::{
     Host,
     errors::{Fault, catalogue},
-    host::constant_time_eq,
     names,
 };
 use http::HeaderMap;
 use outrigger_kernel::BoxFuture;
-use std::{fmt, io, sync::Arc};
-
-/// The token that operators' routes need. Its `Debug` form does not show it.
-#[derive(Clone)]
-pub struct AdminToken(String);
-
-impl AdminToken {
-    /// The token `text`, without the white space around it, which no header can carry. `None` if `text` is empty.
-    #[must_use]
-    pub fn new(text: &str) -> Option<Self> {
-        (!text.is_empty()).then(|| Self(text.trim().to_owned()))
-    }
-
-    /// Whether `given` is this token.
-    #[must_use]
-    pub fn is(&self, given: &[u8]) -> bool {
-        !given.is_empty() && constant_time_eq(given, self.0.as_bytes())
-    }
-
-    /// Whether `headers` have this token.
-    pub(crate) fn is_in(&self, headers: &HeaderMap) -> bool {
-        headers.get(names::ADMIN_TOKEN).is_some_and(|given| self.is(given.as_bytes()))
-    }
-}
-
-impl fmt::Debug for AdminToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AdminToken(..)")
-    }
-}
+use std::{io, sync::Arc};
 
 /// A [part](crate::HostState::part) of a host: tells whether a token that is not the admin token opens this request all the same.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +36,7 @@ impl AdminAudit {
 }
 
 /// Refuses a request that needs an operator's token and has none. Records one that changes something with the admin token.
-pub(super) async fn admit(x: &Exchange<'_>) -> Result<(), Fault> {
+pub(crate) async fn admit(x: &Exchange<'_>) -> Result<(), Fault> {
     if let Err(fault) = authorize(x) {
         return Box::pin(admit_other_token(x, fault)).await;
     }

@@ -2,8 +2,11 @@
 //!
 //! A route with several kinds of response combines them: `Option<A>` is `A` or 204, and `Result<A, B>` is either.
 
-use super::{Reply, data, empty, json::json_as, openapi::Responses};
-use crate::errors::Fault;
+use super::{document::Responses, json::json_as};
+use crate::{
+    errors::Fault,
+    reply::{Reply, data, empty},
+};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use outrigger_command::{

@@ -1,6 +1,10 @@
-//! The client side of a typed route: how a command sends a request for it.
+//! [`Operation`], the types of a route, and [`Call`], with which a command sends a request for it.
 
-use super::{Operation, answer::Decode, query::Parameters, route::Access};
+use super::{
+    answer::{Answer, Decode},
+    query::Parameters,
+    route::{Access, Route},
+};
 use crate::names;
 use bytes::Bytes;
 use http::Method;
@@ -9,6 +13,7 @@ use outrigger_command::{
     failure::Failure,
 };
 use outrigger_resources::spellings::url;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::marker::PhantomData;
 
@@ -24,7 +29,7 @@ pub struct Call<'a, O> {
 }
 
 impl<'a, O: Operation> Call<'a, O> {
-    pub(super) fn new(client: &'a Client, path: O::Path<&str>) -> Self {
+    fn new(client: &'a Client, path: O::Path<&str>) -> Self {
         let route = O::ROUTE;
         let mut values = path.into_iter();
         let mut uri = format!("/{}", route.versions.first().unwrap_or(&""));
@@ -96,9 +101,35 @@ impl<'a, O: Operation> Call<'a, O> {
     }
 }
 
+/// A route, and the types of its request and response.
+pub trait Operation: Sized + 'static {
+    /// Its row in the route table.
+    const ROUTE: Route;
+    /// What it does. The first sentence is the summary.
+    const DESCRIPTION: &'static str;
+    /// The request headers that it reads. Its description says what they mean.
+    const HEADERS: &'static [&'static str];
+    /// The media type of its request body; empty if it has none.
+    const MEDIA_TYPE: &'static str;
+    /// An array with an element for each placeholder of its path.
+    type Path<T: Default>: Default + AsMut<[T]> + IntoIterator<Item = T>;
+    /// Its query parameters.
+    type Query: Parameters;
+    /// Its request body, if that is JSON of a known shape.
+    type Json<'a>: JsonSchema;
+    /// Its response, unless it fails with a [`Fault`](crate::Fault).
+    type Answer: Answer;
+
+    /// Begins a request of a command, with these values for the placeholders.
+    fn call<'a>(client: &'a Client, path: Self::Path<&str>) -> Call<'a, Self> {
+        Call::new(client, path)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use crate::{http::Operation, names, policies::http::SetPolicy, registry::http::GetRegistry};
+    use super::Operation;
+    use crate::{names, policies::http::SetPolicy, registry::http::GetRegistry};
     use outrigger_command::client::Client;
     use outrigger_sim::SimWorld;
     use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Parsing of JSON request bodies (with case-insensitive field names), and JSON responses.
 
-use super::{Reply, reply};
 use crate::{
     errors::{Fault, catalogue, malformed},
     names,
+    reply::{Reply, reply},
 };
 use http::{HeaderValue, StatusCode};
 use outrigger_resources::{

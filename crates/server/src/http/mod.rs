@@ -1,59 +1,44 @@
-//! The HTTP request pipeline (CORS, middleware, routing, token check, telemetry), and [`Exchange`], the context of a
-//! handler.
-//!
-//! ```text
-//!   handle -- cross-origin -- pipeline -- route -- allowed? -- tokens? --> the route's handler
-//!      '------ afterwards: metrics, span, one log event, cross-origin headers
-//! ```
-//!
-//! [`handle`] always answers. Whatever a client sends ends in a reply with a stable code; no input reaches a panic.
+//! What HTTP handlers are written with: typed routes, their answers, and [`Exchange`], the context of a handler.
 
-mod admin;
+pub(crate) mod admin;
 pub mod answer;
-mod call;
-mod cross_origin;
+pub(crate) mod call;
+pub(crate) mod document;
 pub mod json;
-mod message;
 pub mod openapi;
 pub mod query;
 pub mod route;
 pub mod typed;
 
-pub use admin::{AdminAudit, AdminToken, OperatorReview, OperatorTokens};
-pub use call::Call;
-pub use message::{ErrorCode, Query, Reply, data, empty, reply, set_header};
-pub(crate) use message::{clean, read};
-pub use typed::{Operation, Request};
+pub use crate::{
+    host::settings::AdminToken,
+    pipeline::http::handle,
+    reply::{ErrorCode, Reply, data, empty, reply, set_header},
+    request::Query,
+};
+pub use admin::{AdminAudit, OperatorReview, OperatorTokens};
+pub use call::{Call, Operation};
+pub use typed::Request;
 
 use crate::{
-    calls,
-    errors::{Fault, catalogue, malformed},
+    body_memory::{BodyMemory, Held, held},
+    errors::{Fault, catalogue},
     host::Host,
-    listener::body_memory::{BodyMemory, Held, Whole, held},
-    metrics::Served,
-    middleware::Pipeline,
     names,
-    telemetry::access_log,
-    trace::{Started, Trace},
+    reply::Whole,
+    request::{clean, decode, read},
+    trace::Trace,
 };
 use bytes::Bytes;
-use cross_origin::{allow_origin, preflight};
-use futures_util::{TryFutureExt, future::ready};
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
-    request::Parts,
-};
-use http_body::Body as _;
-use message::decode;
+use futures_util::future::ready;
+use http::{Method, request::Parts};
 use outrigger_calls::{Body, body};
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_resources::{ApiAccess, ApiProtocol};
 use route::{Matched, Role, Route};
 use std::{
     borrow::Cow,
     collections::BTreeMap,
-    net::IpAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -88,7 +73,7 @@ pub struct Exchange<'a> {
     /// The memory reservation for the request body.
     pub(crate) held: Held<&'a BodyMemory>,
     /// The request body, once it has been read.
-    content: OnceLock<Bytes>,
+    pub(crate) content: OnceLock<Bytes>,
     /// The name of the request's span, if the handler has given it another than the route's.
     pub(crate) span_name: OnceLock<String>,
 }
@@ -139,7 +124,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// Runs the route's handler, unless the request cannot be answered because the store is on hold.
-    fn serve(&'a self, body: Body) -> BoxFuture<'a, Result<Reply, Fault>> {
+    pub(crate) fn serve(&'a self, body: Body) -> BoxFuture<'a, Result<Reply, Fault>> {
         let Matched { api, version, route, .. } = self.matched;
         match crate::hold::admit(self.host, api, version, route.name) {
             Ok(()) => (route.handler)(self, body),
@@ -165,94 +150,6 @@ pub async fn read_body(host: &Host, body: Body, deadline: Deadline) -> Result<By
     let limit = host.settings.max_body_bytes;
     let content = read(&*host.world, body, limit, deadline, &Held::empty(&**memory)).await?;
     Whole::of(&content).map_or(Ok(content), |whole| held(memory, whole))
-}
-
-/// Answers one request.
-pub fn handle(
-    host: Arc<Host>,
-    surface: Surface,
-    request: http::Request<Body>,
-) -> impl Future<Output = Response<Body>> + Send {
-    crate::idempotency::handle_from(None, host, surface, request)
-}
-
-/// Answers one request of the client at this address.
-pub(crate) async fn handle_from(
-    client: Option<IpAddr>,
-    host: Arc<Host>,
-    surface: Surface,
-    request: http::Request<Body>,
-) -> Response<Body> {
-    let started = Started::now(&*host.world);
-    let (mut parts, body) = request.into_parts();
-    if let Some(answer) = preflight(&host.settings.allowed_origins, &parts) {
-        return answer;
-    }
-    let components = host.components.load();
-    let pipeline_result = match components.http_pipeline.as_ref() {
-        None => Ok(()),
-        Some(it) => Box::pin(run_pipeline(&host, it, surface, client, &mut parts)).await,
-    };
-    let request_bytes = body.size_hint().exact();
-    let trace =
-        Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
-    let uri = std::mem::take(&mut parts.uri);
-    let named = header_timeout(&parts.headers);
-    let cleaned = clean(uri.path());
-    let matched = route_for(&host, components, surface, &parts.method, &cleaned);
-    let exchange = Exchange {
-        host: &host,
-        parts: &parts,
-        path: uri.path(),
-        matched,
-        query: Query(uri.query().unwrap_or_default()),
-        trace: &trace,
-        deadline: Deadline::after(&*host.world, named.unwrap_or(host.settings.request_timeout)),
-        named_deadline: named.map(|named| Deadline::after(&*host.world, named)),
-        held: Held::empty(&host.settings.body_memory),
-        content: OnceLock::new(),
-        span_name: OnceLock::new(),
-    };
-    // The public port needs no token.
-    let needs_no_token = surface == Surface::Public || matched.is_probe();
-    let mut reply = if !has_one_host(&parts) {
-        malformed("the request must have one Host header").into_reply()
-    } else if needs_no_token || host.settings.admits(&parts.headers) {
-        let answer = match ready(pipeline_result).and_then(|()| admin::admit(&exchange)).await {
-            Ok(()) => exchange.serve(body).await,
-            Err(fault) => Err(fault),
-        };
-        answer.unwrap_or_else(Fault::into_reply)
-    } else {
-        unauthorized()
-    };
-    if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
-        match held(&host.settings.body_memory, whole) {
-            Ok(content) => *reply.body_mut() = body::full(content),
-            Err(fault) => reply = fault.into_reply(),
-        }
-    }
-    if parts.method == Method::HEAD {
-        *reply.body_mut() = body::empty();
-    }
-    allow_origin(&host.settings.allowed_origins, &parts, reply.headers_mut());
-    trace.answer(reply.headers_mut());
-    let took = started.elapsed(&*host.world);
-    let code = reply.extensions_mut().remove::<ErrorCode>().map(|ErrorCode(code)| code);
-    let served = Served {
-        method: &parts.method,
-        path: matched.template,
-        status: reply.status(),
-        request_bytes,
-        response_bytes: reply.body().size_hint().exact(),
-        took,
-    };
-    host.metrics.http_served(&served, &crate::calls::http::shown_path(&cleaned));
-    if let Some(code) = code {
-        host.metrics.failed(matched.api, code);
-    }
-    access_log::http(&exchange, started, took, &mut reply, code);
-    reply
 }
 
 /// The route that the console serves for this method and raw path, and the least role that it needs.
@@ -291,102 +188,4 @@ pub(crate) async fn handle_for_operator(host: &Arc<Host>, request: http::Request
         *reply.body_mut() = body::full(content);
     }
     reply
-}
-
-/// The response to a request without the API token: plain text, as clients expect it.
-fn unauthorized() -> Reply {
-    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-    reply(StatusCode::UNAUTHORIZED, plain, "invalid api token".into())
-}
-
-/// Sends a request through the pipeline. Probes are let through, and a request without the token is refused in any case.
-async fn run_pipeline(
-    host: &Host,
-    pipeline: &Pipeline,
-    surface: Surface,
-    client: Option<IpAddr>,
-    parts: &mut Parts,
-) -> Result<(), Fault> {
-    let probe = host
-        .blocks
-        .routes
-        .find(&parts.method, &clean(parts.uri.path()))
-        .is_some_and(|m| m.is_probe());
-    if probe || surface != Surface::Full || !host.settings.admits(&parts.headers) {
-        return Ok(());
-    }
-    let client = client.map(|address| address.to_canonical().to_string());
-    pipeline.pass(&client.unwrap_or_default(), parts).await
-}
-
-/// The route of a request that has passed the pipeline of `components`. This is the request's last use of those.
-fn route_for<'a>(
-    host: &Host,
-    components: arc_swap::Guard<Arc<crate::Components>>,
-    surface: Surface,
-    method: &Method,
-    path: &'a str,
-) -> Matched<'a> {
-    let found = host.blocks.routes.find(method, path);
-    host.with_configuration_of(&components, |configuration| {
-        permitted(&configuration.api, surface, found)
-    })
-}
-
-/// The route to serve. One that this listener or the API allow and deny lists exclude counts as unmatched, so the
-/// request may still be an invocation by header.
-fn permitted<'a>(lists: &ApiAccess, surface: Surface, found: Option<Matched<'a>>) -> Matched<'a> {
-    let found = found.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
-    if surface == Surface::Public {
-        let public = found.is_public();
-        return if public { found } else { Matched::without_path(&calls::NOT_FOUND) };
-    }
-    let served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
-    if found.is_probe() || served(found.api, found.version) {
-        found
-    } else if served("invoke", "v1") {
-        Matched::without_path(&calls::BY_HEADER)
-    } else {
-        Matched::without_path(&calls::NOT_FOUND)
-    }
-}
-
-/// Whether an HTTP/1.1 request has exactly one `Host`, as RFC 9112 section 3.2 demands: a proxy in front might have
-/// used another one.
-fn has_one_host(parts: &Parts) -> bool {
-    let count = parts.headers.get_all(header::HOST).iter().count();
-    parts.version != Version::HTTP_11 || count == 1
-}
-
-/// The timeout that the client set in a header, in seconds. Capped at a day, so that arithmetic on it is safe.
-fn header_timeout(headers: &HeaderMap) -> Option<Duration> {
-    static NAMES: [HeaderName; 2] =
-        [HeaderName::from_static("request-timeout"), HeaderName::from_static("x-request-timeout")];
-    NAMES
-        .iter()
-        .find_map(|name| headers.get(name)?.to_str().ok()?.trim().parse::<f64>().ok())
-        .filter(|seconds| seconds.is_finite() && *seconds > 0.0)
-        .map(|seconds| Duration::from_secs_f64(seconds.min(86_400.0)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Surface, handle_from};
-    use crate::host::Host;
-    use std::{net::IpAddr, sync::Arc};
-
-    fn size<F>(
-        _: fn(Option<IpAddr>, Arc<Host>, Surface, http::Request<super::Body>) -> F,
-    ) -> usize {
-        size_of::<F>()
-    }
-
-    #[test]
-    fn the_future_of_a_request_is_small() {
-        assert!(
-            size(handle_from) <= 3_072,
-            "{} bytes, copied for every request",
-            size(handle_from)
-        );
-    }
 }

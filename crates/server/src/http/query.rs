@@ -1,7 +1,10 @@
 //! Typed query parameters: [`parameters!`](crate::parameters) declares those of a route as a struct.
 
-use super::{Query, openapi::Document};
-use crate::errors::{Fault, malformed};
+use super::document::Document;
+use crate::{
+    errors::{Fault, malformed},
+    request::Query,
+};
 use outrigger_resources::spellings::url;
 use schemars::JsonSchema;
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! The HTTP route table and its matching. Every block declares its rows with [`routes!`](crate::routes), and one search
 //! covers them all.
 
-use super::{Exchange, Reply, openapi::Document};
-use crate::errors::Fault;
+use super::{Exchange, document::Document};
+use crate::{errors::Fault, reply::Reply};
 use http::Method;
 use outrigger_calls::Body;
 use outrigger_kernel::BoxFuture;

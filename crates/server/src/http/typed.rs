@@ -1,44 +1,16 @@
 //! Typed routes: [`routes!`](crate::routes) declares an [`Operation`] for each, and its handler gets a [`Request`].
 //!
-//! The same types give the [OpenAPI document](super::openapi) and the [`Call`] with which commands use the route.
+//! The same types give the [OpenAPI document](super::openapi) and the [`Call`](super::Call) with which commands use the route.
 
-use super::{
-    Call, Exchange, Reply, answer::Answer, json::parse, message::decode, query::Parameters,
-    route::Route,
-};
-use crate::errors::Fault;
+pub use super::call::Operation;
+
+use super::{Exchange, answer::Answer, json::parse, query::Parameters};
+use crate::{errors::Fault, reply::Reply, request::decode};
 use bytes::Bytes;
 use outrigger_calls::Body;
-use outrigger_command::client::Client;
 use outrigger_kernel::BoxFuture;
-use schemars::JsonSchema;
 use serde::Deserialize;
 use std::{borrow::Cow, marker::PhantomData};
-
-/// A route, and the types of its request and response.
-pub trait Operation: Sized + 'static {
-    /// Its row in the route table.
-    const ROUTE: Route;
-    /// What it does. The first sentence is the summary.
-    const DESCRIPTION: &'static str;
-    /// The request headers that it reads. Its description says what they mean.
-    const HEADERS: &'static [&'static str];
-    /// The media type of its request body; empty if it has none.
-    const MEDIA_TYPE: &'static str;
-    /// An array with an element for each placeholder of its path.
-    type Path<T: Default>: Default + AsMut<[T]> + IntoIterator<Item = T>;
-    /// Its query parameters.
-    type Query: Parameters;
-    /// Its request body, if that is JSON of a known shape.
-    type Json<'a>: JsonSchema;
-    /// Its response, unless it fails with a [`Fault`].
-    type Answer: Answer;
-
-    /// Begins a request of a command, with these values for the placeholders.
-    fn call<'a>(client: &'a Client, path: Self::Path<&str>) -> Call<'a, Self> {
-        Call::new(client, path)
-    }
-}
 
 /// A request for the operation `O`. Its parts are read on demand, so the handler decides which mistake is reported first.
 pub struct Request<'a, O> {

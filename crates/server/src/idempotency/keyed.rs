@@ -1,20 +1,20 @@
 //! [`KeyedCall`]: the check of one call with an idempotency key, whichever way it has come to the app.
 
 use super::{
-    SagaStep,
-    calls::{is_checked, is_from_saga, is_selected},
-    digest, inbox, key_in, keys, meaning,
+    SagaStep, digest, inbox, key_in, keys, meaning,
     owner::Owner,
     refusal, request,
     response::{self, Withheld},
+    selection::{is_checked, is_from_saga, is_selected},
     store_fault, stored, with_settings,
 };
 use crate::{
     Host,
+    body_memory::held,
     errors::{Fault, catalogue},
-    http::Reply,
-    listener::body_memory::{Whole, held},
-    names, storage_name,
+    names,
+    reply::{Reply, Whole},
+    storage_name,
 };
 use bytes::Bytes;
 use http::{HeaderValue, header, request::Parts};

@@ -18,16 +18,17 @@ mod calls;
 pub mod inbox;
 mod keyed;
 mod meaning;
-mod own;
+pub(crate) mod own;
 mod owner;
 mod response;
+mod selection;
 mod steps;
 
 pub(crate) use calls::guard_app;
 pub use keyed::KeyedCall;
 pub use meaning::decompressed;
 pub use own::{RequestKey, once};
-pub(crate) use own::{detached, handle_from, has_key};
+pub(crate) use own::{detached, has_key};
 pub use steps::SagaStep;
 
 use crate::{

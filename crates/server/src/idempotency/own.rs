@@ -6,24 +6,19 @@ use super::{
     KEY, REPLAYED, digest, in_task, keys, meaning, request, store_fault, stored, with_settings,
 };
 use crate::{
-    Host, Surface,
+    Host,
     errors::{Effect, Fault, catalogue},
     grpc::Call,
-    http::{self as pipeline, Exchange, Reply, clean},
+    http::Exchange,
 };
 use bytes::Bytes;
-use futures_util::future::Either;
 use http::{Extensions, HeaderMap, HeaderValue, Response};
-use outrigger_calls::Body;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_work::idempotency::{Details, Ending, Known, Receipt, Request};
-use std::{
-    net::IpAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
 };
 
 /// The extension of a request whose key is checked: whether its response is that of an earlier one.
@@ -49,30 +44,6 @@ pub(crate) async fn detached<Q, A: Send + 'static>(
         response.headers_mut().insert(&REPLAYED, HeaderValue::from_static("true"));
     }
     Ok(response)
-}
-
-/// Answers an HTTP request. The key of a call of another app is that app's business.
-pub(crate) fn handle_from(
-    client: Option<IpAddr>,
-    host: Arc<Host>,
-    surface: Surface,
-    request: http::Request<Body>,
-) -> impl Future<Output = Reply> + Send {
-    let is_own = || {
-        let path = clean(request.uri().path());
-        host.blocks.routes.find(request.method(), &path).is_some_and(|found| found.api != "invoke")
-    };
-    if !has_key(&host, request.headers()) || !is_own() {
-        return Either::Left(pipeline::handle_from(client, host, surface, request));
-    }
-    let serving: BoxFuture<'static, Reply> = Box::pin(async move {
-        let own = Arc::clone(&host);
-        let serve = |it| -> BoxFuture<'static, Reply> {
-            Box::pin(pipeline::handle_from(client, own, surface, it))
-        };
-        detached(&host, request, serve).await.unwrap_or_else(Fault::into_reply)
-    });
-    Either::Right(serving)
 }
 
 /// The effect of a request, which is given its deadline.

@@ -5,8 +5,8 @@
 
 use super::digest;
 use crate::{
-    calls::outside::is_from_client,
     middleware::{AddedToken, Claims},
+    request::is_from_client,
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;

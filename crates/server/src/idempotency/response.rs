@@ -1,7 +1,10 @@
 //! The stored form of an app's response, and which responses are stored.
 
 use super::{REFUSAL, REPLAYED, meaning::decompressed, owner::Owner};
-use crate::{errors::http_of, http::Reply, listener::body_memory::Whole};
+use crate::{
+    errors::http_of,
+    reply::{Reply, Whole},
+};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};

@@ -11,7 +11,6 @@
 //! the node's crate is optimised for size, which would then apply to hyper and to the whole path of a request.
 
 mod authenticated;
-pub(crate) mod body_memory;
 mod browsers;
 mod clients;
 mod connection;
@@ -27,7 +26,11 @@ mod streams;
 mod timeouts;
 mod unread_response;
 
-use crate::{Surface, grpc::GrpcRouter, host::Host, idempotency::handle_from};
+use crate::{
+    Surface,
+    host::Host,
+    pipeline::{grpc::GrpcRouter, http::handle_from},
+};
 use connection::{Limits, builder, connection, serve_until_end};
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;
@@ -52,7 +55,6 @@ use tokio::{
 };
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
-pub use body_memory::BodyMemory;
 pub use browsers::{BrowserRequests, serve_browsers};
 pub use clients::{Client, ClientRequests, Upgrading, serve_clients};
 pub use connection::HOST_PING;

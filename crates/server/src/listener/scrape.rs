@@ -9,7 +9,7 @@ use crate::{
     host::Host,
     metrics::{TEXT_TYPE, write_samples},
     names,
-    problems::Apps,
+    roles::diagnostics::Apps,
 };
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};

@@ -5,6 +5,6 @@ pub mod http;
 pub mod messages;
 mod operation;
 
+pub use crate::host::attributes::AppMetadata;
 pub(crate) use grpc::RPCS;
 pub(crate) use http::ROUTES;
-pub use operation::AppMetadata;

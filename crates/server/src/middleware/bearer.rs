@@ -3,7 +3,7 @@
 use super::{HandlerSettings, MiddlewareContext, keys::Keys, token::Token};
 use crate::{
     errors::{Fault, catalogue},
-    problems::{ListedProblem, Severity},
+    problem::{ListedProblem, Severity},
 };
 use http::{HeaderMap, HeaderValue, header, request::Parts};
 use outrigger_calls::without_secrets;

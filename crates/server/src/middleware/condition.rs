@@ -4,7 +4,7 @@
 //! and `claims` if a `bearer` handler precedes it.
 
 use super::{HandlerSettings, bearer::Claims, decoded_path, refuse_ambiguous_path, refused};
-use crate::{errors::Fault, http::Query};
+use crate::{errors::Fault, request::Query};
 use http::{HeaderMap, StatusCode, request::Parts};
 use outrigger_conditions::{Condition, Subject};
 use serde_json::{Map, Value, json};

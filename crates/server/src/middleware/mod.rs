@@ -24,7 +24,7 @@ mod token;
 use crate::{
     errors::{Fault, catalogue},
     names,
-    problems::ListedProblem,
+    problem::ListedProblem,
 };
 use bearer::Bearer;
 pub use bearer::{Claims, cookie_values};

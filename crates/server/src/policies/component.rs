@@ -1,60 +1,61 @@
-//! [`ComponentPolicy`]: applies a resiliency policy (timeout, retry, circuit breaker) to the operations of one component.
+//! Applies a [`ComponentPolicy`] to the operations of an app's component.
 
-use crate::{errors::Fault, host::Host, metrics::policies::Direction};
+use crate::{
+    components::policy::ComponentPolicy, errors::Fault, host::Host,
+    telemetry::metrics::policies::Direction,
+};
 use http::StatusCode;
-use outrigger_kernel::{Deadline, Mono};
-use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState, Watch};
+use outrigger_kernel::Deadline;
+use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState};
 use std::{
-    collections::BTreeMap,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
 use tonic::Code;
 
-/// The resiliency policy of a component, with its state.
-#[derive(Clone, Debug, Default)]
-pub struct ComponentPolicy {
-    policy: Policy,
-    state: PolicyState,
-    watch: OnceLock<Arc<dyn Watch>>,
-    /// The same policy with a breaker for each shard, by its name.
-    shards: Arc<Mutex<BTreeMap<String, Arc<Self>>>>,
+/// Counts the attempts at a change that may have had an effect. The last attempt's error says nothing about the earlier ones.
+#[derive(Debug, Default)]
+pub struct OpenAttempts(AtomicU32);
+
+impl OpenAttempts {
+    /// An attempt begins. If it times out, it stays counted.
+    pub fn begin(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// An attempt has ended; it stays counted if it `may_have_effect`.
+    pub fn end(&self, may_have_effect: bool) {
+        self.0.fetch_sub(u32::from(!may_have_effect), Ordering::Relaxed);
+    }
+
+    /// The fault of the whole change, given that of the policy or its last attempt.
+    #[must_use]
+    pub fn overall(&self, fault: Fault) -> Fault {
+        if self.0.load(Ordering::Relaxed) == 0 {
+            fault
+        } else if fault.http() == StatusCode::CONFLICT {
+            fault.into_uncertain_conflict()
+        } else {
+            fault.with_effect(crate::errors::Effect::Unknown)
+        }
+    }
+}
+
+/// Marks `fault` as retryable later if the policy rejected the operation.
+pub fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
+    match gave_up {
+        GaveUp::NotAdmitted { retry_after, .. } => fault
+            .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
+            .retry_after(retry_after.unwrap_or(Duration::from_secs(1))),
+        GaveUp::Open(_) => fault,
+        _ => fault.with_effect(crate::errors::Effect::Unknown),
+    }
 }
 
 impl ComponentPolicy {
-    /// `policy` with fresh state.
-    #[must_use]
-    pub fn new(policy: Policy) -> Self {
-        Self::seeded(policy, 0)
-    }
-
-    /// The same, with a seed for the jitter of its breaker's open times, so that many processes do not probe at once.
-    #[must_use]
-    pub fn seeded(policy: Policy, seed: u64) -> Self {
-        let state = PolicyState::seeded(&policy, seed);
-        Self { policy, state, ..Self::default() }
-    }
-
-    /// This policy with the state of `old`, which it replaces.
-    #[must_use]
-    pub fn with_state_of(&self, old: &Self) -> Self {
-        let state = old.state.carried_over(&old.policy, &self.policy);
-        // A reload does not undo a breaker that an operator has forced.
-        let forced = old.breaker().and_then(|breaker| breaker.status(Mono(0)).forced);
-        if let Some(breaker) = state.breaker().filter(|_| forced.is_some()) {
-            breaker.force(forced, Mono(0));
-        }
-        Self { policy: self.policy.clone(), state, ..Self::default() }
-    }
-
-    /// The breaker, if there is one.
-    pub fn breaker(&self) -> Option<&Breaker> {
-        self.state.breaker()
-    }
-
     /// This policy with a breaker of its own for one `shard`; the other parts stay shared. `None` if there is no breaker, or if an
     /// operator has forced it, which holds for all shards.
     pub fn for_shard(&self, shard: &str, host: &Host) -> Option<Arc<Self>> {
@@ -69,11 +70,6 @@ impl ComponentPolicy {
             Arc::new(Self { policy: self.policy.clone(), state, ..Self::default() })
         });
         Some(Arc::clone(own))
-    }
-
-    /// Whether the policy does nothing, so that there is one attempt and no more.
-    pub fn is_idle(&self) -> bool {
-        self.policy.is_idle()
     }
 
     /// Runs attempts under the policy of the component `name`; each is given its deadline.
@@ -116,48 +112,10 @@ impl ComponentPolicy {
     }
 }
 
-/// Counts the attempts at a change that may have had an effect. The last attempt's error says nothing about the earlier ones.
-#[derive(Debug, Default)]
-pub struct OpenAttempts(AtomicU32);
-
-impl OpenAttempts {
-    /// An attempt begins. If it times out, it stays counted.
-    pub fn begin(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// An attempt has ended; it stays counted if it `may_have_effect`.
-    pub fn end(&self, may_have_effect: bool) {
-        self.0.fetch_sub(u32::from(!may_have_effect), Ordering::Relaxed);
-    }
-
-    /// The fault of the whole change, given that of the policy or its last attempt.
-    #[must_use]
-    pub fn overall(&self, fault: Fault) -> Fault {
-        if self.0.load(Ordering::Relaxed) == 0 {
-            fault
-        } else if fault.http() == StatusCode::CONFLICT {
-            fault.into_uncertain_conflict()
-        } else {
-            fault.with_effect(crate::errors::Effect::Unknown)
-        }
-    }
-}
-
-/// Marks `fault` as retryable later if the policy rejected the operation.
-pub fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
-    match gave_up {
-        GaveUp::NotAdmitted { retry_after, .. } => fault
-            .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
-            .retry_after(retry_after.unwrap_or(Duration::from_secs(1))),
-        GaveUp::Open(_) => fault,
-        _ => fault.with_effect(crate::errors::Effect::Unknown),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Code, ComponentPolicy, OpenAttempts, StatusCode};
+    use super::{Code, OpenAttempts, StatusCode};
+    use crate::components::policy::ComponentPolicy;
     use outrigger_resilience::{BreakerSettings, Forced, Policy};
 
     #[test]

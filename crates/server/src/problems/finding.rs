@@ -1,20 +1,19 @@
 //! What the blocks share when they look for problems in the store.
 
-use super::ListedProblem;
 use crate::{
-    host::Host,
-    registry::forward::{local_hosts, other_processes},
+    host::{
+        Host,
+        registry_view::{local_hosts, other_processes},
+    },
+    problem::ListedProblem,
 };
 use outrigger_command::output::shell_value;
 use outrigger_keyspace::{Direction, KeyTuple, Record, Snapshot, StoreFault, Table};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
-/// How long an app may work on an activity or a call before that is reported.
-pub const HANGS_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The most problems of one app and kind that are listed one by one.
 const OF_KIND_MAX: usize = 10;
 /// The most apps that are looked for in a table.

@@ -5,14 +5,15 @@
 
 mod finding;
 pub mod http;
-mod messages;
 mod operation;
 mod own;
 
 pub(crate) use self::http::ROUTES;
-pub use finding::{HANGS_AFTER, command_line, most_urgent, running_apps, stored_apps};
-pub use messages::{ListedProblem, ProblemList, Severity};
-pub use operation::Apps;
+pub use crate::{
+    problem::{HANGS_AFTER, ListedProblem, ProblemList, Severity},
+    roles::diagnostics::Apps,
+};
+pub use finding::{command_line, most_urgent, running_apps, stored_apps};
 pub(crate) use operation::{GAUGE, gauges};
 pub(crate) use own::own_problems;
 pub use own::{NO_PORT, Reported, report};

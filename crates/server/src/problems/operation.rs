@@ -1,12 +1,12 @@
 //! Gathers the problems of all blocks and all processes into one list.
 
-use super::{ListedProblem, ProblemList, Severity, http::ListOwnProblems};
 use crate::{
-    host::Host,
+    host::{Host, registry_view::local_hosts},
     metrics::{Declared, Sample},
-    registry::forward::{gather, local_hosts, other_processes},
+    problem::{ListedProblem, ProblemList, Severity},
+    roles::diagnostics::Apps,
 };
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, within};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,51 +26,6 @@ pub(crate) const GAUGE: Declared = Declared {
     help: "Problems that `outrigger doctor` lists, of the apps of this process and of those that run nowhere",
 };
 
-/// The apps that a block is asked about, by their [storage names](crate::storage_name).
-#[derive(Clone, Debug, Default)]
-pub struct Apps {
-    except: BTreeSet<String>,
-}
-
-impl Apps {
-    /// All apps but those that only other processes with a metrics port run, since these report on them.
-    #[must_use]
-    pub fn not_elsewhere(host: &Arc<Host>) -> Self {
-        let others = other_processes(host);
-        let answering = others
-            .iter()
-            .filter(|node| !node.is_silent() && node.apps.iter().any(|app| !app.lacks_metrics));
-        let mut except: BTreeSet<_> = answering.flat_map(|node| node.app_names()).collect();
-        for host in local_hosts(host) {
-            except.remove(&host.storage_name());
-        }
-        Self { except }
-    }
-
-    /// Whether `app` is one of them.
-    #[must_use]
-    pub fn contains(&self, app: &str) -> bool {
-        !self.except.contains(app)
-    }
-}
-
-/// The problems of all apps that share the store.
-pub(super) async fn all(host: &Arc<Host>) -> ProblemList {
-    let others = gather::<ListOwnProblems, ProblemList>(host, &());
-    let (mut problems, (lists, missing)) = join(stored(host, &Apps::default()), others).await;
-    problems.extend(of_process(host));
-    let more = lists.iter().map(|list| list.more).sum();
-    problems.extend(lists.into_iter().flat_map(|list| list.problems));
-    // One that is silent is a problem already.
-    for (node, why) in missing.into_iter().filter(|(node, _)| !node.is_silent()) {
-        let apps = node.app_names().collect::<Vec<_>>().join(", ");
-        let what = format!("process {} ({apps}) was not checked for outages", node.instance.pid);
-        let problem = ListedProblem::new(Severity::Warning, "not-checked", "", what);
-        problems.push(problem.cause(why).next("outrigger list").about("process", node.instance.id));
-    }
-    listed(problems, more)
-}
-
 /// The problems that only this process knows of.
 pub(super) fn of_process(host: &Arc<Host>) -> Vec<ListedProblem> {
     let of_app = |host: &Arc<Host>| {
@@ -80,7 +35,7 @@ pub(super) fn of_process(host: &Arc<Host>) -> Vec<ListedProblem> {
 }
 
 /// The problems that the store shows. A block that cannot tell says so, since silence would read as health.
-async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
+pub(super) async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
     let timeout = if host.is_store_away() { Duration::ZERO } else { STORE_TIMEOUT };
     let deadline = Deadline::after(&*host.world, timeout);
     let mut names = Vec::new();

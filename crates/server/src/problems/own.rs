@@ -1,11 +1,11 @@
 //! The problems that belong to no block: outages, calls that hang, resources that were left out or not reloaded, processes that are silent, and an unfinished upgrade.
 
-use super::{ListedProblem, Severity};
 use crate::{
     calls::hanging,
     health,
-    host::Host,
-    registry::{forward::other_processes, versions},
+    host::{Host, registry_view::other_processes},
+    problem::{ListedProblem, Severity},
+    registry::versions,
 };
 use outrigger_kernel::Wall;
 use outrigger_work::{Tracked, Tracker};

@@ -3,105 +3,28 @@
 //! Only routes that have a [role](crate::http::route::Role) are served this way. The runtimes trust each other, so the one that
 //! passes a request on has to authorise it.
 
-use super::RegisteredNode;
+pub use crate::host::{
+    forwarded::{FORWARDED_BYTES_MAX, ForwardError, ForwardedRequest, ForwardedResponse},
+    registry_view::{local_hosts, other_processes},
+};
+
 use crate::{
     errors::{Fault, catalogue},
-    host::{Host, storage_name},
-    http::{Operation, Reply, handle_for_operator, query::Parameters},
+    host::{Host, registry_view::RegisteredNode},
+    http::{call::Operation, handle_for_operator, query::Parameters},
     names,
 };
-use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderValue, Method, Request, header};
 use outrigger_calls::body;
 use outrigger_kernel::{Deadline, within};
 use serde::de::DeserializeOwned;
 use std::{io, sync::Arc, time::Duration};
 
-/// The maximum size of a request or a response that is passed on.
-pub const FORWARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long a request to all runtimes waits for the slowest.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request stops waiting for a process that has been silent for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-
-/// A request, as it is sent to another process.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct ForwardedRequest {
-    /// The [storage name](storage_name) of the app; empty for any app of the process.
-    #[prost(string, tag = "1")]
-    pub app: String,
-    /// The HTTP method.
-    #[prost(string, tag = "2")]
-    pub method: String,
-    /// The path and query.
-    #[prost(string, tag = "3")]
-    pub uri: String,
-    /// The JSON body.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub body: Bytes,
-}
-
-/// The response to a [`ForwardedRequest`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct ForwardedResponse {
-    /// The HTTP status.
-    #[prost(uint32, tag = "1")]
-    pub status: u32,
-    /// The JSON body.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub body: Bytes,
-}
-
-impl ForwardedResponse {
-    /// The status; 502 if the number is none.
-    #[must_use]
-    pub fn status_code(&self) -> StatusCode {
-        let status = u16::try_from(self.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
-        status.unwrap_or(StatusCode::BAD_GATEWAY)
-    }
-
-    async fn of(mut reply: Reply) -> Self {
-        let status = reply.status().as_u16().into();
-        let content = std::mem::replace(reply.body_mut(), body::empty());
-        match body::collect(content, FORWARDED_BYTES_MAX).await {
-            Ok(body) => Self { status, body },
-            Err(error) => {
-                Self::refusal(&Fault::new(&catalogue::MALFORMED_RESPONSE, error.to_string()))
-            }
-        }
-    }
-
-    fn refusal(fault: &Fault) -> Self {
-        Self { status: fault.http().as_u16().into(), body: fault.to_json().to_string().into() }
-    }
-}
-
-/// Why another process gave no response.
-#[derive(Debug, thiserror::Error)]
-pub enum ForwardError {
-    /// It has not received the request.
-    #[error(transparent)]
-    NotSent(io::Error),
-    /// It may have acted on the request.
-    #[error("{0}; the outcome is unknown")]
-    Unanswered(io::Error),
-}
-
-/// The hosts of all apps of this process.
-#[must_use]
-pub fn local_hosts(host: &Arc<Host>) -> Vec<Arc<Host>> {
-    let all = host.registry.get().map(|view| (view.local_hosts)()).unwrap_or_default();
-    if all.is_empty() { vec![Arc::clone(host)] } else { all }
-}
-
-/// The other processes that share the store.
-#[must_use]
-pub fn other_processes(host: &Host) -> Vec<RegisteredNode> {
-    let mut all = host.registry.get().map(|view| (view.read)()).unwrap_or_default();
-    all.retain(|node| !node.own);
-    all
-}
 
 /// Serves `request` with the one of `hosts` that it names.
 pub async fn serve_forwarded(hosts: &[Arc<Host>], request: ForwardedRequest) -> ForwardedResponse {
@@ -231,21 +154,4 @@ async fn send(
 
 fn no_runtime(app: &str, why: &str) -> Fault {
     Fault::new(&catalogue::NO_RUNTIME, format!("no runtime of the app {app} answers: {why}"))
-}
-
-impl RegisteredNode {
-    /// The [storage names](storage_name) of its apps.
-    pub fn app_names(&self) -> impl Iterator<Item = String> {
-        self.apps.iter().map(|app| storage_name(&app.namespace, &app.id))
-    }
-
-    /// Whether its heartbeats have stopped.
-    #[must_use]
-    pub fn is_silent(&self) -> bool {
-        self.status.as_ref().is_some_and(|status| status.suspected)
-    }
-
-    fn has_app(&self, name: &str) -> bool {
-        name.is_empty() || self.app_names().any(|own| own == name)
-    }
 }

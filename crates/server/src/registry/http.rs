@@ -2,12 +2,14 @@
 
 use super::{
     messages::{AppInstance, Heartbeats, OtherHost, RegistryListing},
-    operation::{HostStatus, RegisteredNode, read},
+    operation::read,
 };
 use crate::{
     clock,
     errors::Fault,
+    host::registry_view::RegisteredNode,
     http::{Exchange, Request, answer::Json, query::LongPoll},
+    peer_status::HostStatus,
 };
 use outrigger_coordination::App;
 use outrigger_kernel::{Deadline, Wall, namespace_or_default};

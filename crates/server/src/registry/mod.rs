@@ -8,5 +8,8 @@ pub mod messages;
 mod operation;
 pub mod versions;
 
+pub use crate::{
+    host::registry_view::{RegisteredNode, RegistryView},
+    peer_status::HostStatus,
+};
 pub(crate) use http::ROUTES;
-pub use operation::{HostStatus, RegisteredNode, RegistryView};

@@ -1,105 +1,16 @@
 //! The versions of the runtimes that share a store, and whether an upgrade is unfinished.
 
-use crate::{
-    host::{Host, storage_name},
-    problems::{ListedProblem, Severity},
-};
-use outrigger_coordination::{App, Instance};
-use schemars::JsonSchema;
-use semver::{BuildMetadata, Version};
-use serde::{Deserialize, Serialize};
-use std::fmt;
+pub use crate::listed_runtime::{ListedRuntime, shown};
 
-/// What the releases 0.1 to 0.4 all call themselves.
-const UNNUMBERED_REPORTED: &str = "0.1.0";
-const UNNUMBERED_SHOWN: &str = "0.4 or earlier";
-const UNKNOWN_SHOWN: &str = "an unknown version";
+use crate::{
+    host::Host,
+    listed_runtime::Release,
+    problem::{ListedProblem, Severity},
+};
+
 const ORDER: &str = "one at a time, in the order of the manual's page Upgrades";
 /// The most runtimes that a problem names. `doctor` and the console list all of them.
 const NAMED_MAX: usize = 4;
-
-/// A release of Outrigger. Later releases are greater.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Release {
-    /// One of 0.1 to 0.4.
-    Unnumbered,
-    Numbered(Version),
-}
-
-impl Release {
-    /// Reads a version as a runtime reports it, or as it is shown.
-    fn parse(text: &str) -> Option<Self> {
-        // The earliest releases leave the version out of the list of running processes.
-        if ["", UNNUMBERED_REPORTED, UNNUMBERED_SHOWN].contains(&text) {
-            return Some(Self::Unnumbered);
-        }
-        let version = Version::parse(text).ok()?;
-        // Two builds of one version are no upgrade.
-        Some(Self::Numbered(Version { build: BuildMetadata::EMPTY, ..version }))
-    }
-}
-
-impl fmt::Display for Release {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unnumbered => f.write_str(UNNUMBERED_SHOWN),
-            Self::Numbered(version) => write!(f, "{version}"),
-        }
-    }
-}
-
-/// The version that a runtime has `reported`, for people to read.
-#[must_use]
-pub fn shown(reported: &str) -> String {
-    Release::parse(reported).map_or_else(|| UNKNOWN_SHOWN.to_owned(), |release| release.to_string())
-}
-
-/// A runtime that shares the store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ListedRuntime {
-    /// The id of its process in the registry.
-    pub process: String,
-    /// That process's id on its machine.
-    pub pid: u32,
-    /// Its apps, as `namespace/id` outside the default namespace.
-    pub apps: Vec<String>,
-    /// Where other hosts reach it or its cluster node, if that is known.
-    pub address: Option<String>,
-    /// Its version, such as `0.5.0` or `0.4 or earlier`.
-    pub version: String,
-    /// The newest version among the runtimes, if its own is older.
-    pub upgrade_to: Option<String>,
-}
-
-impl ListedRuntime {
-    /// A registered process, not yet [compared](mark_behind) with the others.
-    #[must_use]
-    pub fn new(instance: &Instance, apps: &[App]) -> Self {
-        let addresses = [&instance.node, &instance.direct_address];
-        Self {
-            process: instance.id.clone(),
-            pid: instance.pid,
-            apps: apps.iter().map(|app| storage_name(&app.namespace, &app.id)).collect(),
-            address: addresses.into_iter().find(|address| !address.is_empty()).cloned(),
-            version: shown(&instance.version),
-            upgrade_to: None,
-        }
-    }
-}
-
-impl fmt::Display for ListedRuntime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "process {}", self.pid)?;
-        if !self.apps.is_empty() {
-            write!(f, " ({})", self.apps.join(", "))?;
-        }
-        if let Some(address) = &self.address {
-            write!(f, " at {address}")?;
-        }
-        write!(f, " runs {}", self.version)
-    }
-}
 
 /// The runtimes in the range of the store that `host` uses, from memory.
 #[must_use]
@@ -141,6 +52,7 @@ pub fn unfinished_upgrade(mut runtimes: Vec<ListedRuntime>) -> Option<ListedProb
 #[cfg(test)]
 mod tests {
     use super::*;
+    use outrigger_coordination::{App, Instance};
 
     /// Runtimes with the process ids 1, 2 and so on.
     fn runtimes(versions: &[&str]) -> Vec<ListedRuntime> {

@@ -2,12 +2,13 @@
 
 use crate::{
     FromStore, Host,
+    host::registry_view::{local_hosts, other_processes},
+    listed_runtime::ListedRuntime,
     metrics::Sample,
-    problems::{Apps, ListedProblem},
-    registry::versions::ListedRuntime,
+    problem::ListedProblem,
 };
 use outrigger_proto::runtime::v1::GetMetadataResponse;
-use std::{future::ready, sync::Arc};
+use std::{collections::BTreeSet, future::ready, sync::Arc};
 
 /// What a block adds to the metadata API, `outrigger doctor`, the status of the store and a scrape.
 pub trait Diagnostics: Sync {
@@ -36,5 +37,33 @@ pub trait Diagnostics: Sync {
     /// The gauges that are worked out at a scrape, for `apps`. `host` is that of any app.
     fn gauges<'a>(&self, _host: &'a Arc<Host>, _apps: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(ready(Ok(Vec::new())))
+    }
+}
+
+/// The apps that a block is asked about, by their [storage names](crate::storage_name).
+#[derive(Clone, Debug, Default)]
+pub struct Apps {
+    except: BTreeSet<String>,
+}
+
+impl Apps {
+    /// All apps but those that only other processes with a metrics port run, since these report on them.
+    #[must_use]
+    pub fn not_elsewhere(host: &Arc<Host>) -> Self {
+        let others = other_processes(host);
+        let answering = others
+            .iter()
+            .filter(|node| !node.is_silent() && node.apps.iter().any(|app| !app.lacks_metrics));
+        let mut except: BTreeSet<_> = answering.flat_map(|node| node.app_names()).collect();
+        for host in local_hosts(host) {
+            except.remove(&host.storage_name());
+        }
+        Self { except }
+    }
+
+    /// Whether `app` is one of them.
+    #[must_use]
+    pub fn contains(&self, app: &str) -> bool {
+        !self.except.contains(app)
     }
 }

@@ -1,9 +1,11 @@
 //! [`Lifecycle`]: the role of a block that takes part in an app's start, reload and stop.
 
-use crate::{Components, HealthWatch, Host};
+use crate::{Components, Host};
+use outrigger_calls::Health;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use std::{future::ready, sync::Arc, time::Duration};
+use tokio::sync::watch;
 
 /// The stages of an app's life, in their order.
 ///
@@ -65,3 +67,6 @@ pub trait Lifecycle: Sync {
         Box::pin(ready(()))
     }
 }
+
+/// The app's health, if it is checked.
+pub type HealthWatch = Option<watch::Receiver<Health>>;

@@ -5,9 +5,9 @@
 
 mod callbacks;
 mod component_types;
-mod diagnostics;
+pub(crate) mod diagnostics;
 mod erasure;
-mod lifecycle;
+pub(crate) mod lifecycle;
 mod queues;
 mod scaling;
 mod storage;

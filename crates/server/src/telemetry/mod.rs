@@ -1,7 +1,5 @@
-//! Telemetry: metrics, traces, and the access log.
+//! Telemetry: metrics, traces, and the reports from which counts are made.
 
-pub(crate) mod access_log;
 pub mod metrics;
 pub mod observation;
-pub(crate) mod open_spans;
 pub mod trace;

@@ -2,9 +2,12 @@
 
 mod generators;
 
+pub use super::document::{Document, Responses};
+
 use super::{
-    Exchange, Operation, Request,
+    Exchange, Request,
     answer::{Answer, Json},
+    call::Operation,
     json::Any,
     query::Parameters,
     route::{Access, Route},
@@ -14,8 +17,8 @@ use crate::{
     errors::{ErrorBody, Fault},
     names,
 };
-use http::{Method, StatusCode};
-use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
+use http::Method;
+use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -25,7 +28,7 @@ const INTRODUCTION: &str = "The HTTP API of Outrigger. Where a route is Dapr's, 
     request metadata. A path that matches no route is a call of the app that the header `dapr-app-id` names.";
 
 /// The methods that are listed for a route that takes any.
-const USUAL_METHODS: &[Method] =
+pub(super) const USUAL_METHODS: &[Method] =
     &[Method::POST, Method::GET, Method::PUT, Method::PATCH, Method::DELETE];
 
 crate::routes! {
@@ -101,15 +104,6 @@ fn server_errors(block: &Description) -> String {
     )
 }
 
-/// A document that is being written.
-pub struct Document {
-    requests: SchemaGenerator,
-    responses: SchemaGenerator,
-    paths: Map<String, Value>,
-    /// The block whose routes are being added.
-    block: &'static str,
-}
-
 impl Document {
     /// Adds the operation `O`.
     pub fn add<O: Operation>(&mut self, route: &Route) {
@@ -132,12 +126,6 @@ impl Document {
         {
             self.insert(route, shorter, &format!("{}Default", route.name), &parameters, &operation);
         }
-    }
-
-    /// The parameter object of a query parameter.
-    pub fn parameter<T: JsonSchema>(&mut self, name: &str, description: &str) -> Value {
-        let schema = self.requests.subschema_for::<T>();
-        json!({ "name": name, "in": "query", "description": description.trim(), "schema": schema })
     }
 
     /// Adds what does not depend on the route's types.
@@ -203,51 +191,5 @@ impl Document {
             }
             item[method.as_str().to_lowercase()] = operation;
         }
-    }
-}
-
-/// The responses of one operation.
-pub struct Responses<'a> {
-    generator: &'a mut SchemaGenerator,
-    all: Map<String, Value>,
-}
-
-impl Responses<'_> {
-    /// A response without a body.
-    pub fn empty(&mut self, status: u16) {
-        self.response(status);
-    }
-
-    /// A response with `T` as JSON. With an error status, the usual error body remains possible too.
-    pub fn json<T: JsonSchema>(&mut self, status: u16) {
-        let mut schema = self.generator.subschema_for::<T>().to_value();
-        let error = (status >= 400).then(|| self.generator.subschema_for::<ErrorBody>().to_value());
-        let known = &mut self.response(status)["content"][names::JSON]["schema"];
-        if let Some(other) = Some(known.take()).filter(|known| !known.is_null()).or(error) {
-            schema = json!({ "anyOf": [other, schema] });
-        }
-        *known = schema;
-    }
-
-    /// A response with other content.
-    pub fn content(&mut self, status: u16, media_type: &str) {
-        self.response(status)["content"][media_type] = json!({});
-    }
-
-    /// Any status and content: the response is that of another program.
-    pub fn any(&mut self, description: &str) {
-        for status in ["2XX", "3XX", "401", "4XX", "500", "5XX"] {
-            self.all.insert(
-                status.to_owned(),
-                json!({ "description": description, "content": { "*/*": {} } }),
-            );
-        }
-    }
-
-    fn response(&mut self, status: u16) -> &mut Value {
-        let reason = StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
-        self.all
-            .entry(status.to_string())
-            .or_insert_with(|| json!({ "description": reason.unwrap_or_default() }))
     }
 }

@@ -31,8 +31,8 @@ pub use samples::Sample;
 pub(crate) use samples::write_samples;
 
 use crate::{
-    health::Outages,
     observation::{EdgeKind, Observation, Observer},
+    outages::Outages,
     type_map::TypeMap,
 };
 use arc_swap::ArcSwapOption;

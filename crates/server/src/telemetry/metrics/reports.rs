@@ -1,7 +1,6 @@
 //! Metrics that are collected at every scrape: of the store, of the other processes and hosts, and of this process.
 
-use crate::HostStatus;
-use crate::health::store::ClusterNode;
+use crate::{HostStatus, peer_status::ClusterNode};
 use outrigger_coordination::nodes::Skew;
 use prometheus_client::{
     collector::Collector,

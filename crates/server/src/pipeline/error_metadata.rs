@@ -11,7 +11,7 @@ use tonic::{Status, body::Body};
 
 /// Sends an error that has the metadata of a binding, or the HTTP status of an app, as headers followed by trailers.
 /// Both have the metadata.
-pub(super) fn with_metadata_first(answer: Response<Body>) -> Response<Body> {
+pub(crate) fn with_metadata_first(answer: Response<Body>) -> Response<Body> {
     let is_metadata = |name: &HeaderName| {
         name.as_str().starts_with(names::METADATA_PREFIX) || name == names::HTTP_STATUS
     };

@@ -38,7 +38,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Store => "store",
             Self::Disk => "disk",
@@ -49,12 +49,12 @@ impl Kind {
     }
 
     /// Whether it is probed. The others are known from the app's traffic alone.
-    pub(super) fn is_probed(self) -> bool {
+    pub(crate) fn is_probed(self) -> bool {
         matches!(self, Self::Store | Self::Disk | Self::Component)
     }
 
     /// Describes the one called `name`: while it is away, and when it has returned.
-    pub(super) fn sentences(self, name: &str) -> [String; 2] {
+    pub(crate) fn sentences(self, name: &str) -> [String; 2] {
         let (subject, states) = match self {
             Self::Store => ("the store".to_owned(), ["is away", "is back"]),
             Self::Disk => ("the store".to_owned(), ["is full", "has room again"]),
@@ -71,7 +71,7 @@ pub(crate) type Dependency<'a> = (&'a str, Kind, &'a str);
 
 /// The state of a dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(crate) enum State {
     /// Its first probe has not ended.
     Unknown,
     Up,
@@ -82,16 +82,16 @@ pub(super) enum State {
 
 /// A dependency and its state.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     app_id: String,
-    pub(super) kind: Kind,
-    pub(super) name: String,
-    pub(super) state: State,
+    pub(crate) kind: Kind,
+    pub(crate) name: String,
+    pub(crate) state: State,
     /// When it began to fail.
-    pub(super) since: (Wall, Mono),
+    pub(crate) since: (Wall, Mono),
     /// The cause and the time of the latest failure.
-    pub(super) cause: String,
-    pub(super) failed_at: Mono,
+    pub(crate) cause: String,
+    pub(crate) failed_at: Mono,
 }
 
 /// The dependencies of one process. Clones are the same table.
@@ -108,7 +108,7 @@ struct Table {
 
 impl Outages {
     /// Lists a dependency that is about to be probed, unless it is listed.
-    pub(super) fn expect(&self, world: &dyn World, key: Dependency<'_>) {
+    pub(crate) fn expect(&self, world: &dyn World, key: Dependency<'_>) {
         self.change(|entries| {
             if let Err(at) = find(entries, key) {
                 entries.insert(at, Entry::new(key, (world.wall(), world.mono())));
@@ -117,7 +117,7 @@ impl Outages {
     }
 
     /// Records a failure of an attempt that began at `began`. The outage begins with the `threshold`th in a row.
-    pub(super) fn failed(
+    pub(crate) fn failed(
         &self,
         world: &dyn World,
         key: Dependency<'_>,
@@ -193,7 +193,7 @@ impl Outages {
     }
 
     /// Removes the dependencies of an app that `is_unused` selects.
-    pub(super) fn forget(
+    pub(crate) fn forget(
         &self,
         world: &dyn World,
         app_id: &str,
@@ -209,17 +209,17 @@ impl Outages {
     }
 
     /// Whether anything is not known to be up.
-    pub(super) fn has_trouble(&self) -> bool {
+    pub(crate) fn has_trouble(&self) -> bool {
         self.0.has_trouble.load(Relaxed)
     }
 
-    pub(super) fn state(&self, key: Dependency<'_>) -> Option<State> {
+    pub(crate) fn state(&self, key: Dependency<'_>) -> Option<State> {
         let entries = self.entries();
         find(&entries, key).ok().map(|at| entries[at].state)
     }
 
     /// The dependencies of an app, those of its process included, that are not known to be up.
-    pub(super) fn troubles(&self, app_id: &str) -> Vec<Entry> {
+    pub(crate) fn troubles(&self, app_id: &str) -> Vec<Entry> {
         let concerns = |one: &&Entry| one.app_id.is_empty() || one.app_id == app_id;
         self.entries()
             .iter()
@@ -258,7 +258,7 @@ impl Entry {
     }
 
     /// How long it has been failing.
-    pub(super) fn duration(&self, world: &dyn World) -> Duration {
+    pub(crate) fn duration(&self, world: &dyn World) -> Duration {
         world.mono().since(self.since.1)
     }
 

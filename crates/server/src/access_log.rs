@@ -2,15 +2,18 @@
 //!
 //! At debug, or at info if API logging is on; always with the trace id, so that log lines and traces can be correlated.
 
-use super::open_spans::OpenSpans;
+pub(crate) mod open_spans;
+
 use crate::{
-    calls::http::shown_path,
     grpc::Call,
     host::Host,
-    http::{Exchange, Reply},
+    http::Exchange,
     metrics::code_label,
+    reply::Reply,
+    request::shown_path,
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
+use open_spans::OpenSpans;
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use tonic::Code;
 

@@ -1,7 +1,9 @@
 //! [`OpenSpans`]: the spans of a call whose response has begun. They last to the end of its body, and fail with it.
 
-use super::trace::{FinishedSpan, SpanStatus, Started};
-use crate::host::Host;
+use crate::{
+    host::Host,
+    telemetry::trace::{FinishedSpan, SpanStatus, Started},
+};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// Shared by the body of the response and, through its extensions, by those who add a span. The last of them exports the spans.

@@ -1,15 +1,14 @@
-//! HTTP request and response primitives: decoding path and query, reading a body within limits, building a reply.
+//! The parts of an HTTP request: decoding its path and query, and reading its body within limits.
 
 use crate::{
+    body_memory::{BodyMemory, Held},
     errors::{Fault, catalogue, malformed},
-    listener::body_memory::{BodyMemory, Held, Whole},
-    names,
 };
 use bytes::{Bytes, BytesMut};
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt;
-use outrigger_calls::{Body, body};
+use outrigger_calls::{Body, split_invocation};
 use outrigger_kernel::{Deadline, World, within};
 use percent_encoding::percent_decode_str;
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
@@ -39,7 +38,7 @@ pub(crate) fn clean(path: &str) -> Cow<'_, str> {
 }
 
 /// Percent-decodes a part of a path or query.
-pub(super) fn decode(part: &str) -> Result<Cow<'_, str>, Fault> {
+pub(crate) fn decode(part: &str) -> Result<Cow<'_, str>, Fault> {
     if !part.contains('%') {
         return Ok(Cow::Borrowed(part));
     }
@@ -133,43 +132,38 @@ pub(crate) async fn read(
     Ok(if rest.is_empty() { first } else { rest.freeze() })
 }
 
-/// An HTTP response.
-pub type Reply = Response<Body>;
-
-/// The error code of a response, in its extensions: for metrics and logs.
-#[derive(Clone, Copy, Debug)]
-pub struct ErrorCode(pub &'static str);
-
-/// A 204 response.
-pub fn empty() -> Reply {
-    let mut reply = Response::new(body::empty());
-    *reply.status_mut() = StatusCode::NO_CONTENT;
-    reply
-}
-
-/// A response with this status and content.
-pub fn reply(status: StatusCode, content_type: HeaderValue, content: Bytes) -> Reply {
-    let whole = Whole::of(&content);
-    let mut reply = Response::new(body::full(content));
-    *reply.status_mut() = status;
-    reply.headers_mut().insert(header::CONTENT_TYPE, content_type);
-    if let Some(whole) = whole {
-        reply.extensions_mut().insert(whole);
+/// The target app and path, from the raw path: normalising would remove slashes that may matter to the app. Extra slashes
+/// before the app's id are ignored, since base URLs end in one.
+pub(crate) fn split_raw_path(path: &str) -> Option<(&str, &str)> {
+    let mut rest = path;
+    for name in ["v1.0", "invoke"] {
+        rest = rest.trim_start_matches('/').strip_prefix(name)?;
     }
-    reply
+    let (address, method) = split_invocation(rest.trim_start_matches('/'))?;
+    Some((address.trim_end_matches('/'), method))
 }
 
-/// Sets a header, unless `value` is not a valid header value.
-pub fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
-        reply.headers_mut().insert(name, value);
+/// The path of a request for logs, spans and metrics. That of a call by URL can have a password in it.
+pub(crate) fn shown_path(path: &str) -> Cow<'_, str> {
+    let has_login = |text: &str| text.contains('@') || text.contains("%40");
+    if has_login(path)
+        && let Some((address, _)) = split_raw_path(path)
+        && has_login(address)
+    {
+        return path.replacen(address, &outrigger_calls::without_secrets(address), 1).into();
     }
+    path.into()
 }
 
-/// A 200 response with this content. The content type defaults to JSON, as clients expect.
-pub fn data(content: Bytes, content_type: Option<&str>) -> Reply {
-    let known = content_type.and_then(|given| HeaderValue::from_str(given).ok());
-    reply(StatusCode::OK, known.unwrap_or(HeaderValue::from_static(names::JSON)), content)
+/// Stands for [`outrigger_calls::marks::GATEWAY`] in a call of `OnInvoke`, which with that mark would be refused as a callback.
+/// Its value is the gateway's app id, so it does not count in a call to which an app has copied it.
+pub(crate) const VIA_GATEWAY: &str = "outrigger-via-gateway";
+
+/// Whether a gateway has made the call with these headers for a client.
+pub(crate) fn is_from_client(headers: &HeaderMap) -> bool {
+    let caller = headers.get(crate::names::CALLER_APP_ID);
+    headers.contains_key(outrigger_calls::marks::GATEWAY)
+        || caller.is_some() && caller == headers.get(VIA_GATEWAY)
 }
 
 #[cfg(test)]

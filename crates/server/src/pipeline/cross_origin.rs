@@ -3,12 +3,12 @@
 //! Without allowed origins no header is added, and browsers refuse. Headers that an app sets on its own responses stay as
 //! they are.
 
-use super::{Reply, empty};
+use crate::reply::{Reply, empty};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 
 /// The response to a preflight request from an allowed origin. `None` for all other requests, which are routed as usual
 /// and may reach an app.
-pub(super) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
+pub(crate) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
     if parts.method != Method::OPTIONS
         || !parts.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
     {
@@ -28,7 +28,7 @@ pub(super) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
 }
 
 /// Adds the headers that let a script of an allowed origin read the response, all of its headers included.
-pub(super) fn allow_origin(allowed: &[String], parts: &Parts, headers: &mut HeaderMap) {
+pub(crate) fn allow_origin(allowed: &[String], parts: &Parts, headers: &mut HeaderMap) {
     if allowed.is_empty() || headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
         return;
     }

@@ -4,7 +4,7 @@ use crate::clock::rfc3339;
 use outrigger_kernel::Wall;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 /// What is wrong in all apps that share the store.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -92,3 +92,6 @@ impl ListedProblem {
         self
     }
 }
+
+/// How long an app may work on an activity or a call before that is reported.
+pub const HANGS_AFTER: Duration = Duration::from_secs(5 * 60);

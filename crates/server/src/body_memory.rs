@@ -4,7 +4,10 @@
 //! Each body has its own size limit; this one is for many of them at once, from clients that send or read slowly.
 //! Proxied bodies are not counted, as little of them is in memory at a time.
 
-use crate::errors::{Fault, catalogue};
+use crate::{
+    errors::{Fault, catalogue},
+    reply::{COUNTED_FROM, Whole},
+};
 use bytes::Bytes;
 use std::{
     ops::Deref,
@@ -14,9 +17,6 @@ use std::{
     },
     time::Duration,
 };
-
-/// Smaller bodies are not counted: the number of connections bounds them.
-const COUNTED_FROM: usize = 16 * 1024;
 
 /// The limit, and the bytes in use. Shared by all apps of a process.
 #[derive(Debug)]
@@ -79,17 +79,6 @@ impl<M: Deref<Target = BodyMemory>> Drop for Held<M> {
     }
 }
 
-/// The content of a response, in its extensions, so that [`held`] can count it against the limit.
-#[derive(Clone, Debug)]
-pub(crate) struct Whole(pub(crate) Bytes);
-
-impl Whole {
-    /// `None` for content that is too small to be counted.
-    pub(crate) fn of(content: &Bytes) -> Option<Self> {
-        (content.len() >= COUNTED_FROM).then(|| Self(content.clone()))
-    }
-}
-
 /// Wraps the content so that it is counted until the last of it is sent.
 pub(crate) fn held(memory: &Arc<BodyMemory>, Whole(content): Whole) -> Result<Bytes, Fault> {
     Ok(match Sending::new(memory, content.len())? {
@@ -134,7 +123,8 @@ impl Sending {
 
 #[cfg(test)]
 mod tests {
-    use super::{BodyMemory, Held, Whole, held};
+    use super::{BodyMemory, Held, held};
+    use crate::reply::Whole;
     use std::{sync::Arc, sync::atomic::Ordering};
 
     const MANY: usize = 40_000;

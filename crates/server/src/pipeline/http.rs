@@ -1,0 +1,248 @@
+//! The HTTP request pipeline: CORS, middleware, routing, token check and telemetry.
+//!
+//! ```text
+//!   handle -- cross-origin -- pipeline -- route -- allowed? -- tokens? --> the route's handler
+//!      '------ afterwards: metrics, span, one log event, cross-origin headers
+//! ```
+//!
+//! [`handle`] always answers. Whatever a client sends ends in a reply with a stable code; no input reaches a panic.
+
+use super::cross_origin::{allow_origin, preflight};
+use crate::{
+    access_log,
+    body_memory::{Held, held},
+    calls,
+    errors::{Fault, malformed},
+    host::Host,
+    http::{Exchange, Surface, admin, route::Matched},
+    idempotency::{detached, has_key},
+    middleware::Pipeline,
+    reply::{ErrorCode, Reply, Whole, reply},
+    request::{Query, clean, shown_path},
+    telemetry::{
+        metrics::Served,
+        trace::{Started, Trace},
+    },
+};
+use futures_util::{
+    TryFutureExt,
+    future::{Either, ready},
+};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
+    request::Parts,
+};
+use http_body::Body as _;
+use outrigger_calls::{Body, body};
+use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_resources::{ApiAccess, ApiProtocol};
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+/// Answers one request.
+pub fn handle(
+    host: Arc<Host>,
+    surface: Surface,
+    request: http::Request<Body>,
+) -> impl Future<Output = Response<Body>> + Send {
+    handle_from(None, host, surface, request)
+}
+
+/// Takes a request through the pipeline.
+async fn serve(
+    client: Option<IpAddr>,
+    host: Arc<Host>,
+    surface: Surface,
+    request: http::Request<Body>,
+) -> Response<Body> {
+    let started = Started::now(&*host.world);
+    let (mut parts, body) = request.into_parts();
+    if let Some(answer) = preflight(&host.settings.allowed_origins, &parts) {
+        return answer;
+    }
+    let components = host.components.load();
+    let pipeline_result = match components.http_pipeline.as_ref() {
+        None => Ok(()),
+        Some(it) => Box::pin(run_pipeline(&host, it, surface, client, &mut parts)).await,
+    };
+    let request_bytes = body.size_hint().exact();
+    let trace =
+        Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
+    let uri = std::mem::take(&mut parts.uri);
+    let named = header_timeout(&parts.headers);
+    let cleaned = clean(uri.path());
+    let matched = route_for(&host, components, surface, &parts.method, &cleaned);
+    let exchange = Exchange {
+        host: &host,
+        parts: &parts,
+        path: uri.path(),
+        matched,
+        query: Query(uri.query().unwrap_or_default()),
+        trace: &trace,
+        deadline: Deadline::after(&*host.world, named.unwrap_or(host.settings.request_timeout)),
+        named_deadline: named.map(|named| Deadline::after(&*host.world, named)),
+        held: Held::empty(&host.settings.body_memory),
+        content: OnceLock::new(),
+        span_name: OnceLock::new(),
+    };
+    // The public port needs no token.
+    let needs_no_token = surface == Surface::Public || matched.is_probe();
+    let mut reply = if !has_one_host(&parts) {
+        malformed("the request must have one Host header").into_reply()
+    } else if needs_no_token || host.settings.admits(&parts.headers) {
+        let answer = match ready(pipeline_result).and_then(|()| admin::admit(&exchange)).await {
+            Ok(()) => exchange.serve(body).await,
+            Err(fault) => Err(fault),
+        };
+        answer.unwrap_or_else(Fault::into_reply)
+    } else {
+        unauthorized()
+    };
+    if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
+        match held(&host.settings.body_memory, whole) {
+            Ok(content) => *reply.body_mut() = body::full(content),
+            Err(fault) => reply = fault.into_reply(),
+        }
+    }
+    if parts.method == Method::HEAD {
+        *reply.body_mut() = body::empty();
+    }
+    allow_origin(&host.settings.allowed_origins, &parts, reply.headers_mut());
+    trace.answer(reply.headers_mut());
+    let took = started.elapsed(&*host.world);
+    let code = reply.extensions_mut().remove::<ErrorCode>().map(|ErrorCode(code)| code);
+    let served = Served {
+        method: &parts.method,
+        path: matched.template,
+        status: reply.status(),
+        request_bytes,
+        response_bytes: reply.body().size_hint().exact(),
+        took,
+    };
+    host.metrics.http_served(&served, &shown_path(&cleaned));
+    if let Some(code) = code {
+        host.metrics.failed(matched.api, code);
+    }
+    access_log::http(&exchange, started, took, &mut reply, code);
+    reply
+}
+
+/// The response to a request without the API token: plain text, as clients expect it.
+fn unauthorized() -> Reply {
+    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+    reply(StatusCode::UNAUTHORIZED, plain, "invalid api token".into())
+}
+
+/// Sends a request through the pipeline. Probes are let through, and a request without the token is refused in any case.
+async fn run_pipeline(
+    host: &Host,
+    pipeline: &Pipeline,
+    surface: Surface,
+    client: Option<IpAddr>,
+    parts: &mut Parts,
+) -> Result<(), Fault> {
+    let probe = host
+        .blocks
+        .routes
+        .find(&parts.method, &clean(parts.uri.path()))
+        .is_some_and(|m| m.is_probe());
+    if probe || surface != Surface::Full || !host.settings.admits(&parts.headers) {
+        return Ok(());
+    }
+    let client = client.map(|address| address.to_canonical().to_string());
+    pipeline.pass(&client.unwrap_or_default(), parts).await
+}
+
+/// The route of a request that has passed the pipeline of `components`. This is the request's last use of those.
+fn route_for<'a>(
+    host: &Host,
+    components: arc_swap::Guard<Arc<crate::Components>>,
+    surface: Surface,
+    method: &Method,
+    path: &'a str,
+) -> Matched<'a> {
+    let found = host.blocks.routes.find(method, path);
+    host.with_configuration_of(&components, |configuration| {
+        permitted(&configuration.api, surface, found)
+    })
+}
+
+/// The route to serve. One that this listener or the API allow and deny lists exclude counts as unmatched, so the
+/// request may still be an invocation by header.
+fn permitted<'a>(lists: &ApiAccess, surface: Surface, found: Option<Matched<'a>>) -> Matched<'a> {
+    let found = found.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
+    if surface == Surface::Public {
+        let public = found.is_public();
+        return if public { found } else { Matched::without_path(&calls::NOT_FOUND) };
+    }
+    let served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
+    if found.is_probe() || served(found.api, found.version) {
+        found
+    } else if served("invoke", "v1") {
+        Matched::without_path(&calls::BY_HEADER)
+    } else {
+        Matched::without_path(&calls::NOT_FOUND)
+    }
+}
+
+/// Whether an HTTP/1.1 request has exactly one `Host`, as RFC 9112 section 3.2 demands: a proxy in front might have
+/// used another one.
+fn has_one_host(parts: &Parts) -> bool {
+    let count = parts.headers.get_all(header::HOST).iter().count();
+    parts.version != Version::HTTP_11 || count == 1
+}
+
+/// The timeout that the client set in a header, in seconds. Capped at a day, so that arithmetic on it is safe.
+fn header_timeout(headers: &HeaderMap) -> Option<Duration> {
+    static NAMES: [HeaderName; 2] =
+        [HeaderName::from_static("request-timeout"), HeaderName::from_static("x-request-timeout")];
+    NAMES
+        .iter()
+        .find_map(|name| headers.get(name)?.to_str().ok()?.trim().parse::<f64>().ok())
+        .filter(|seconds| seconds.is_finite() && *seconds > 0.0)
+        .map(|seconds| Duration::from_secs_f64(seconds.min(86_400.0)))
+}
+
+/// Answers one request of the client at this address. The idempotency key of a call of another app is that app's business.
+pub(crate) fn handle_from(
+    client: Option<IpAddr>,
+    host: Arc<Host>,
+    surface: Surface,
+    request: http::Request<Body>,
+) -> impl Future<Output = Reply> + Send {
+    let is_own = || {
+        let path = clean(request.uri().path());
+        host.blocks.routes.find(request.method(), &path).is_some_and(|found| found.api != "invoke")
+    };
+    if !has_key(&host, request.headers()) || !is_own() {
+        return Either::Left(serve(client, host, surface, request));
+    }
+    let serving: BoxFuture<'static, Reply> = Box::pin(async move {
+        let own = Arc::clone(&host);
+        let serve_it =
+            |it| -> BoxFuture<'static, Reply> { Box::pin(serve(client, own, surface, it)) };
+        detached(&host, request, serve_it).await.unwrap_or_else(Fault::into_reply)
+    });
+    Either::Right(serving)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Surface, serve};
+    use crate::host::Host;
+    use std::{net::IpAddr, sync::Arc};
+
+    fn size<F>(
+        _: fn(Option<IpAddr>, Arc<Host>, Surface, http::Request<super::Body>) -> F,
+    ) -> usize {
+        size_of::<F>()
+    }
+
+    #[test]
+    fn the_future_of_a_request_is_small() {
+        assert!(size(serve) <= 3_072, "{} bytes, copied for every request", size(serve));
+    }
+}

@@ -1,0 +1,59 @@
+//! HTTP responses, and the functions that build them.
+
+use crate::names;
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use outrigger_calls::{Body, body};
+
+/// An HTTP response.
+pub type Reply = Response<Body>;
+
+/// The error code of a response, in its extensions: for metrics and logs.
+#[derive(Clone, Copy, Debug)]
+pub struct ErrorCode(pub &'static str);
+
+/// A 204 response.
+pub fn empty() -> Reply {
+    let mut reply = Response::new(body::empty());
+    *reply.status_mut() = StatusCode::NO_CONTENT;
+    reply
+}
+
+/// A response with this status and content.
+pub fn reply(status: StatusCode, content_type: HeaderValue, content: Bytes) -> Reply {
+    let whole = Whole::of(&content);
+    let mut reply = Response::new(body::full(content));
+    *reply.status_mut() = status;
+    reply.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    if let Some(whole) = whole {
+        reply.extensions_mut().insert(whole);
+    }
+    reply
+}
+
+/// Sets a header, unless `value` is not a valid header value.
+pub fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
+    if let Ok(value) = HeaderValue::from_str(value) {
+        reply.headers_mut().insert(name, value);
+    }
+}
+
+/// A 200 response with this content. The content type defaults to JSON, as clients expect.
+pub fn data(content: Bytes, content_type: Option<&str>) -> Reply {
+    let known = content_type.and_then(|given| HeaderValue::from_str(given).ok());
+    reply(StatusCode::OK, known.unwrap_or(HeaderValue::from_static(names::JSON)), content)
+}
+
+/// Smaller bodies are not counted: the number of connections bounds them.
+pub(crate) const COUNTED_FROM: usize = 16 * 1024;
+
+/// The content of a response, in its extensions, so that [`held`](crate::body_memory::held) can count it against the limit.
+#[derive(Clone, Debug)]
+pub(crate) struct Whole(pub(crate) Bytes);
+
+impl Whole {
+    /// `None` for content that is too small to be counted.
+    pub(crate) fn of(content: &Bytes) -> Option<Self> {
+        (content.len() >= COUNTED_FROM).then(|| Self(content.clone()))
+    }
+}
