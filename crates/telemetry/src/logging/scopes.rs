@@ -57,13 +57,13 @@ pub(super) fn with_aliases(filter: &str) -> String {
 }
 
 impl Alias {
-    /// The part of this module that a directive for `target` means, but does not match. A directive matches every path that
-    /// begins with its target.
+    /// The part of this module that a directive for `target` means. A directive matches every path that begins with its target.
     fn module_for(&self, target: &str) -> Option<String> {
-        if self.module.starts_with(target) {
+        if target.is_empty() {
             return None;
         }
-        if self.known_as.starts_with(target) {
+        // Also where the directive matches the module by itself: another one may have been repeated for this module.
+        if self.module.starts_with(target) || self.known_as.starts_with(target) {
             return Some(self.module.to_owned());
         }
         within(target, self.known_as).map(|rest| format!("{}{rest}", self.module))
@@ -113,6 +113,7 @@ mod tests {
     #[test]
     fn a_filter_finds_a_module_by_its_alias() {
         for (filter, expected) in [
+            ("info,", [false, false, false]),
             ("info", [false, false, false]),
             ("info,outrigger_node=debug", [true, true, true]),
             ("info,outrigger_node::peers=debug", [true, false, false]),
