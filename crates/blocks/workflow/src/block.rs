@@ -1,6 +1,16 @@
 //! The description of the block, and its part in the life of an app.
 
-use crate::{Limit, Limits, Retention, Workflows, api, command::Command, vault};
+use crate::{
+    api,
+    batch::RunsBatches,
+    command::Command,
+    hub::Retention,
+    restored::{rule, unfinished_of},
+    tables::INSTANCES,
+    vault,
+    workers::{Limit, Limits},
+    workflows::Workflows,
+};
 use futures_util::{FutureExt, future::join_all};
 use outrigger_command::CommandSet;
 use outrigger_kernel::{BoxFuture, Wall};
@@ -12,6 +22,7 @@ use outrigger_server::{
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
+    recovery::{Recovery, Ruling, RulingError, Unfinished},
     roles::{ComponentTypes, Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -62,7 +73,7 @@ impl Lifecycle for WorkflowBlock {
 
     fn use_components(&self, host: &Arc<Host>, components: &Components) {
         if let Some(workflows) = Workflows::of(host) {
-            workflows.0.vault.configure(vault::Storage::of(components));
+            workflows.hub().vault.configure(vault::Storage::of(components));
         }
     }
 
@@ -72,7 +83,7 @@ impl Lifecycle for WorkflowBlock {
             // Other blocks have added their extensions by now.
             prepare_engines(host);
             workflows.start_vault(Some(&host.metrics));
-            host.part::<crate::batch::RunsBatches>().get_or_init(|| workflows.run_batches());
+            host.part::<RunsBatches>().get_or_init(|| workflows.run_batches());
             use_settings(workflows, host.configuration.load().workflow.clone());
             let components = host.components.load_full();
             let documents = components.workflows.iter();
@@ -100,7 +111,7 @@ impl Storage for WorkflowBlock {
     }
 
     fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::INSTANCES.number()]
+        vec![INSTANCES.number()]
     }
 
     fn repair_times<'a>(
@@ -131,7 +142,7 @@ impl Diagnostics for WorkflowBlock {
         let Some(workflows) = Workflows::of(host) else { return Vec::new() };
         let hanging = api::problems::hanging_turns(workflows);
         let blocked = api::problems::blocked(workflows);
-        blocked.into_iter().chain(hanging).chain(workflows.0.vault.problems()).collect()
+        blocked.into_iter().chain(hanging).chain(workflows.hub().vault.problems()).collect()
     }
 
     fn stored_problems<'a>(
@@ -166,11 +177,24 @@ impl Scaling for WorkflowBlock {
     }
 }
 
-impl Workflows {
-    /// The workflows of the app of `host`, if there is a store for them.
-    #[must_use]
-    pub fn of(host: &Host) -> Option<&Self> {
-        host.part().get()
+impl Recovery for WorkflowBlock {
+    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(crate::restored::stop_all(space))
+    }
+
+    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
+        Box::pin(unfinished_of(space, None, max))
+    }
+
+    fn rule<'a>(
+        &self,
+        space: &'a Space,
+        work: &'a Unfinished,
+        ruling: Ruling,
+    ) -> BoxFuture<'a, Result<(), RulingError>> {
+        Box::pin(
+            async move { rule(&Workflows::new(space.clone(), &work.app), &work.id, ruling).await },
+        )
     }
 }
 
@@ -183,7 +207,7 @@ fn engines(host: &Host) -> impl Iterator<Item = &Workflows> {
 fn prepare_engines(host: &Host) {
     for engine in engines(host) {
         engine.observe(Box::new(api::Telemetry::of(host)));
-        engine.0.ownership.slots.follow_standby(host.standby.subscribe());
+        engine.hub().ownership.slots.follow_standby(host.standby.subscribe());
     }
 }
 

@@ -4,57 +4,21 @@
 //! again since. A child is the instance whose record names the parent's run and event as its [`Origin`].
 
 use crate::{
-    access::{Action, Subject},
-    error::WorkflowError,
     history,
-    hub::Workflows,
     read::current_record,
-    tables::{Child, EARLIER_CHILDREN, Instance, Keys, Origin, put},
+    record::Instance,
+    tables::{Child, EARLIER_CHILDREN, Keys, Origin, put},
     vault::Lack,
 };
-use bytes::Bytes;
-use futures_util::future::try_join_all;
-use outrigger_keyspace::{Level, Snapshot, StoreFault, Write};
-use outrigger_proto::workflows::{HistoryEvent, ParentInstanceInfo, history_event::EventType};
-use outrigger_work::{Limit, Scan, planted::Bug};
-use std::collections::{HashSet, VecDeque};
-
-/// How many descendants are visited at once.
-const VISITS_MAX: usize = 32;
-
-impl Origin {
-    /// The origin that `parent` describes, for a child of `app`.
-    pub(crate) fn of(parent: &ParentInstanceInfo, app: &str) -> Self {
-        let waiting = parent.workflow_instance.clone().unwrap_or_default();
-        Self {
-            app: parent.app_id.as_deref().unwrap_or(app).to_owned(),
-            instance: waiting.instance_id,
-            run: waiting.execution_id.unwrap_or_default(),
-            number: parent.task_scheduled_id,
-        }
-    }
-
-    /// The key under which the parent remembers the child after it has continued as new.
-    pub(crate) fn key(&self) -> Bytes {
-        let Self { app, instance, run, number } = self.clone();
-        EARLIER_CHILDREN.key(&(app, instance, run, number.cast_unsigned()))
-    }
-
-    /// Whether `record`, an instance of `app`, was started here.
-    pub(crate) fn has_started(&self, app: &str, record: &Instance) -> bool {
-        record.origin(app).as_ref() == Some(self) || Bug::ChildrenById.is_planted()
-    }
-}
+use outrigger_keyspace::{Snapshot, StoreFault, Write};
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
+use outrigger_work::{Limit, Scan};
+use std::collections::HashSet;
 
 impl Instance {
     /// Whether its children can be found without its history. A retry starts children without listing them.
     pub(crate) fn has_all_children_listed(&self) -> bool {
         self.lists_children && self.retries() == 0
-    }
-
-    /// Where this instance of `app` was started, if it is a child workflow.
-    pub(crate) fn origin(&self, app: &str) -> Option<Origin> {
-        self.parent.as_ref().map(|parent| Origin::of(parent, app))
     }
 }
 
@@ -161,63 +125,4 @@ pub(crate) async fn find(
 ) -> Result<Option<Instance>, StoreFault> {
     let record = current_record(snapshot, &Keys::new(&child.app, &child.instance)).await?;
     Ok(record.filter(|record| origin.has_started(&child.app, record)))
-}
-
-impl Workflows {
-    /// Calls `visit` for each descendant of the instance, and returns the results, parents before their children. The
-    /// children of an instance are read after its visit.
-    ///
-    /// A descendant that the client may not do `action` with is an error. A termination passes over it and its children,
-    /// since there the parent's app decides, not the client.
-    pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowError>>>(
-        &self,
-        (id, instance): (&str, &Instance),
-        action: Action,
-        visit: impl Fn(Keys, Instance) -> F,
-    ) -> Result<Vec<T>, WorkflowError> {
-        let root = Keys::new(&self.0.app, id);
-        let mut seen = HashSet::from([root.pair()]);
-        let mut open = VecDeque::from(self.requested_children(&root, &instance.first_run).await?);
-        let mut results = Vec::new();
-        let visit = &visit;
-        let visit_child = |(origin, child): (Origin, Child)| async move {
-            let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-            let Some(record) = find(&*snapshot, &origin, &child).await? else { return Ok(None) };
-            drop(snapshot);
-            match self.0.authorize_in(&child.app, action, Subject::Named(&record.name)).await {
-                Err(WorkflowError::Denied(_)) if action == Action::Terminate => return Ok(None),
-                allowed => allowed?,
-            }
-            let keys = Keys::new(&child.app, &child.instance);
-            let first_run = record.first_run.clone();
-            let result = visit(keys.clone(), record).await?;
-            Ok::<_, WorkflowError>(Some((
-                keys.pair(),
-                result,
-                self.requested_children(&keys, &first_run).await?,
-            )))
-        };
-        while !open.is_empty() {
-            let next: Vec<_> = open.drain(..open.len().min(VISITS_MAX)).map(visit_child).collect();
-            for (id, result, children) in try_join_all(next).await?.into_iter().flatten() {
-                if seen.insert(id) {
-                    results.push(result);
-                    open.extend(children);
-                }
-            }
-        }
-        Ok(results)
-    }
-
-    /// The children of the instance that began with `first_run`; none if another has its id by now.
-    async fn requested_children(
-        &self,
-        keys: &Keys,
-        first_run: &str,
-    ) -> Result<Vec<(Origin, Child)>, StoreFault> {
-        let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        let record = current_record(&*snapshot, keys).await?.filter(|it| it.first_run == first_run);
-        let Some(record) = record else { return Ok(Vec::new()) };
-        requested(&*snapshot, keys, &record).await
-    }
 }

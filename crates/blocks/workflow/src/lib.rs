@@ -12,29 +12,28 @@
 //!     '--- one commit per turn: history, record, timers, messages to other instances
 //! ```
 //!
-//! | file | what |
+//! Each row builds on the rows above it, and knows none below.
+//!
+//! | files | what |
 //! |---|---|
-//! | `access.rs` | what other apps may do |
-//! | `options.rs` | the settings of `Workflow` and `Saga` documents |
-//! | `tables/` | the stored tables and records |
-//! | `turn/` | the result of a turn: pure |
-//! | `runner/` | the task that drives one instance |
-//! | `runner/activities.rs` | why an activity starts once |
-//! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
+//! | `error.rs`, `names.rs`, `time.rs`, `events.rs`, `sync.rs`, `transaction.rs`, `metrics.rs` | what all the others use |
+//! | `record/`, `index/` | the record of an instance; what an instance can be found by: pure |
+//! | `retry.rs`, `extension.rs` | a request to retry; kinds of workflows whose worker is another block |
+//! | `tables/`, `row_owners.rs` | what is stored under which key |
+//! | `vault/` | the view of the store that encrypts values and fetches archived histories |
+//! | `read.rs`, `history/`, `family.rs`, `withheld.rs` | reading a record, a history, the children; requests that a restore holds back |
 //! | `flow/` | limits, fairness and priorities by a key from the input |
-//! | `workers.rs`, `activity.rs` | the connected workers, and their work in flight |
-//! | `refusal.rs`, `replay_check.rs` | whether a worker has the right code for an instance: pure |
-//! | `check/` | the same for all open instances, before a deploy |
-//! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
-//! | `search/` | filters, the search index, causes of failures, derived tags |
+//! | `turn/` | the result of a turn, and whether its worker had the right code: pure |
+//! | `workers/` | the connected workers; when a turn or an activity may start |
+//! | `hub/`, `descendants.rs` | the state that the tasks of an engine share, with the access policy; visiting a family |
+//! | `runner/` | the task that drives one instance; `runner/activities.rs` says why an activity starts once |
+//! | `workflows.rs` | [`Workflows`], the handle of an engine |
+//! | `client/` | start, raise, terminate, read, list, purge, rerun |
+//! | `search/`, `repair/`, `check/`, `storage/` | searches; retries in place; the check before a deploy; archiving and changing keys |
+//! | `owner/` | which instances this process drives, and what wakes them |
 //! | `batch/` | one action on many instances, as a paced job in the store |
-//! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
-//! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
-//! | `signal.rs` | signal-with-start, and ids that are never reused |
-//! | `repair/` | retrying a failed instance in place; pausing instead of failing |
-//! | `extension/`, `announcements.rs` | kinds of workflows whose worker is another block; events for the start and end of instances |
-//! | `vault/` | encryption at rest; the archive of finished histories |
-//! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
+//! | `deprecated.rs`, `restored.rs` | released names; instances after a restore |
+//! | `api/`, `command/`, `block.rs` | the routes and gRPC services; the command `workflow`; the block |
 //!
 //! **One owner per instance.** The instances of an app are spread over [slots](outrigger_work::Slots), which the
 //! processes with workers of the app share. Each commit is conditional on the instance's record being unchanged since it
@@ -45,73 +44,56 @@
 //! completion) is visible before the turn is on disk. Code that does not get through the stored history cannot end an instance.
 #![forbid(unsafe_code)]
 
-mod access;
-mod activity;
-mod admission;
-mod announcements;
 pub mod api;
 mod batch;
 mod block;
 pub mod check;
+mod client;
 mod command;
 mod deprecated;
+mod descendants;
 mod error;
+mod events;
 mod extension;
-mod failing_runs;
 mod family;
 mod flow;
 mod history;
 mod hub;
-mod limits;
-mod listing;
+mod index;
 mod metrics;
-mod namespace;
-mod offers;
-mod operations;
-mod options;
-mod ownership;
-mod purge;
+mod names;
+mod owner;
 mod read;
-mod refusal;
+mod record;
 mod repair;
-mod replay_check;
-mod rerun;
 pub mod restored;
+mod retry;
 mod row_owners;
 mod runner;
 mod search;
-mod signal;
-mod stuck;
+mod storage;
+mod sync;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod time;
+mod transaction;
 mod turn;
 mod vault;
-mod waits;
-mod wire;
 mod withheld;
-mod work_stream;
 mod workers;
+mod workflows;
 
-pub use access::Action;
-pub use announcements::{ANNOUNCEMENTS, Announcement, Destination};
 pub use block::WorkflowBlock;
+pub use client::{Awaited, Found, Obstacle, Order, Purge, Rerun, Start, Stuck, Until, Wait};
 pub use error::WorkflowError;
-pub use extension::{COMMAND_PREFIX, Extension, REPEATED};
-pub use hub::{Observer, Retention, Workflows};
-pub use limits::{Limit, Limits};
-pub use listing::Order;
-pub use operations::Start;
-pub use purge::Purge;
-pub use read::{Found, Until};
-pub use repair::{OperatorWait, Repair, Retried, Retry, RetryCommand, RetryError, RetryRule};
-pub use rerun::Rerun;
-pub use search::{Count, Filter, Matches, Summary};
-pub use stuck::{Obstacle, Stuck};
-pub use tables::{Claim, Instance, Offer, PendingTimer, Replacement};
+pub use extension::{COMMAND_PREFIX, Extension, OperatorWait, REPEATED, RetryCommand, RetryRule};
+pub use hub::{Action, Observer, Retention};
+pub use index::Filter;
+pub use record::{Claim, Destination, Instance, Offer, PendingTimer, Repair, Replacement, Summary};
+pub use retry::{Retried, Retry, RetryError};
+pub use search::{Count, Matches};
+pub use tables::{ANNOUNCEMENTS, Announcement};
 pub use time::{micros, timestamp};
-pub use waits::{Awaited, Wait};
-pub use wire::{TurnRequest, Work, WorkItem};
-pub use work_stream::WorkStream;
-pub use workers::WORKER_CONCURRENCY;
+pub use workers::{Limit, Limits, TurnRequest, WORKER_CONCURRENCY, Work, WorkItem, WorkStream};
+pub use workflows::Workflows;

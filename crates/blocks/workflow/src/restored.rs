@@ -1,79 +1,34 @@
 //! Instances that were running when a backup was taken. A restore suspends them with a tag, and their time stands still until they are
 //! resumed. Otherwise their timeouts would undo what may have succeeded since.
 
+pub use crate::{time::moved, turn::moved_by};
+
 use crate::{
-    Extension, WorkflowBlock, WorkflowError, Workflows,
-    extension::owner_of,
-    history::decoded,
+    deprecated::SAGAS,
+    error::WorkflowError,
+    events::{decoded, unnumbered_event},
+    extension::Extension,
+    index::Indexed,
+    names::owner_of,
     read::current_record,
-    tables::{BY_STATUS, INBOX, INSTANCES, Indexed, Instance, Keys, Message, PURGE_TIMER, listed},
+    record::{FAILED_IN_BACKUP, Instance, STOPPED_AT, WAS_RUNNING, listed},
+    tables::{BY_STATUS, INBOX, INSTANCES, Keys, Message},
     time::micros,
-    turn::{Turn, unnumbered_event},
+    turn::COMPLETED,
     vault::{Lack, without_keys},
     withheld,
+    workflows::Workflows,
 };
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, Tx};
-use outrigger_proto::workflows::{
-    ExecutionResumedEvent, HistoryEvent, OrchestrationStatus, history_event::EventType,
-};
+use outrigger_proto::workflows::{OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
-    FromStore,
     problems::stored_apps,
-    recovery::{Recovery, Ruling, RulingError, Unfinished},
+    recovery::{Ruling, RulingError, Unfinished},
 };
 use outrigger_work::{Scan, rewrite};
 
-#[expect(deprecated, reason = "it was released here")]
-pub use crate::deprecated::unfinished;
-
-/// The tag. Its value is the time at which the instance's clock has stopped, in microseconds.
-const STOPPED_AT: &str = "outrigger.restored";
-/// The tag of a stopped instance that was running, so that its history has no suspension yet.
-const WAS_RUNNING: &str = "outrigger.restored.running";
-/// The tag of a workflow that was failed in the backup. It may have been retried since, and its later steps would run twice.
-const FAILED_IN_BACKUP: &str = "outrigger.restored.failed";
-/// The reason of a resumption that moves the timers, before the number of microseconds. It is parsed from stored histories.
-const MOVED_BY: &str = "its timers are moved by microseconds: ";
-/// The output of a termination by which an operator completes a stopped instance.
-pub(crate) const COMPLETED: &str = "\"completed by an operator after a restore\"";
-/// A timer from the year 9000 on stands for never.
-const NEVER_US: u64 = 221_845_392_000_000_000;
-
-/// By how many microseconds a resumption has moved the timers of its instance, if it has.
-#[must_use]
-pub fn moved_by(resumption: &ExecutionResumedEvent) -> Option<i64> {
-    resumption.input.as_ref()?.strip_prefix(MOVED_BY)?.parse().ok()
-}
-
-/// A time of that instance afterwards.
-#[must_use]
-pub fn moved(time_us: u64, by_us: i64) -> u64 {
-    if time_us >= NEVER_US { time_us } else { time_us.saturating_add_signed(by_us) }
-}
-
 impl Instance {
-    /// Whether it waits for an operator after a restore.
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.is_suspended && self.tags.contains_key(STOPPED_AT) && !self.has_ended()
-    }
-
-    /// Whether a restore has brought it back as failed.
-    pub(crate) fn has_failed_in_backup(&self) -> bool {
-        self.tags.contains_key(FAILED_IN_BACKUP)
-    }
-
-    /// Ends that, for an instance that goes on or is a copy.
-    pub(crate) fn forget_backup(&mut self) {
-        self.tags.remove(FAILED_IN_BACKUP);
-    }
-
-    /// The suspension that its history lacks. SDKs fail a workflow that is resumed without one.
-    pub(crate) fn take_suspension(&mut self, now_us: u64) -> Option<HistoryEvent> {
-        self.tags.remove(WAS_RUNNING)?;
-        Some(unnumbered_event(now_us, EventType::ExecutionSuspended(Default::default())))
-    }
-
     fn stop_clock(&mut self, tx: &Tx, keys: &Keys, at_us: u64) {
         let before = self.indexed();
         if !std::mem::replace(&mut self.is_suspended, true) {
@@ -94,26 +49,6 @@ impl Instance {
         keys.index_writes(Some(before), Some(self.indexed()))
             .into_iter()
             .for_each(|write| tx.write(write));
-    }
-}
-
-impl Turn {
-    /// If this turn resumes a stopped instance, gives its timers the time that they had left.
-    pub(crate) fn restart_clock(mut self, now_us: u64) -> Self {
-        let stopped_at = self.record.tags.remove(STOPPED_AT).and_then(|it| it.parse().ok());
-        let event = self.events.last_mut().and_then(|it| it.event_type.as_mut());
-        if let (Some(stopped_us), Some(EventType::ExecutionResumed(resumption))) =
-            (stopped_at, event)
-        {
-            let by_us = now_us.cast_signed().saturating_sub_unsigned(stopped_us);
-            resumption.input = Some(format!("{MOVED_BY}{by_us}"));
-            for timer in self.record.timers.iter_mut().filter(|it| it.number < PURGE_TIMER) {
-                self.cleared.push(*timer);
-                timer.due_us = moved(timer.due_us, by_us);
-                self.timers.push(*timer);
-            }
-        }
-        self
     }
 }
 
@@ -206,7 +141,7 @@ pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), Ru
     match ruling {
         Ruling::Resume => {
             // The instance's owner does this too, unless it is of a release before 0.4.
-            withheld::release(&engine.0.space, &Keys::new(engine.app(), id)).await?;
+            withheld::release(&engine.hub().space, &Keys::new(engine.app(), id)).await?;
             Ok(engine.resume(id, None).await?)
         }
         Ruling::Complete => Ok(engine.terminate(id, Some(COMPLETED.to_owned()), false).await?),
@@ -221,7 +156,8 @@ pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), Ru
 /// # Errors
 /// If it is not stopped.
 pub async fn stopped(engine: &Workflows, id: &str) -> Result<Instance, RulingError> {
-    let snapshot = engine.0.space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?;
+    let snapshot =
+        engine.hub().space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?;
     without_ruling(&*snapshot, &Keys::new(engine.app(), id)).await?.ok_or(RulingError::NotWaiting)
 }
 
@@ -265,40 +201,34 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
         .await
 }
 
-impl Recovery for WorkflowBlock {
-    /// This includes the instances of extensions.
-    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
-        let stop = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
-            let keys = Keys::new(app, id);
-            if !instance.has_ended() {
-                // Its last change is later if the store's time has been set back.
-                let at_us = instance.updated_us.max(space.now().0 * 1_000);
-                instance.stop_clock(tx, &keys, at_us);
-            } else if owner_of(app) == app {
-                // A failed instance of an extension is never retried.
-                instance.tag_as_failed(tx, &keys);
-            }
-        };
-        Box::pin(async move {
-            crate::batch::cancel_restored(space).await?;
-            let space = &without_keys(space);
-            rewrite(space, &INSTANCES, |it| can_be_stopped(it) || it.has_failed(), stop).await?;
-            withheld::withhold(space).await
-        })
-    }
+/// Stops the instances of all apps and extensions in a store that has just been restored, and cancels their batches.
+pub(crate) async fn stop_all(space: &Space) -> Result<(), StoreFault> {
+    let stop = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
+        let keys = Keys::new(app, id);
+        if !instance.has_ended() {
+            // Its last change is later if the store's time has been set back.
+            let at_us = instance.updated_us.max(space.now().0 * 1_000);
+            instance.stop_clock(tx, &keys, at_us);
+        } else if owner_of(app) == app {
+            // A failed instance of an extension is never retried.
+            instance.tag_as_failed(tx, &keys);
+        }
+    };
+    crate::batch::cancel_restored(space).await?;
+    let space = &without_keys(space);
+    rewrite(space, &INSTANCES, |it| can_be_stopped(it) || it.has_failed(), stop).await?;
+    withheld::withhold(space).await
+}
 
-    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
-        Box::pin(unfinished_of(space, None, max))
-    }
-
-    fn rule<'a>(
-        &self,
-        space: &'a Space,
-        work: &'a Unfinished,
-        ruling: Ruling,
-    ) -> BoxFuture<'a, Result<(), RulingError>> {
-        Box::pin(
-            async move { rule(&Workflows::new(space.clone(), &work.app), &work.id, ruling).await },
-        )
-    }
+/// The stopped sagas, or else the stopped workflows in code.
+///
+/// # Errors
+/// When the store cannot be read.
+#[deprecated(note = "use `unfinished_of`")]
+pub async fn unfinished(
+    space: &Space,
+    of_sagas: bool,
+    max: usize,
+) -> Result<Vec<Unfinished>, StoreFault> {
+    unfinished_of(space, of_sagas.then_some(SAGAS), max).await
 }

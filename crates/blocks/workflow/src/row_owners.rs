@@ -1,6 +1,6 @@
 //! Whose each row of [this crate's tables](crate::tables) is.
 
-use crate::{extension::owner_of, tables::UNAWAITED};
+use crate::{names::owner_of, tables::UNAWAITED};
 use outrigger_server::ownership::{Mobility, Owned, Owner, Ownership, StoredRow};
 
 pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {

@@ -1,9 +1,11 @@
-//! Conversion between stored times (microseconds since 1970) and protobuf timestamps.
+//! Stored times, which are microseconds since 1970: their protobuf timestamps, and moving them.
 
 use prost_types::Timestamp;
 
 /// A timer at or after this time never fires: workers use such times to mean "no timeout".
 const NEVER_US: u64 = 253_370_764_800_000_000;
+/// A timer from the year 9000 on stands for never.
+const IMMOVABLE_FROM_US: u64 = 221_845_392_000_000_000;
 
 /// Converts microseconds since 1970 to a protobuf timestamp.
 #[must_use]
@@ -23,6 +25,12 @@ pub fn micros(time: &Timestamp) -> u64 {
 /// When a timer is due; `None` for never.
 pub(crate) fn due(time: Option<&Timestamp>) -> Option<u64> {
     Some(time.map(micros).unwrap_or_default()).filter(|due| *due < NEVER_US)
+}
+
+/// A time of an instance after its timers have been moved, as by a resumption after a restore.
+#[must_use]
+pub fn moved(time_us: u64, by_us: i64) -> u64 {
+    if time_us >= IMMOVABLE_FROM_US { time_us } else { time_us.saturating_add_signed(by_us) }
 }
 
 #[cfg(test)]

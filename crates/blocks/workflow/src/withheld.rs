@@ -4,8 +4,8 @@
 //! puts them back or drops them.
 
 use crate::{
-    extension::owner_of,
-    history::decoded,
+    events::decoded,
+    names::owner_of,
     read::current_record,
     tables::{INBOX, INSTANCES, Keys, Message, Origin, WITHHELD, Withheld, put},
 };

@@ -1,8 +1,16 @@
 //! gRPC methods of the workflow management API: start, get, pause, resume, terminate, purge, raise an event.
 
-use super::operation::{counted, fault, find_for, holder, properties, start_once, status, unknown};
-use crate::{Start, Until, WorkflowError, Workflows, api::codes};
-use bytes::Bytes;
+use super::{
+    codes,
+    operation::{
+        counted, event_data, fault, find_for, holder, properties, start_once, status, text, unknown,
+    },
+};
+use crate::{
+    client::{Start, Until},
+    error::WorkflowError,
+    workflows::Workflows,
+};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
     errors::{Entry, Fault, malformed},
@@ -32,30 +40,6 @@ pub(crate) static RPCS: &[Rpc] = &[
 
 /// The option that sets the start time of an instance.
 const START_TIME: &str = "dapr.workflow.start_time";
-
-/// The input of a workflow or an event as text, which is the only form that workers accept.
-pub(super) fn text(content: &Bytes) -> Result<Option<String>, Fault> {
-    if content.is_empty() {
-        return Ok(None);
-    }
-    let text = std::str::from_utf8(content);
-    let text = text.map_err(|_| malformed("the data passed to a workflow must be JSON in UTF-8"));
-    Ok(Some(text?.to_owned()))
-}
-
-/// The data of an event as JSON. An SDK fails the whole workflow over an event that is not, so plain text is made a
-/// string, and what looks like damaged JSON is refused.
-pub(crate) fn event_data(content: &Bytes) -> Result<Option<String>, Fault> {
-    let Some(text) = text(content)? else { return Ok(None) };
-    let bare = text.trim_start_matches('\u{feff}');
-    match serde_json::from_str::<serde::de::IgnoredAny>(bare) {
-        Ok(_) => Ok(Some(bare.to_owned())),
-        Err(error) if bare.trim_start().starts_with(['{', '[', '"']) => {
-            Err(malformed(&format!("the data of the event is not valid JSON: {error}")))
-        }
-        Err(_) => Ok(Some(serde_json::Value::from(bare).to_string())),
-    }
-}
 
 async fn start(
     x: Call,
@@ -90,8 +74,8 @@ async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::Ge
     Ok(Response::new(pb::GetWorkflowResponse {
         instance_id: request.instance_id,
         workflow_name: found.instance.name.clone(),
-        created_at: Some(crate::timestamp(found.instance.created_us)),
-        last_updated_at: Some(crate::timestamp(found.instance.updated_us)),
+        created_at: Some(crate::time::timestamp(found.instance.created_us)),
+        last_updated_at: Some(crate::time::timestamp(found.instance.updated_us)),
         runtime_status: status(&found.instance).to_owned(),
         properties: properties(&found)?,
     }))

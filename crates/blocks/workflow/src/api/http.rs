@@ -2,36 +2,32 @@
 //!
 //! The component name in the path is ignored: there is one engine.
 
+pub use super::deprecated::{ListWorkflows, StartWorkflow};
+
 use super::{
-    grpc::{event_data, text},
+    codes,
     messages::{
-        ParentWorkflow, RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowHistory,
-        WorkflowStatus,
+        ParentWorkflow, RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowFailure,
+        WorkflowHistory, WorkflowStatus,
     },
-    operation::{counted, fault, find, holder, properties, start_once, status, unknown},
-    parameters::{
-        AppQuery, PurgeQuery, StartParameters, StatusQuery, SuspendQuery, TerminateQuery,
-    },
-    search::WorkflowFailure,
+    operation::{counted, event_data, fault, find, holder, properties, status, unknown},
+    parameters::{AppQuery, PurgeQuery, StatusQuery, SuspendQuery, TerminateQuery},
     timeline::timeline,
     waits::wait,
 };
-use crate::{Rerun, Start, Stuck, Until, api::codes};
+use crate::client::{Rerun, Stuck, Until};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     clock::rfc3339,
-    errors::{Fault, malformed},
+    errors::Fault,
     http::{
         Exchange, Operation, Request,
         answer::{Empty, Json},
         query::Parameter,
         route::Route,
     },
-    idempotency::RequestKey,
     routes,
 };
-
-pub use crate::deprecated::{ListWorkflows, StartWorkflow};
 
 routes! {
     /// Returns an instance.
@@ -111,34 +107,6 @@ fn is_true(switch: &Parameter<bool>) -> bool {
     switch.get() == Some("true")
 }
 
-/// The start of the workflow `name` that `query` asks for, without an input.
-pub(super) fn start_of(name: &str, query: &StartParameters) -> Result<Start, Fault> {
-    let is_unique = match query.reuse_id.get().map(str::to_ascii_lowercase).as_deref() {
-        None | Some("true") => false,
-        Some("false") => true,
-        Some(other) => return Err(malformed(&format!("reuseId is true or false, not {other:?}"))),
-    };
-    Ok(Start {
-        id: query.id.get().unwrap_or_default().to_owned(),
-        name: name.to_owned(),
-        tags: query.tags.0.clone(),
-        is_unique,
-        ..Start::default()
-    })
-}
-
-pub(super) async fn start(
-    x: &Exchange<'_>,
-    request: Request<'_, super::start::StartWorkflow>,
-) -> Result<Json<StartedWorkflow, 202>, Fault> {
-    let [_, name] = request.path()?;
-    let query = request.query();
-    let start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
-    let workflows = find(x.host, query.app_id.get())?;
-    let id = start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
-    Ok(Json(StartedWorkflow { id }))
-}
-
 async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetWorkflow>,
@@ -160,7 +128,7 @@ async fn get(
     let parent = found.instance.parent.clone().filter(|_| waits.is_some());
     let trace = found.instance.trace.as_ref().filter(|_| waits.is_some());
     Ok(Json(WorkflowStatus {
-        is_saga: workflows.0.extension().is_some(),
+        is_saga: workflows.hub().extension().is_some(),
         trace_id: trace.and_then(|trace| trace.trace_parent.split('-').nth(1)).map(str::to_owned),
         parent: parent.map(|parent| ParentWorkflow {
             id: parent.workflow_instance.unwrap_or_default().instance_id,

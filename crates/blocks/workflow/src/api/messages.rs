@@ -1,11 +1,11 @@
 //! The requests and responses of the workflow API over HTTP.
 
-use super::search::WorkflowFailure;
+use crate::index::InstanceError;
 use outrigger_server::any_case;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 any_case! {
     /// Where a copy of an instance continues.
@@ -204,4 +204,46 @@ pub struct WorkflowEvent {
     /// Why the step failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// Why an instance has failed, or cannot go on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct WorkflowFailure {
+    /// The type of the error. If the workflow has passed on the error of a step, it is the type of that error.
+    #[serde(rename = "type")]
+    pub error_type: String,
+    /// The activity, child workflow or saga step that has failed, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
+    /// The message. A list has only its beginning.
+    pub message: String,
+    /// The id of the cause, which the errors of one bug share.
+    pub cause: String,
+}
+
+impl WorkflowFailure {
+    pub(crate) fn brief(error: InstanceError<'_>) -> Self {
+        Self {
+            error_type: error.error_type.to_owned(),
+            step: error.step.map(str::to_owned),
+            message: error.headline(),
+            cause: error.cause.to_string(),
+        }
+    }
+
+    pub(crate) fn in_full(error: InstanceError<'_>) -> Self {
+        Self { message: error.message.to_owned(), ..Self::brief(error) }
+    }
+}
+
+impl fmt::Display for WorkflowFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.error_type)?;
+        if let Some(step) = &self.step {
+            write!(f, " in {step}")?;
+        }
+        write!(f, ": {}", self.message)
+    }
 }

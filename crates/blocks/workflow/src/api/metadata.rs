@@ -1,6 +1,6 @@
 //! What the metadata API says about workflows.
 
-use crate::Workflows;
+use crate::workflows::Workflows;
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::Host;
 
@@ -17,7 +17,7 @@ pub(crate) fn add(host: &Host, metadata: &mut pb::GetMetadataResponse) {
         return;
     }
     // Dapr runs workflows as actors of these types, and clients wait for them to be listed. Retention needs no worker here.
-    let (instances, activities) = workflows.0.workers.in_flight();
+    let (instances, activities) = workflows.hub().workers.in_flight();
     let namespace = host.name().namespace();
     for (kind, active) in [("workflow", instances), ("activity", activities), ("retentioner", 0)] {
         let r#type = format!("dapr.internal.{namespace}.{}.{kind}", host.app_id);

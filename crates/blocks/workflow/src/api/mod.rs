@@ -1,7 +1,9 @@
 //! Workflow API: management over HTTP and gRPC, and the durabletask service that workers and the workflow SDKs use.
 
 pub mod batches;
+pub mod check;
 pub(crate) mod codes;
+mod deprecated;
 mod grpc;
 pub mod http;
 pub mod messages;
@@ -10,29 +12,26 @@ mod observer;
 mod operation;
 pub mod parameters;
 pub(crate) mod problems;
+pub mod queues;
 pub mod retry;
 pub mod search;
 pub mod signal;
 pub mod start;
+pub mod storage;
 mod tasks;
 mod timeline;
 mod waits;
 
-pub use crate::flow::api as queues;
-pub use crate::vault::api as storage;
-pub(crate) use grpc::event_data;
 pub(crate) use observer::Telemetry;
+pub(crate) use operation::event_data;
 pub use operation::{fault, find, output_of, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
-/// The types of the component that says how workflows are stored.
-pub(crate) const COMPONENT_TYPES: &[&str] = &["workflow.outrigger", "workflow.dapr"];
-
 pub(crate) static ROUTES: &[&[Route]] = &[
     search::ROUTES,
     queues::ROUTES,
-    crate::check::api::ROUTES,
+    check::ROUTES,
     start::ROUTES,
     http::ROUTES,
     signal::ROUTES,

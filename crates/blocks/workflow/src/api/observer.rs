@@ -1,7 +1,14 @@
 //! Metrics and traces of workflows. Spans have Dapr's names: `create_orchestration||order` for the start, below it
 //! `orchestration||order` for the instance, and below that its child workflows and `activity||charge`.
 
-use crate::{Action, Instance, Observer, Workflows, metrics, refusal::is_declined, vault::Vault};
+use crate::{
+    events::is_declined,
+    hub::{Action, Observer},
+    metrics,
+    record::Instance,
+    vault::Vault,
+    workflows::Workflows,
+};
 use outrigger_kernel::{TraceContext, Wall, World};
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
@@ -56,13 +63,13 @@ impl Telemetry {
             metrics: host.metrics.clone(),
             spans: Arc::clone(&host.telemetry),
             body_bytes_max: host.settings.max_body_bytes,
-            vault: Workflows::of(host).map(|workflows| Arc::clone(&workflows.0.vault)),
+            vault: Workflows::of(host).map(|workflows| Arc::clone(&workflows.hub().vault)),
         }
     }
 
     /// The outcome for the statistics, which store error messages unencrypted.
     fn outcome<'a>(&self, failure: Option<&'a String>) -> Outcome<'a> {
-        if failure.is_some() && self.vault.as_ref().is_some_and(|vault| vault.is_encrypted()) {
+        if failure.is_some() && self.vault.as_ref().is_some_and(|vault| vault.keys.is_encrypted()) {
             return Outcome::Failed(&ENCRYPTED);
         }
         Outcome::of(failure)
@@ -234,7 +241,7 @@ impl Observer for Telemetry {
         });
         if let Some(ids) = sampled(instance.trace.as_ref()) {
             let span = Span {
-                step: Step::Workflow(super::operation::status(instance)),
+                step: Step::Workflow(instance.status_name()),
                 name: &instance.name,
                 version: Some(&instance.version),
                 instance: id,

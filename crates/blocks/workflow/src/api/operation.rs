@@ -1,13 +1,25 @@
 //! Workflow operations shared by HTTP and gRPC: finding the app's engine, status names, mapping errors.
 
-use super::observer::{Span, Step, Telemetry, below, start_trace};
-use crate::{Found, Instance, Start, WorkflowError, Workflows, api::codes, metrics};
+use super::{
+    codes,
+    observer::{Span, Step, Telemetry, below, start_trace},
+};
+use crate::{
+    client::{Found, Start},
+    error::WorkflowError,
+    metrics,
+    record::Instance,
+    vault::{Lack, reason},
+    workflows::Workflows,
+};
+use bytes::Bytes;
 use http::StatusCode;
 use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::EventRaisedEvent;
 use outrigger_server::{
     Host,
-    errors::{Entry, Fault},
+    errors::{Entry, Fault, malformed},
     grpc::Call,
     idempotency::RequestKey,
     trace::Trace,
@@ -71,13 +83,13 @@ pub(super) async fn start_or_signal(
         return start_instance(host, request, workflows, (start, raised), receipt).await;
     };
     if start.id.is_empty() {
-        start.id = workflows.0.new_id();
+        start.id = workflows.hub().new_id();
     }
     let result = (start.id.clone(), Deadline::after(&*host.world, host.settings.request_timeout));
     let starting = async {
         start_instance(host, request, workflows, (start, raised), receipt).await.map(drop)
     };
-    let commit = (Some(&workflows.0.space), receipt);
+    let commit = (Some(&workflows.hub().space), receipt);
     Box::pin(key.once(commit, result, Box::new(|_| Box::pin(starting)))).await
 }
 
@@ -151,19 +163,16 @@ pub fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
         | WorkflowError::Position(_) => {
             fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
-        WorkflowError::Store(failure) => crate::vault::api::lack_fault(failure)
-            .unwrap_or_else(|| fault.of_store_or_unavailable(failure)),
+        WorkflowError::Store(failure) => {
+            lack_fault(failure).unwrap_or_else(|| fault.of_store_or_unavailable(failure))
+        }
     }
 }
-
-/// The prefix of status names in the protocol.
-const STATUS: &str = "ORCHESTRATION_STATUS_";
 
 /// The status of an instance as clients name it, such as `RUNNING`.
 #[must_use]
 pub fn status(instance: &Instance) -> &'static str {
-    let name = instance.status().as_str_name();
-    name.strip_prefix(STATUS).unwrap_or(name)
+    instance.status_name()
 }
 
 /// The input, output, custom status and failure of an instance, as response properties.
@@ -196,4 +205,37 @@ pub fn output_of(instance: &Instance) -> Result<Option<String>, Fault> {
 /// The error for an instance that does not exist.
 pub(super) fn unknown(id: &str) -> Fault {
     fault(&codes::WORKFLOW_GET, &WorkflowError::NotFound(id.to_owned()))
+}
+
+/// The error for `failure`, if that is a missing key or a failure of the archive.
+fn lack_fault(failure: &StoreFault) -> Option<Fault> {
+    let entry = match Lack::of(failure)? {
+        Lack::Key => &codes::WORKFLOW_KEY_MISSING,
+        Lack::Archive => &codes::WORKFLOW_ARCHIVE_UNAVAILABLE,
+    };
+    Some(Fault::new(entry, reason(failure)))
+}
+
+/// The input of a workflow or an event as text, which is the only form that workers accept.
+pub(super) fn text(content: &Bytes) -> Result<Option<String>, Fault> {
+    if content.is_empty() {
+        return Ok(None);
+    }
+    let text = std::str::from_utf8(content);
+    let text = text.map_err(|_| malformed("the data passed to a workflow must be JSON in UTF-8"));
+    Ok(Some(text?.to_owned()))
+}
+
+/// The data of an event as JSON. An SDK fails the whole workflow over an event that is not, so plain text is made a
+/// string, and what looks like damaged JSON is refused.
+pub(crate) fn event_data(content: &Bytes) -> Result<Option<String>, Fault> {
+    let Some(text) = text(content)? else { return Ok(None) };
+    let bare = text.trim_start_matches('\u{feff}');
+    match serde_json::from_str::<serde::de::IgnoredAny>(bare) {
+        Ok(_) => Ok(Some(bare.to_owned())),
+        Err(error) if bare.trim_start().starts_with(['{', '[', '"']) => {
+            Err(malformed(&format!("the data of the event is not valid JSON: {error}")))
+        }
+        Err(_) => Ok(Some(serde_json::Value::from(bare).to_string())),
+    }
 }

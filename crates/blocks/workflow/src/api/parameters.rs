@@ -87,7 +87,7 @@ parameters! {
 }
 
 parameters! {
-    /// Which instances to list, as of release 0.4. [`Filtered`](super::search::Filtered) has all conditions.
+    /// Which instances to list, as of release 0.4. [`Filtered`](crate::api::search::Filtered) has all conditions.
     SearchQuery {
         /// The app whose instances are meant; by default the caller's own.
         app_id: Parameter = "appID",

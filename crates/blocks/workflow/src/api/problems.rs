@@ -4,15 +4,17 @@
 //! than their last turns only if those show failures.
 
 use crate::{
-    Obstacle, Workflows,
-    extension::owner_of,
+    client::{Obstacle, TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
+    events::decoded,
     flow,
-    history::decoded,
+    names::owner_of,
     read::current_record,
+    record::{Instance, PURGE_TIMER, listed},
     search::recent_failures,
-    stuck::{TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
-    tables::{BY_STATUS, Caller, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
+    tables::{BY_STATUS, Caller, INBOX, Keys, MARKS, SLOTS, TIMERS},
     time::micros,
+    vault::Lack,
+    workflows::Workflows,
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::Wall;
@@ -63,15 +65,15 @@ pub(crate) async fn problems(
     apps: &Apps,
     running: &BTreeSet<String>,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let snapshot = &*snapshot;
-    let now_us = workflows.0.now_us();
+    let now_us = workflows.hub().now_us();
     let mut problems = Vec::new();
     let mut active = stored_apps(snapshot, &MARKS, |key| key.0).await?;
     active.extend(stored_apps(snapshot, &TIMERS, |key| key.0).await?);
     active.retain(|app| apps.contains(owner_of(app)));
     for app in &active {
-        let has_workers = !workflows.0.members(app).await?.is_empty();
+        let has_workers = !workflows.hub().ownership.members(app).await?.is_empty();
         let runs = running.contains(owner_of(app));
         let search = Search { snapshot, app, now_us, has_workers, runs };
         let app = owner_of(app);
@@ -85,14 +87,14 @@ pub(crate) async fn problems(
         problems.extend(slots.into_iter().flat_map(|(found, _)| found));
     }
     problems.extend(recent_failures(snapshot, apps).await?);
-    problems.extend(flow::report::problems(workflows, apps).await?);
+    problems.extend(super::queues::problems(workflows, apps).await?);
     Ok(most_urgent(problems))
 }
 
 /// The problem of an app whose workers in this process have no room left.
 pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
-    let app = &workflows.0.app;
-    let why = Obstacle::Blocked(workflows.0.workers.blocked_by()?);
+    let app = &workflows.hub().app;
+    let why = Obstacle::Blocked(workflows.hub().workers.blocked_by()?);
     let problem =
         ListedProblem::new(Severity::Error, "workers-blocked", app, "no activity can start");
     Some(problem.cause(why.to_string()).next(command_line("workflow list", &[], Some(app))))
@@ -100,9 +102,9 @@ pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
 
 /// The instances whose code has not ended a turn that this process has given to a worker long ago.
 pub(crate) fn hanging_turns(workflows: &Workflows) -> Vec<ListedProblem> {
-    let app = &workflows.0.app;
-    let now = workflows.0.world().wall();
-    most_urgent(workflows.0.turns.select(|(id, since)| {
+    let app = &workflows.hub().app;
+    let now = workflows.hub().world().wall();
+    most_urgent(workflows.hub().turns.select(|(id, since)| {
         (since.plus(HANGS_AFTER) <= now).then(|| {
             let what = format!("the code of the workflow {id} has run for over five minutes");
             ListedProblem::new(Severity::Warning, "workflow-hangs", app, what)
@@ -138,7 +140,7 @@ impl Search<'_> {
         for (id, has_work) in instances {
             match self.instance(&id, has_work).await {
                 // The history of another app is inspected by the runtimes that can read it.
-                Err(fault) if crate::vault::Lack::of(&fault).is_some() => {}
+                Err(fault) if Lack::of(&fault).is_some() => {}
                 problem => problems.extend(problem?),
             }
         }
@@ -326,9 +328,9 @@ fn is_failure(event: &HistoryEvent) -> bool {
 
 /// The instances of `app` that have work for its workers, or work in flight. A suspended one counts only while an activity runs.
 pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, StoreFault> {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let snapshot = &*snapshot;
-    let now_us = workflows.0.now_us();
+    let now_us = workflows.hub().now_us();
     let mut instances = BTreeSet::new();
     for slot in 0..SLOTS {
         let marked = marked(snapshot, app, slot, OF_SLOT_MAX).await?;
@@ -372,7 +374,7 @@ pub(crate) async fn gauges(
     apps: &Apps,
     mut running: BTreeSet<String>,
 ) -> Result<Vec<Sample>, StoreFault> {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let stored = stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await?;
     running.extend(stored.iter().map(|name| owner_of(name).to_owned()));
     running.retain(|app| apps.contains(app));

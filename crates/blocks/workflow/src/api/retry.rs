@@ -5,7 +5,10 @@ use super::{
     operation::{fault, find},
     parameters::AppQuery,
 };
-use crate::{Retry, RetryError, Workflows};
+use crate::{
+    retry::{Retry, RetryError},
+    workflows::Workflows,
+};
 use outrigger_server::{
     clock::instant,
     errors::{Fault, malformed},

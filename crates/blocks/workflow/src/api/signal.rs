@@ -2,11 +2,11 @@
 
 use super::{
     codes,
-    http::start_of,
     operation::{find, start_or_signal},
     parameters::StartParameters,
+    start::start_of,
 };
-use crate::{Start, read::record};
+use crate::{client::Start, read::record};
 use outrigger_proto::workflows::EventRaisedEvent;
 use outrigger_server::{
     any_case,

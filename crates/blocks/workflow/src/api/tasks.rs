@@ -1,9 +1,15 @@
 //! The durabletask gRPC service (`TaskHubSidecarService`), which the workflow SDKs use as workers and as clients.
 
-use super::operation::{counted, fault, find, find_for, holder, output_of, start_once};
+use super::{
+    codes,
+    operation::{counted, fault, find, find_for, holder, output_of, start_once},
+};
 use crate::{
-    Found, Order, Purge, Rerun, Start, Until, WORKER_CONCURRENCY, WorkItem, WorkflowError,
-    Workflows, api::codes, micros, timestamp,
+    client::{Found, Order, Purge, Rerun, Start, Until},
+    error::WorkflowError,
+    time::{micros, timestamp},
+    workers::{WORKER_CONCURRENCY, WorkItem},
+    workflows::Workflows,
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -250,7 +256,7 @@ const PYTHON_EXTRA_THREADS: usize = 4;
 
 /// One thread is left for turns. An app that has a larger pool says so with a limit of its own.
 fn python_concurrency(workflows: &Workflows) -> [usize; 2] {
-    if workflows.0.limits().activities.per_process.is_some() {
+    if workflows.hub().admission.limits().activities.per_process.is_some() {
         return WORKER_CONCURRENCY;
     }
     let [turns, _] = WORKER_CONCURRENCY;

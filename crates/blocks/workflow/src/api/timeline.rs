@@ -2,7 +2,7 @@
 //! failed.
 
 use super::messages::WorkflowEvent;
-use crate::{micros, repair::note::Note};
+use crate::{history::Note, time::micros};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_proto::workflows::{
@@ -130,7 +130,7 @@ fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
 #[cfg(test)]
 mod tests {
     use super::{NEVER_US, timeline};
-    use crate::timestamp;
+    use crate::time::timestamp;
     use outrigger_proto::workflows::{
         HistoryEvent, TaskRouter, TimerCreatedEvent, TimerOriginExternalEvent,
         history_event::EventType, timer_created_event::Origin,

@@ -1,7 +1,7 @@
 //! What an instance waits for, as clients see it.
 
 use super::messages::WorkflowWait;
-use crate::{Awaited, Wait};
+use crate::client::{Awaited, Wait};
 use outrigger_kernel::Wall;
 use outrigger_server::clock::rfc3339;
 

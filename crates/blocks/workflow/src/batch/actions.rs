@@ -12,13 +12,14 @@ use super::{
     tables::{Outcome, Plan, Target, Verb},
 };
 use crate::{
-    COMMAND_PREFIX, Retry, RetryError, RetryRule,
-    access::Action,
     error::WorkflowError,
-    hub::Workflows,
+    events::unnumbered_event,
+    extension::COMMAND_PREFIX,
     read::record,
-    tables::{INBOX, Instance, Message},
-    turn::unnumbered_event,
+    record::Instance,
+    retry::{Retry, RetryError},
+    tables::{INBOX, Message},
+    workflows::Workflows,
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Stamp, StoreFault};
@@ -28,55 +29,7 @@ use std::time::Duration;
 /// How long a page waits for one instance. After that it is tried again, and the batch can be cancelled meanwhile.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(60);
 
-impl Verb {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Retry, Self::Suspend, Self::Resume, Self::Terminate, Self::Raise, Self::Purge];
-
-    /// Its name in routes and commands.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Unknown => "unknown",
-            Self::Retry => "retry",
-            Self::Suspend => "suspend",
-            Self::Resume => "resume",
-            Self::Terminate => "terminate",
-            Self::Raise => "raise",
-            Self::Purge => "purge",
-        }
-    }
-
-    /// What an access policy has to allow.
-    pub(super) fn action(self) -> Action {
-        match self {
-            Self::Unknown => Action::Get,
-            Self::Retry => Action::Rerun,
-            Self::Suspend => Action::Pause,
-            Self::Resume => Action::Resume,
-            Self::Terminate => Action::Terminate,
-            Self::Raise => Action::Raise,
-            Self::Purge => Action::Purge,
-        }
-    }
-}
-
 impl Plan {
-    /// Whether this instance of `engine` is older than the batch, and the action would change it.
-    pub(super) fn applies_to(&self, engine: &Workflows, instance: &Instance) -> bool {
-        let is_open = !instance.has_ended();
-        let is_code = engine.0.extension().is_none();
-        instance.created_us <= self.as_of_us
-            && match self.verb() {
-                Verb::Unknown => false,
-                Verb::Retry => engine.wants_retry(instance, self.as_of_us),
-                Verb::Suspend => is_open && !instance.is_suspended,
-                Verb::Resume => is_open && instance.is_suspended,
-                Verb::Terminate => is_open,
-                // A failed workflow keeps the event for its retry.
-                Verb::Raise => is_open || is_code && instance.has_failed(),
-                Verb::Purge => !is_open || self.is_forced,
-            }
-    }
-
     /// The event for an instance, if the action is one. With `recurse`, an instance passes a termination on to its children.
     fn event(&self, recurse: bool) -> Option<EventType> {
         Some(match self.verb() {
@@ -95,27 +48,9 @@ impl Plan {
     }
 }
 
-impl Workflows {
-    /// Whether this engine's `instance` had failed by `as_of_us`, and still waits for a retry.
-    fn wants_retry(&self, instance: &Instance, as_of_us: u64) -> bool {
-        let Some(extension) = self.0.extension() else {
-            return instance.needs_repair() && instance.failed_or_retried_us() <= as_of_us;
-        };
-        if instance.sealed.is_some() {
-            // The rule cannot read it. Its retry then reports the missing key.
-            return instance.failure.is_some() && !instance.has_ended();
-        }
-        let retry = Retry { if_failed_by_us: Some(as_of_us), ..Retry::default() };
-        // The record tells whether a retry is needless. Only its command depends on the history.
-        let is_needless =
-            |rule: RetryRule| rule(instance, &[], &retry).is_err_and(|it| it.is_needless());
-        !instance.has_ended() && !extension.retry.is_none_or(is_needless)
-    }
-}
-
 /// The engine that has `target`.
 pub(super) fn engine_of<'a>(workflows: &'a Workflows, target: &Target) -> Option<&'a Workflows> {
-    workflows.engines().find(|it| it.0.extension().map_or("", |it| it.name) == target.extension)
+    workflows.engines().find(|it| it.hub().extension().map_or("", |it| it.name) == target.extension)
 }
 
 /// The action of one batch.
@@ -134,9 +69,9 @@ impl Actions<'_> {
         id: &str,
         instance: Option<&'i Instance>,
     ) -> Result<Option<&'i Instance>, WorkflowError> {
-        engine.0.authorize_for(self.plan.verb().action(), instance).await?;
+        engine.hub().access.authorize_for(self.plan.verb().action(), instance).await?;
         let instance = instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
-        if let Some(extension) = engine.0.extension()
+        if let Some(extension) = engine.hub().extension()
             && self.plan.event.starts_with(COMMAND_PREFIX)
         {
             return Err((extension.refusal)("sent an event with such a name"));
@@ -146,7 +81,7 @@ impl Actions<'_> {
 
     /// The message for an instance, if the action is one.
     pub(super) fn message(&self, instance: &Instance) -> Option<Message> {
-        let event = unnumbered_event(self.workflows.0.now_us(), self.plan.event(true)?);
+        let event = unnumbered_event(self.workflows.hub().now_us(), self.plan.event(true)?);
         Some(Message { first_run: instance.first_run.clone(), ..Message::new(&event, "") })
     }
 
@@ -168,7 +103,7 @@ impl Actions<'_> {
                 Verb::Purge => Box::pin(self.purge(engine, target)).await,
             }
         };
-        let world = &**engine.0.world();
+        let world = &**engine.hub().world();
         let completed = within(world, Deadline::after(world, COMPLETE_WITHIN), completing).await;
         completed.unwrap_or(Err(StoreFault::Elapsed.into()))
     }
@@ -229,6 +164,6 @@ impl Actions<'_> {
 
 /// The record of `target`, unless it is gone or another instance has its id.
 async fn current(engine: &Workflows, target: &Target) -> Result<Option<Instance>, StoreFault> {
-    let found = record(&engine.0.space, engine.app(), &target.id).await?;
+    let found = record(&engine.hub().space, engine.app(), &target.id).await?;
     Ok(found.filter(|it| it.first_run == target.first_run))
 }

@@ -9,15 +9,19 @@
 //! and is repeated by the next owner if it finds a page that is not counted.
 
 use super::{
-    COMMIT_WITHIN,
     actions::{self, Actions},
     pace,
     selection::{Selected, Selection},
-    tables::{BATCH_DATA, Outcome, PLANS, PROGRESS, Plan, Progress, State, Target, Verb},
+    tables::{Outcome, PLANS, PROGRESS, Plan, Progress, State, Target, Verb},
 };
-use crate::{error::WorkflowError, hub::Workflows, tables::Keys, vault::Lack};
+use crate::{
+    error::WorkflowError,
+    tables::{BATCH_DATA, Keys},
+    transaction::transact,
+    vault::Lack,
+    workflows::Workflows,
+};
 use futures_util::{StreamExt, stream};
-use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Level, Stamp, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{RETRY_DELAY, Slot};
 use std::sync::{
@@ -50,12 +54,7 @@ fn is_passing(error: &WorkflowError) -> bool {
 
 impl<'a> Drive<'a> {
     pub(super) fn new(own: &Workflows, key: (String, String), plan: Plan, slot: &'a Slot) -> Self {
-        let workflows = if plan.client == own.0.client {
-            own.clone()
-        } else {
-            let names = (plan.client.as_str(), own.app());
-            Workflows::for_client(Arc::clone(&own.0.vault), names, own.0.ownership.lease)
-        };
+        let workflows = own.for_client(&plan.client);
         for extension in own.extensions() {
             if plan.extensions.iter().any(|name| name == extension.name) {
                 workflows.extension(*extension).expect_instances();
@@ -76,7 +75,7 @@ impl<'a> Drive<'a> {
                         let (app, batch) = &self.key;
                         tracing::warn!(app, batch, %error, "the store failed for a batch; retrying");
                     }
-                    self.workflows.0.world().sleep(RETRY_DELAY).await;
+                    self.workflows.hub().world().sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -85,7 +84,7 @@ impl<'a> Drive<'a> {
 
     /// Works off one page. Returns whether the batch goes on.
     async fn step(&mut self, running: &AtomicU32) -> Result<bool, WorkflowError> {
-        let hub = Arc::clone(&self.workflows.0);
+        let hub = Arc::clone(self.workflows.hub());
         let began = hub.world().mono();
         let Some(mut stored) = self.read().await?.filter(|it| !it.progress.has_ended()) else {
             // The plan has usually gone with the end. If it has not, it must not start this again and again.
@@ -119,7 +118,7 @@ impl<'a> Drive<'a> {
 
     /// Reads the batch's row, and completes its plan with the data.
     async fn read(&mut self) -> Result<Option<Stored>, StoreFault> {
-        let snapshot = self.workflows.0.space.snapshot(Level::Linearizable).await?;
+        let snapshot = self.workflows.hub().space.snapshot(Level::Linearizable).await?;
         let Some(value) = snapshot.get(&PROGRESS.key(&self.key)).await? else { return Ok(None) };
         if self.plan.data.is_none()
             && let Some(data) = snapshot.get(&BATCH_DATA.key(&self.key)).await?
@@ -160,7 +159,7 @@ impl<'a> Drive<'a> {
                         messages.extend(keys.enqueue_writes_in(instance.lane(), &message));
                         notices.push(keys.notice_write());
                     }
-                    let extension = engine.0.extension().map_or("", |it| it.name).to_owned();
+                    let extension = engine.hub().extension().map_or("", |it| it.name).to_owned();
                     let first_run = instance.first_run.clone();
                     progress.page.push(Target { extension, id, first_run });
                 }
@@ -197,7 +196,7 @@ impl<'a> Drive<'a> {
 
     /// Commits the batch's row together with `messages`. Returns `false`, and writes nothing, if somebody else has changed the row.
     async fn save(&self, stored: &mut Stored, messages: &[Write]) -> Result<bool, WorkflowError> {
-        let hub = &self.workflows.0;
+        let hub = self.workflows.hub();
         stored.progress.end_if_over(hub.now_us());
         let Stored { progress, revision } = &*stored;
         let body = |tx: Tx| async move {
@@ -217,9 +216,7 @@ impl<'a> Drive<'a> {
             progress.store(&tx, &self.key);
             Ok::<_, TransactError<WorkflowError>>(true)
         };
-        let deadline = Deadline::after(&**hub.world(), COMMIT_WITHIN);
-        let saved = hub.space.transact(deadline, body).await;
-        let (is_saved, committed) = saved.map_err(TransactError::into_error)?;
+        let (is_saved, committed) = transact(&hub.space, body).await?;
         stored.revision = committed.revision;
         Ok(is_saved)
     }

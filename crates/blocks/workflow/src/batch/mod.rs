@@ -6,7 +6,7 @@
 //! | file | what |
 //! |---|---|
 //! | `mod.rs` | starting, reading and cancelling batches; restores and erasure |
-//! | `tables.rs` | the stored rows |
+//! | `tables.rs`, `error.rs` | the stored rows; why a request fails |
 //! | `selection.rs` | the instances of a batch |
 //! | `owner.rs` | which process runs the batches |
 //! | `drive.rs` | the pages of one batch, and why a crash repeats nothing |
@@ -15,55 +15,34 @@
 
 mod actions;
 mod drive;
+mod error;
 mod owner;
 mod pace;
 mod selection;
 mod tables;
 
+pub(crate) use error::BatchError;
 pub(crate) use owner::RunsBatches;
-pub(crate) use tables::{BATCH_DATA, Plan, Progress, State, Verb};
+pub(crate) use tables::{Plan, Progress, State, Verb};
 
 use crate::{
-    Count,
-    access::{Action, Subject},
-    error::WorkflowError,
-    hub::Workflows,
+    hub::{Action, Subject},
+    names::check_id,
+    search::Count,
+    tables::BATCH_DATA,
+    transaction::transact,
+    workflows::Workflows,
 };
-use outrigger_kernel::Deadline;
+use error::RUNNING_MAX;
 use outrigger_keyspace::{Direction, KeyRange, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_server::quotes::{self, ERASED};
 use outrigger_work::{Limit, Scan, idempotency::Receipt, rewrite};
 use selection::{LeftOut, Selection};
-use std::time::Duration;
 use tables::{PLANS, PROGRESS};
 
-/// How many batches of one app may run at a time.
-const RUNNING_MAX: usize = 16;
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// Why a restore cancels a batch.
 const RESTORED: &str =
     "the store was restored from a backup, and the batch may have gone on after that was taken";
-
-/// Why a request about a batch has failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BatchError {
-    #[error("no instance that matches the filter is in a state to {}, so nothing was changed", .0.name())]
-    NoMatch(Verb),
-    #[error("the app has {RUNNING_MAX} running batches already")]
-    TooMany,
-    #[error("{0}, so nothing was changed")]
-    Untagged(String),
-    #[error("there is no batch {0:?}")]
-    NotFound(String),
-    #[error(transparent)]
-    Workflow(#[from] WorkflowError),
-}
-
-impl From<StoreFault> for BatchError {
-    fn from(fault: StoreFault) -> Self {
-        Self::Workflow(fault.into())
-    }
-}
 
 /// A request to start a batch.
 pub(crate) struct NewBatch {
@@ -79,11 +58,11 @@ impl Workflows {
     /// The plan of a batch of this client that begins now. It lacks its selection.
     pub(crate) fn new_plan(&self, verb: Verb) -> Plan {
         let engines = self.engines_in_use();
-        let extensions = engines.iter().filter_map(|engine| engine.0.extension());
+        let extensions = engines.iter().filter_map(|engine| engine.hub().extension());
         Plan {
             verb: verb.into(),
-            as_of_us: self.0.now_us(),
-            client: self.0.client.clone(),
+            as_of_us: self.hub().now_us(),
+            client: self.hub().client.clone(),
             extensions: extensions.map(|it| it.name.to_owned()).collect(),
             ..Plan::default()
         }
@@ -91,7 +70,7 @@ impl Workflows {
 
     /// Ids sort by the time at which they are made.
     pub(crate) fn new_batch_id(&self) -> String {
-        let world = self.0.world();
+        let world = self.hub().world();
         format!("{:013x}{:05x}", world.wall_us(), world.random() & 0xf_ffff)
     }
 
@@ -111,7 +90,7 @@ impl Workflows {
         receipt: Option<&Receipt>,
     ) -> Result<(), BatchError> {
         let NewBatch { id, mut plan, selection } = new;
-        let hub = &self.0;
+        let hub = self.hub();
         let selected = Selection::of(&plan)?;
         selected.authorize(self).await?;
         let count = selected.count(self).await?;
@@ -150,19 +129,20 @@ impl Workflows {
             progress.store(&tx, key);
             Ok(())
         };
-        self.commit_batch(body).await
+        transact(&hub.space, body).await.map(drop)
     }
 
     /// The progress of a batch.
     pub(crate) async fn get_batch(&self, id: &str) -> Result<Progress, BatchError> {
-        self.0.authorize(Action::Get, Subject::All).await?;
+        self.hub().access.authorize(Action::Get, Subject::All).await?;
         self.read_batch(id).await
     }
 
     /// The same without a check of the access policy.
     pub(crate) async fn read_batch(&self, id: &str) -> Result<Progress, BatchError> {
         let key = &self.batch_key(id)?;
-        self.commit_batch(|tx: Tx| async move { existing(&tx, key).await }).await
+        let body = |tx: Tx| async move { existing(&tx, key).await };
+        Ok(transact(&self.hub().space, body).await?.0)
     }
 
     /// Up to `max` batches that are older than `after`, the newest first, and whether there are more.
@@ -171,8 +151,8 @@ impl Workflows {
         after: Option<&str>,
         max: usize,
     ) -> Result<(Vec<(String, Progress)>, bool), BatchError> {
-        let hub = &self.0;
-        hub.authorize(Action::Get, Subject::All).await?;
+        let hub = self.hub();
+        hub.access.authorize(Action::Get, Subject::All).await?;
         let all = PROGRESS.range(&(hub.app.clone(),));
         let range = match after {
             Some(id) => KeyRange::new(all.start, PROGRESS.key(&self.batch_key(id)?)),
@@ -187,14 +167,14 @@ impl Workflows {
 
     /// Has a batch take no further instances. It ends as soon as those in progress are counted.
     pub(crate) async fn cancel_batch(&self, id: &str) -> Result<Progress, BatchError> {
-        let hub = &self.0;
+        let hub = self.hub();
         let key = &self.batch_key(id)?;
         let body = |tx: Tx| async move {
             let plan = tx.get(&PLANS, key).await?.map(|(plan, _)| plan);
             // An app may always stop what it has started.
             if plan.as_ref().is_none_or(|plan| plan.client != hub.client) {
                 let action = plan.map_or(Action::Get, |plan| plan.verb().action());
-                let allowed = hub.authorize(action, Subject::All).await;
+                let allowed = hub.access.authorize(action, Subject::All).await;
                 allowed.map_err(|denied| TransactError::Refused(denied.into()))?;
             }
             let mut progress = existing(&tx, key).await?;
@@ -206,21 +186,12 @@ impl Workflows {
             }
             Ok(progress)
         };
-        self.commit_batch(body).await
+        Ok(transact(&hub.space, body).await?.0)
     }
 
     fn batch_key(&self, id: &str) -> Result<(String, String), BatchError> {
-        crate::operations::check(id).map_err(|_| BatchError::NotFound(id.to_owned()))?;
-        Ok((self.0.app.clone(), id.to_owned()))
-    }
-
-    async fn commit_batch<T, F, Fut>(&self, body: F) -> Result<T, BatchError>
-    where
-        F: FnMut(Tx) -> Fut,
-        Fut: Future<Output = Result<T, TransactError<BatchError>>>,
-    {
-        let deadline = Deadline::after(&**self.0.world(), COMMIT_WITHIN);
-        Ok(self.0.space.transact(deadline, body).await.map_err(TransactError::into_error)?.0)
+        check_id(id).map_err(|_| BatchError::NotFound(id.to_owned()))?;
+        Ok((self.hub().app.clone(), id.to_owned()))
     }
 }
 

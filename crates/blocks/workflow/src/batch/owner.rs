@@ -4,7 +4,7 @@ use super::{
     drive::Drive,
     tables::{PLANS, Plan},
 };
-use crate::hub::{Hub, Workflows};
+use crate::{hub::Hub, workflows::Workflows};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault};
@@ -28,73 +28,31 @@ impl Workflows {
     pub(crate) fn run_batches(&self) -> RunsBatches {
         let workflows = self.clone();
         let taking_part = async move { workflows.take_part_in_batches().await };
-        drop(self.0.world().spawn("workflow batches", Box::pin(taking_part)));
+        drop(self.hub().world().spawn("workflow batches", Box::pin(taking_part)));
         RunsBatches
     }
 
     async fn take_part_in_batches(&self) {
-        let hub = &self.0;
+        let hub = self.hub();
         let slots = Slots::new(&hub.space, STORE, &hub.app, 1).with_lease(hub.ownership.lease);
-        while hub.until_batches(true).await {
+        while until_batches(hub, true).await {
             let stop = async {
-                hub.until_batches(false).await;
+                until_batches(hub, false).await;
             };
             Box::pin(slots.run(stop, |slot| own(self.clone(), slot))).await;
         }
     }
 }
 
-impl Hub {
-    fn plans(&self) -> KeyRange {
-        PLANS.range(&(self.app.clone(),))
-    }
-
-    /// Waits until the app has running batches, or until it has none. Returns `false` if this process stops first.
-    async fn until_batches(&self, are_running: bool) -> bool {
-        let watching = async {
-            let mut changes = self.space.watch(self.plans());
-            loop {
-                match self.has_plans().await {
-                    Ok(has_plans) if has_plans == are_running => return,
-                    Ok(_) => {
-                        changes.changed().await;
-                    }
-                    // An outage is not logged from here, since most apps have no batches.
-                    Err(_) => {
-                        let pause = Deadline::after(&**self.world(), LOOK_AGAIN_AFTER);
-                        let _changed = within(&**self.world(), pause, changes.changed()).await;
-                    }
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = self.leaving.cancelled() => false,
-            () = self.stop.cancelled() => false,
-            () = watching => true,
-        }
-    }
-
-    async fn has_plans(&self) -> Result<bool, StoreFault> {
-        let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        Ok(!snapshot.scan(&self.plans(), 1, Direction::Forward).await?.entries.is_empty())
-    }
-
-    async fn read_plans(&self) -> Result<Vec<Row<(String, String), Plan>>, StoreFault> {
-        let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        Scan::new(&*snapshot, &PLANS, self.plans()).rows().await
-    }
-}
-
 /// The task of the slot: drives all batches side by side, so that a slow one delays no other. It may be cut off at any point.
 async fn own(workflows: Workflows, slot: Slot) {
-    let hub = &workflows.0;
+    let hub = workflows.hub();
     let running = AtomicU32::new(0);
-    let mut changes = hub.space.watch(hub.plans());
+    let mut changes = hub.space.watch(plans(hub));
     let mut driven = BTreeSet::new();
     let mut drives = FuturesUnordered::new();
     loop {
-        for row in until_done(&**hub.world(), &hub.app, || hub.read_plans()).await {
+        for row in until_done(&**hub.world(), &hub.app, || read_plans(hub)).await {
             if driven.insert(row.key.clone()) {
                 let drive = Drive::new(&workflows, row.key, row.value, &slot);
                 drives.push(Box::pin(drive.run(&running)));
@@ -110,4 +68,44 @@ async fn own(workflows: Workflows, slot: Slot) {
             _ = changes.changed() => {}
         }
     }
+}
+
+fn plans(hub: &Hub) -> KeyRange {
+    PLANS.range(&(hub.app.clone(),))
+}
+
+/// Waits until the app has running batches, or until it has none. Returns `false` if this process stops first.
+async fn until_batches(hub: &Hub, are_running: bool) -> bool {
+    let watching = async {
+        let mut changes = hub.space.watch(plans(hub));
+        loop {
+            match has_plans(hub).await {
+                Ok(has_plans) if has_plans == are_running => return,
+                Ok(_) => {
+                    changes.changed().await;
+                }
+                // An outage is not logged from here, since most apps have no batches.
+                Err(_) => {
+                    let pause = Deadline::after(&**hub.world(), LOOK_AGAIN_AFTER);
+                    let _changed = within(&**hub.world(), pause, changes.changed()).await;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = hub.leaving.cancelled() => false,
+        () = hub.stop.cancelled() => false,
+        () = watching => true,
+    }
+}
+
+async fn has_plans(hub: &Hub) -> Result<bool, StoreFault> {
+    let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+    Ok(!snapshot.scan(&plans(hub), 1, Direction::Forward).await?.entries.is_empty())
+}
+
+async fn read_plans(hub: &Hub) -> Result<Vec<Row<(String, String), Plan>>, StoreFault> {
+    let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+    Scan::new(&*snapshot, &PLANS, plans(hub)).rows().await
 }

@@ -8,9 +8,11 @@
 
 use super::tables::Plan;
 use crate::{
-    access::Action,
-    hub::Workflows,
-    tables::{INSTANCES, Instance, Keys},
+    descendants::visit_descendants,
+    hub::Action,
+    record::Instance,
+    tables::{INSTANCES, Keys},
+    workflows::Workflows,
 };
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Level, Space, StoreFault};
@@ -78,7 +80,7 @@ pub(super) async fn after_page(
     page: Vec<Keys>,
     running_batches: u32,
 ) -> Result<(), StoreFault> {
-    let world = workflows.0.world();
+    let world = workflows.hub().world();
     let size = page.len();
     let running_wait = if plan.rate.is_some() { Duration::ZERO } else { RUNNING_WAIT_MAX };
     until_absorbed(workflows, page, running_wait).await?;
@@ -97,7 +99,7 @@ async fn until_absorbed(
     page: Vec<Keys>,
     running_wait: Duration,
 ) -> Result<(), StoreFault> {
-    let space = &workflows.0.space;
+    let space = &workflows.hub().space;
     let began = space.world().mono();
     let watched = with_children(workflows, page).await?;
     let mut pause = POLL_MIN;
@@ -120,7 +122,7 @@ async fn with_children(
     workflows: &Workflows,
     mut page: Vec<Keys>,
 ) -> Result<Vec<Keys>, StoreFault> {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
+    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let records =
         snapshot.get_many(&Vec::from_iter(page.iter().map(|it| it.record.clone()))).await?;
     drop(snapshot);
@@ -133,7 +135,8 @@ async fn with_children(
         }
         let unfinished = |keys, child: Instance| ready(Ok((!child.has_ended()).then_some(keys)));
         let engine = workflows.stored_as(&keys.app);
-        let found = engine.visit_descendants((&keys.instance, &parent), Action::Get, unfinished);
+        let found =
+            visit_descendants(engine.hub(), (&keys.instance, &parent), Action::Get, unfinished);
         // Those of an app that does not show them are not waited for.
         children.extend(found.await.into_iter().flatten().flatten());
     }

@@ -1,17 +1,21 @@
 //! The instances of a batch: those that it names, or those that match its filter and that its action would change.
 
 use super::{
-    BatchError,
+    error::BatchError,
     tables::{Plan, Verb},
 };
 use crate::{
-    Count, Filter, Order,
-    access::{Action, Subject},
-    api::status,
+    client::Order,
     error::WorkflowError,
-    hub::Workflows,
+    extension::RetryRule,
+    hub::{Action, Subject},
+    index::Filter,
     read::record,
-    tables::{Instance, Keys},
+    record::Instance,
+    retry::Retry,
+    search::Count,
+    tables::Keys,
+    workflows::Workflows,
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Corrupt, Level, StoreFault};
@@ -79,7 +83,7 @@ impl<'a> Selection<'a> {
 
     /// Refuses a batch that the access policy does not allow. Each instance is checked again when its turn comes.
     pub(super) async fn authorize(&self, workflows: &Workflows) -> Result<(), WorkflowError> {
-        let hub = &workflows.0;
+        let hub = workflows.hub();
         if hub.client == hub.app {
             return Ok(());
         }
@@ -88,10 +92,12 @@ impl<'a> Selection<'a> {
         for action in actions {
             if let Some(filter) = &self.filter {
                 let subject = filter.name.as_deref().map_or(Subject::All, Subject::Named);
-                hub.authorize(action, subject).await?;
+                hub.access.authorize(action, subject).await?;
             }
             for id in &self.plan.ids {
-                hub.authorize_for(action, named(workflows, id).await?.instance.as_ref()).await?;
+                hub.access
+                    .authorize_for(action, named(workflows, id).await?.instance.as_ref())
+                    .await?;
             }
         }
         Ok(())
@@ -111,7 +117,7 @@ impl<'a> Selection<'a> {
         if let Some(warning) = Box::pin(workflows.tag_warning(filter)).await? {
             return Err(BatchError::Untagged(warning));
         }
-        let world = &**workflows.0.world();
+        let world = &**workflows.hub().world();
         let deadline = Deadline::after(world, COUNT_WITHIN);
         let mut instances = 0;
         let mut after = None;
@@ -131,7 +137,7 @@ impl<'a> Selection<'a> {
         &self,
         workflows: &Workflows,
     ) -> Result<(Count, LeftOut), WorkflowError> {
-        let world = &**workflows.0.world();
+        let world = &**workflows.hub().world();
         let deadline = Deadline::after(world, COUNT_WITHIN);
         let mut count = Count { instances: 0, is_complete: true };
         let mut left_out = LeftOut::new();
@@ -141,7 +147,7 @@ impl<'a> Selection<'a> {
                 break;
             }
             let Selected { engine, id, instance } = named(workflows, id).await?;
-            engine.0.authorize_for(Action::Get, instance.as_ref()).await?;
+            engine.hub().access.authorize_for(Action::Get, instance.as_ref()).await?;
             let why = match &instance {
                 Some(instance) if self.plan.applies_to(engine, instance) => {
                     count.instances += 1;
@@ -149,7 +155,7 @@ impl<'a> Selection<'a> {
                 }
                 Some(instance) => format!(
                     "it is {}, and {} would skip it",
-                    status(instance).to_lowercase(),
+                    instance.status_name().to_lowercase(),
                     self.plan.verb().name()
                 ),
                 None => "no instance has this id".to_owned(),
@@ -177,7 +183,7 @@ impl<'a> Selection<'a> {
         let mut page = Vec::from_iter(found.instances.into_iter().map(selected));
         for engine in workflows.engines_in_use().into_iter().skip(1) {
             let keys = Vec::from_iter(page.iter().map(|it| Keys::new(engine.app(), &it.id).record));
-            let snapshot = engine.0.space.snapshot(Level::Linearizable).await?;
+            let snapshot = engine.hub().space.snapshot(Level::Linearizable).await?;
             for (selected, stored) in page.iter_mut().zip(snapshot.get_many(&keys).await?) {
                 if stored.is_some() {
                     selected.engine = engine;
@@ -214,9 +220,46 @@ impl<'a> Selection<'a> {
 async fn named<'w>(workflows: &'w Workflows, id: &str) -> Result<Selected<'w>, StoreFault> {
     let id = id.to_owned();
     for engine in workflows.engines_in_use().into_iter().rev() {
-        if let Some(instance) = record(&engine.0.space, engine.app(), &id).await? {
+        if let Some(instance) = record(&engine.hub().space, engine.app(), &id).await? {
             return Ok(Selected { engine, id, instance: Some(instance) });
         }
     }
     Ok(Selected { engine: workflows, id, instance: None })
+}
+
+impl Plan {
+    /// Whether this instance of `engine` is older than the batch, and the action would change it.
+    pub(super) fn applies_to(&self, engine: &Workflows, instance: &Instance) -> bool {
+        let is_open = !instance.has_ended();
+        let is_code = engine.hub().extension().is_none();
+        instance.created_us <= self.as_of_us
+            && match self.verb() {
+                Verb::Unknown => false,
+                Verb::Retry => engine.wants_retry(instance, self.as_of_us),
+                Verb::Suspend => is_open && !instance.is_suspended,
+                Verb::Resume => is_open && instance.is_suspended,
+                Verb::Terminate => is_open,
+                // A failed workflow keeps the event for its retry.
+                Verb::Raise => is_open || is_code && instance.has_failed(),
+                Verb::Purge => !is_open || self.is_forced,
+            }
+    }
+}
+
+impl Workflows {
+    /// Whether this engine's `instance` had failed by `as_of_us`, and still waits for a retry.
+    fn wants_retry(&self, instance: &Instance, as_of_us: u64) -> bool {
+        let Some(extension) = self.hub().extension() else {
+            return instance.needs_repair() && instance.failed_or_retried_us() <= as_of_us;
+        };
+        if instance.sealed.is_some() {
+            // The rule cannot read it. Its retry then reports the missing key.
+            return instance.failure.is_some() && !instance.has_ended();
+        }
+        let retry = Retry { if_failed_by_us: Some(as_of_us), ..Retry::default() };
+        // The record tells whether a retry is needless. Only its command depends on the history.
+        let is_needless =
+            |rule: RetryRule| rule(instance, &[], &retry).is_err_and(|it| it.is_needless());
+        !instance.has_ended() && !extension.retry.is_none_or(is_needless)
+    }
 }

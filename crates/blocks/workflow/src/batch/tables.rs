@@ -6,13 +6,13 @@
 //! | `0x0641` | app, batch | [`Plan`]: what a batch does. It never changes, and exists until the batch ends |
 //! | `0x0642` | app, batch | the [`Plan::data`] of that plan. It has a row of its own, so that it can be encrypted |
 
+use crate::{hub::Action, tables::BATCH_DATA};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Table, Tx};
 use std::time::Duration;
 
 pub(super) const PROGRESS: Table<(String, String), Progress> = Table::new(0x0640);
 pub(super) const PLANS: Table<(String, String), Plan> = Table::new(0x0641);
-pub(crate) const BATCH_DATA: Table<(String, String), String> = Table::new(0x0642);
 
 /// How long a batch can be shown after its end.
 const KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -61,7 +61,7 @@ pub(crate) struct Plan {
     /// The name of the event to raise.
     #[prost(string, tag = "5")]
     pub(crate) event: String,
-    /// The data of that event, or the result that a retry gives a step. It is stored in [`BATCH_DATA`].
+    /// The data of that event, or the result that a retry gives a step. It is stored in [`BATCH_DATA`](crate::tables::BATCH_DATA).
     #[prost(string, optional, tag = "6")]
     pub(crate) data: Option<String>,
     /// Whether a suspension or resumption includes child workflows.
@@ -224,6 +224,37 @@ impl Progress {
         if self.has_ended() {
             tx.delete(&PLANS, key);
             tx.delete(&BATCH_DATA, key);
+        }
+    }
+}
+
+impl Verb {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Retry, Self::Suspend, Self::Resume, Self::Terminate, Self::Raise, Self::Purge];
+
+    /// Its name in routes and commands.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::Retry => "retry",
+            Self::Suspend => "suspend",
+            Self::Resume => "resume",
+            Self::Terminate => "terminate",
+            Self::Raise => "raise",
+            Self::Purge => "purge",
+        }
+    }
+
+    /// What an access policy has to allow.
+    pub(super) fn action(self) -> Action {
+        match self {
+            Self::Unknown => Action::Get,
+            Self::Retry => Action::Rerun,
+            Self::Suspend => Action::Pause,
+            Self::Resume => Action::Resume,
+            Self::Terminate => Action::Terminate,
+            Self::Raise => Action::Raise,
+            Self::Purge => Action::Purge,
         }
     }
 }

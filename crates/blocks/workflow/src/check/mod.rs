@@ -7,9 +7,8 @@
 //! | `plan.rs` | where a history is cut, and what the code must ask for there: pure |
 //! | `replay.rs` | sending those parts to a worker |
 //! | `report.rs` | the result, by workflow and step |
-//! | `api.rs` | the routes, of which `outrigger workflow check` is a client |
+//! | `../api/check.rs` | the routes, of which `outrigger workflow check` is a client |
 
-pub mod api;
 pub(crate) mod paths;
 mod plan;
 mod recording;
@@ -20,13 +19,13 @@ mod scan;
 pub use paths::WorkflowPath;
 pub use recording::Recording;
 pub use replay::CheckError;
+pub(crate) use replay::Timeouts;
 pub use report::{Divergence, DivergenceKind, Finding};
+pub(crate) use scan::Selection;
 
-use crate::hub::Workflows;
+use crate::workflows::Workflows;
 use paths::{Grouping, Paths};
-use replay::Timeouts;
 use report::Report;
-use scan::Selection;
 
 /// After this many paths with a divergence, a check ends.
 const SUSPECTS_MAX: usize = 32;
@@ -139,14 +138,8 @@ impl Workflows {
         Ok(verdict)
     }
 
-    /// Waits until a worker is connected to this process.
-    pub async fn until_worker_connects(&self) {
-        let workers = &self.0.workers;
-        workers.when(|| (workers.count() > 0).then_some(())).await;
-    }
-
     /// Makes this process run no instance from now on. Its workers get replays, and never an activity.
     pub fn replay_only(&self) {
-        self.engines().for_each(|engine| engine.0.ownership.draining.cancel());
+        self.engines().for_each(|engine| engine.hub().ownership.draining.cancel());
     }
 }

@@ -8,7 +8,7 @@
 //! the one with the least or the greatest value. So those are the samples, for each number and for the length of each list.
 
 use super::recording::Recording;
-use crate::{history::step_of, time::micros};
+use crate::{events::step_of, time::micros};
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::{
     HistoryEvent, TaskFailureDetails, history_event::EventType, timer_created_event::Origin,

@@ -1,6 +1,6 @@
 //! Where a history is cut for its replays, and what the code must ask for at each cut.
 //!
-//! This is the [check of a turn](crate::replay_check), made for every stored turn and not only for the last: the SDKs for Go and
+//! This is the [check of a turn](crate::turn::replay_check), made for every stored turn and not only for the last: the SDKs for Go and
 //! Java take any activity for the stored one, and none of the SDKs says where a replay has gone wrong.
 
 use super::{
@@ -8,10 +8,13 @@ use super::{
     report::{Divergence, DivergenceKind},
 };
 use crate::{
-    refusal::{self, Refusal, endings, is_declined},
-    replay_check::{LastWorker, Step, end_of_last_turn, how_it_ends},
-    tables::Instance,
+    events::is_declined,
+    record::Instance,
     time::due,
+    turn::{
+        Step, end_of_last_turn, how_it_ends,
+        refusal::{self, LastWorker, Refusal, endings},
+    },
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::{
@@ -288,8 +291,8 @@ pub(super) mod tests {
     use super::{EVERY_TURN_MAX, Plan};
     use crate::{
         check::recording::{Encoded, Recording},
+        events::{event, failure, turn_started},
         time::timestamp,
-        turn::{event, failure, turn_started},
     };
     use outrigger_proto::workflows::{
         self as pb, create_timer_action, history_event::EventType, timer_created_event,

@@ -1,13 +1,15 @@
 //! [`Recording`]: all that a worker needs to replay one instance, in a form that can leave the runtime.
 
 use crate::{
-    access::Action,
     error::WorkflowError,
-    history::{self, decoded},
-    hub::Workflows,
-    replay_check::end_of_last_turn,
-    tables::{INSTANCES, Instance, Keys, STARTS},
+    events::decoded,
+    history,
+    hub::Action,
+    record::Instance,
+    tables::{INSTANCES, Keys, STARTS},
+    turn::end_of_last_turn,
     vault::Lack,
+    workflows::Workflows,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -150,9 +152,12 @@ impl Recording {
 impl Workflows {
     /// The recording of an instance; `None` unless it is open, or a retry would replay it.
     pub(crate) async fn recording(&self, id: &str) -> Result<Option<Recording>, WorkflowError> {
-        let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        let found = Recording::read(&*snapshot, &Keys::new(&self.0.app, id)).await?;
-        self.0.authorize_for(Action::Get, found.as_ref().map(|(record, _)| record)).await?;
+        let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+        let found = Recording::read(&*snapshot, &Keys::new(&self.hub().app, id)).await?;
+        self.hub()
+            .access
+            .authorize_for(Action::Get, found.as_ref().map(|(record, _)| record))
+            .await?;
         Ok(found.map(|(_, recording)| recording))
     }
 }

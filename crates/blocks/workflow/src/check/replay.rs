@@ -8,13 +8,13 @@ use super::{
     report::{Divergence, DivergenceKind},
 };
 use crate::{
-    admission::{Class, Ticket},
     error::WorkflowError,
-    hub::{Hub, Workflows},
-    runner::response_to,
-    turn::{from_app, turn_started},
-    wire::TurnRequest,
-    workers::{Disconnect, Kind, Recipient, Task, too_large},
+    events::{from_app, turn_started},
+    hub::Hub,
+    workers::{
+        Class, Disconnect, Kind, Recipient, Task, Ticket, TurnRequest, response_to, too_large,
+    },
+    workflows::Workflows,
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_proto::workflows::PropagatedHistory;
@@ -71,12 +71,18 @@ impl Workflows {
         let plan = Plan::of(recording).map_err(|_| unreadable())?;
         let ancestry = recording.ancestry.clone().map(|it| PropagatedHistory::decode(it.0));
         let ancestry = ancestry.transpose().map_err(|_| unreadable())?;
-        let world = &**self.0.world();
+        let world = &**self.hub().world();
         let deadline = Deadline::after(world, timeouts.worker);
         let connected = within(world, deadline, self.until_worker_connects()).await;
         connected.map_err(|_| CheckError::NoWorker(timeouts.worker))?;
-        let replay = Replay { hub: &self.0, recording, plan, ancestry, timeout: timeouts.turn };
+        let replay = Replay { hub: self.hub(), recording, plan, ancestry, timeout: timeouts.turn };
         Ok(Box::pin(replay.run()).await)
+    }
+
+    /// Waits until a worker is connected to this process.
+    pub async fn until_worker_connects(&self) {
+        let workers = &self.hub().workers;
+        workers.when(|| (workers.count() > 0).then_some(())).await;
     }
 }
 

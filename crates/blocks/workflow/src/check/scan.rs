@@ -2,10 +2,11 @@
 
 use super::{paths::Paths, recording::Recording};
 use crate::{
-    Order,
+    client::Order,
     error::WorkflowError,
-    hub::Workflows,
-    tables::{Instance, Keys, START_TIMER},
+    record::{Instance, START_TIMER},
+    tables::Keys,
+    workflows::Workflows,
 };
 use futures_util::future::try_join_all;
 use outrigger_keyspace::Level;
@@ -66,11 +67,11 @@ impl Workflows {
         while let Some(wanted) = STATUSES.get(status).filter(is_wanted) {
             let (listed, has_more) =
                 self.list((Order::Id, Some(&last)), PAGE_INSTANCES, Some(*wanted)).await?;
-            let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
+            let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
             for batch in listed.chunks(READS_AT_ONCE) {
                 let mut keys = Vec::new();
                 for (id, record) in batch {
-                    keys.extend(selection.includes(record).then(|| Keys::new(&self.0.app, id)));
+                    keys.extend(selection.includes(record).then(|| Keys::new(&self.hub().app, id)));
                     last.clone_from(id);
                 }
                 let mut reads = Vec::new();

@@ -2,6 +2,7 @@
 
 mod batch;
 mod check;
+mod common;
 mod control;
 mod many;
 mod purge;
@@ -12,46 +13,31 @@ mod search;
 mod start;
 mod storage;
 
-use crate::api::{
-    http::{GetWorkflow, GetWorkflowHistory, RaiseEventWorkflow, RerunWorkflow},
-    messages::{RerunBody, StartedWorkflow, WorkflowStatus},
-    parameters::{StatusQuery, SuspendQuery, Tags},
+use crate::{
+    api::{
+        http::{GetWorkflow, GetWorkflowHistory, RerunWorkflow},
+        messages::RerunBody,
+        parameters::StatusQuery,
+    },
+    batch::Verb,
 };
-use crate::batch::Verb;
+use common::{COMPONENT, as_json, print_started, usage, what};
 use outrigger_command::{
     Context, Outcome, ProgramName,
-    failure::{Exit, Failure},
+    failure::Failure,
     output::{self, Column, OutputFormat},
     target::{ClientArgs, TargetArgs, data, without_from_alias},
 };
 use outrigger_resources::json::Json;
-use outrigger_server::http::{Operation, answer::Empty};
+use outrigger_server::http::Operation;
 use search::{Search, count, export, failures, list};
-use serde_json::{
-    json,
-    value::{RawValue, to_raw_value},
-};
 use std::process::ExitCode;
-
-/// The component in the paths of the API.
-const COMPONENT: &str = "dapr";
 
 /// Start, inspect and control workflows.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WorkflowArgs {
     #[command(subcommand)]
     subcommand: WorkflowCommand,
-}
-
-/// Parses `NAME=VALUE`.
-fn tag(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
-}
-
-/// Of tags with the same name, the first counts.
-fn by_name(tags: &[(String, String)]) -> Tags {
-    Tags(tags.iter().rev().cloned().collect())
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -214,95 +200,6 @@ async fn history(client_args: &ClientArgs, context: &Context, id: &str) -> Resul
         format => output::rows(format, &EVENTS, &history.events),
     }
     Ok(())
-}
-
-async fn raise(
-    client_args: &ClientArgs,
-    context: &Context,
-    [id, event]: [&str; 2],
-    data: bytes::Bytes,
-) -> Result<(), Failure> {
-    let client = client_args.runtime.client(context)?;
-    let too_late = ended(client_args, context, id, true).await;
-    let call = RaiseEventWorkflow::call(&client, [COMPONENT, id, event]);
-    call.content(data).send(&what(id)).await?;
-    let message = too_late.unwrap_or_else(|| format!("{event} was sent to {id}"));
-    done(client_args.output.format(), id, &message);
-    Ok(())
-}
-
-fn usage(what: &str) -> Failure {
-    Failure::new("OUTR-0001", Exit::Usage, what)
-}
-
-/// The two words of `raise`, which Dapr's CLI writes as one with a slash.
-fn instance_and_event(word: &str) -> Result<(String, String), Failure> {
-    let missing = || usage("the name of the event is missing after the instance");
-    let (id, event) = word.split_once('/').ok_or_else(missing)?;
-    Ok((id.to_owned(), event.to_owned()))
-}
-
-/// `given` as it is written, so that long numbers keep their digits; as a string if it is not JSON.
-fn as_json(given: &[u8]) -> Option<Box<RawValue>> {
-    serde_json::from_slice(given).or_else(|_| to_raw_value(&String::from_utf8_lossy(given))).ok()
-}
-
-/// Names an instance or a workflow in a failure.
-fn what(name: &str) -> String {
-    format!("workflow {name}")
-}
-
-fn suspend_query(recursive: bool) -> SuspendQuery {
-    SuspendQuery { recursive: Some(recursive).into(), ..SuspendQuery::default() }
-}
-
-/// Applies the operation `O` to an instance, and says so with `message`.
-async fn control<'a, O>(
-    client_args: &ClientArgs,
-    context: &Context,
-    id: &'a str,
-    query: &O::Query,
-    message: &str,
-) -> Result<(), Failure>
-where
-    O: Operation<Path<&'a str> = [&'a str; 2], Answer = Empty<202>>,
-{
-    let client = client_args.runtime.client(context)?;
-    let too_late = ended(client_args, context, id, false).await;
-    O::call(&client, [COMPONENT, id]).query(query).send(&what(id)).await?;
-    done(client_args.output.format(), id, &too_late.unwrap_or_else(|| format!("{id} {message}")));
-    Ok(())
-}
-
-/// The instance, for a better message. `None` if it cannot be read, which is for the request that follows to report.
-async fn look_up(client_args: &ClientArgs, context: &Context, id: &str) -> Option<WorkflowStatus> {
-    let client = client_args.runtime.client(context).ok()?;
-    GetWorkflow::call(&client, [COMPONENT, id]).send(&what(id)).await.ok()
-}
-
-/// What to say in place of a success if the instance is known to have ended: the API then accepts a request and does nothing.
-async fn ended(
-    client_args: &ClientArgs,
-    context: &Context,
-    id: &str,
-    is_event: bool,
-) -> Option<String> {
-    let found = look_up(client_args, context, id).await?;
-    let status = found.runtime_status.to_lowercase();
-    if is_event && status == "failed" && !found.is_saga {
-        return Some(format!("{id} has failed, so the event is kept for its retry"));
-    }
-    ["completed", "failed", "terminated", "canceled"]
-        .contains(&&*status)
-        .then(|| format!("{id} has ended already ({status}), so this has no effect on it"))
-}
-
-fn print_started(format: OutputFormat, started: &StartedWorkflow) {
-    done(format, &started.id, &started.id);
-}
-
-fn done(format: OutputFormat, id: &str, message: &str) {
-    output::done(format, message, "instanceID", &json!({ "instanceID": id }));
 }
 
 #[cfg(test)]

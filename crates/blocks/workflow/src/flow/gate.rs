@@ -4,30 +4,31 @@
 //! because only gates add places under a limit, and each reads and writes its group's window. An end that it has missed has set its timer again.
 
 use super::{
-    standing::Stage,
-    tables::{AT_ONCE, Entry, GATES, Group, PLACES, QUEUED, WINDOWS},
+    entry::Entry,
+    settings::Flows,
+    tables::{AT_ONCE, GATES, Group, PLACES, QUEUED, WINDOWS},
     window::Window,
 };
 use crate::{
-    hub::Hub,
-    restored::moved,
-    tables::{INSTANCES, Instance, Keys, Mark, put},
+    record::{Instance, Stage},
+    tables::{INSTANCES, Keys, Mark, put},
+    time::moved,
+    transaction::transact,
 };
 use futures_util::{StreamExt, future::try_join_all, stream};
-use outrigger_kernel::{Deadline, sandbox::InFlight};
+use outrigger_kernel::{World, sandbox::InFlight};
 use outrigger_keyspace::{
-    Level, Snapshot, StoreFault, TransactError, Tx, Write, accepted::continuing,
+    Level, Snapshot, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
 };
 use outrigger_resources::saga::{Flow, Rate};
 use outrigger_work::{Limit, RETRY_DELAY, Row, Scan, Slot, TimeUnit, Timers};
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How many timers are read at once, and how many of their groups are served at the same time.
 const PAGE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 const GROUPS_AT_ONCE: usize = 32;
 /// How many instances one commit admits. The other groups are served before the next such commit.
 const BATCH_SIZE: u32 = 100;
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// How long a window outlasts its period, since expiry has a coarser clock.
 const WINDOW_SLACK: Duration = Duration::from_secs(1);
 /// How long it lasts while instances are pending. The sweep renews it.
@@ -79,14 +80,23 @@ struct Passed {
     is_held_up: bool,
 }
 
-impl Hub {
-    /// Runs the gates of the groups of a slot. It never ends.
-    pub(crate) async fn follow_flows(&self, slot: &Slot) {
-        let changes = self.flows.loaded().await;
-        tokio::join!(biased; self.follow_gates(slot), self.sweep_flows(slot, changes));
+/// The gates of one engine.
+pub(crate) struct Gates {
+    pub(super) space: Space,
+    pub(super) app: String,
+    pub(super) flows: Arc<Flows>,
+}
+
+impl Gates {
+    pub(crate) fn new(space: &Space, app: &str, flows: &Arc<Flows>) -> Self {
+        Self { space: space.clone(), app: app.to_owned(), flows: Arc::clone(flows) }
     }
 
-    async fn follow_gates(&self, slot: &Slot) {
+    pub(super) fn world(&self) -> &Arc<dyn World> {
+        self.space.world()
+    }
+
+    pub(super) async fn follow_gates(&self, slot: &Slot) {
         let prefix = (self.app.clone(), slot.number);
         let mut timers = Timers::new(&self.space, &GATES, &prefix, TimeUnit::Micros);
         loop {
@@ -144,14 +154,13 @@ impl Hub {
             slot.draining.cancel();
             Ok(())
         };
-        let deadline = Deadline::after(&**self.world(), COMMIT_WITHIN);
-        let committed = self.space.transact(deadline, fenced).await;
-        committed.map(drop).map_err(TransactError::into_error)
+        transact(&self.space, fenced).await.map(drop)
     }
 
     /// Admits the next instances of `group`, and sets the gate's timer if no end of an instance will.
     pub(super) async fn admit(&self, slot: &Slot, group: &Group) -> Result<(), StoreFault> {
-        let flow = &self.own_rule(&group.workflow).await?.map(|it| it.flow).unwrap_or_default();
+        let rule = self.flows.rule(&**self.world(), &group.workflow).await?;
+        let flow = &rule.map(|it| it.flow).unwrap_or_default();
         let body = |tx: Tx| async move { self.admit_in(&tx, group, flow).await };
         Box::pin(continuing(self.as_owner(slot, body))).await
     }
@@ -167,7 +176,7 @@ impl Hub {
             let places = occupancy(&*snapshot, &self.app, group, limit).await;
             free = limit - places.map_err(TransactError::Refused)?.count;
         }
-        let now_us = self.now_us();
+        let now_us = self.world().wall_us();
         let mut room = free.min(BATCH_SIZE);
         let mut window = stored.clone();
         if let Some(rate) = flow.rate {

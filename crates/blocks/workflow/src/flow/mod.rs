@@ -9,20 +9,18 @@
 //! which follows from its record and is written in the same commit. Those writes read nothing, so the instances of a group never
 //! conflict. Only the gate, a task of the owner of the group's slot, counts the rows and admits instances.
 //!
-//! Fairness needs no gate: each instance has a [`Lane`], by which the queues for the workers are ordered.
+//! Fairness needs no gate: each instance has a [`Lane`](crate::record::Lane), by which the queues for the workers are ordered.
 //!
 //! | file | what |
 //! |---|---|
 //! | `settings.rs` | the `flow` of each workflow, and its copy for other apps |
 //! | `standing.rs` | what the record of an instance says about its flow: pure |
-//! | `tables.rs` | the stored rows |
+//! | `tables.rs`, `entry.rs` | the stored rows; which of them an instance has |
 //! | `gate.rs`, `window.rs` | admitting queued instances; counting starts for a rate |
 //! | `sweep.rs` | applying changed limits, and repairing rows |
-//! | `fair_queue.rs` | the order in which waiting work gets a worker |
-//! | `report.rs`, `api.rs` | who runs and who waits, for people and for metrics |
+//! | `report.rs` | who runs and who waits, for people and for metrics |
 
-pub mod api;
-mod fair_queue;
+mod entry;
 mod gate;
 pub(crate) mod report;
 mod settings;
@@ -31,6 +29,15 @@ mod sweep;
 pub(crate) mod tables;
 mod window;
 
-pub(crate) use fair_queue::{FairQueue, Position};
-pub(crate) use settings::{Flows, Rule};
-pub(crate) use standing::{Lane, Standing};
+pub(crate) use gate::Gates;
+pub(crate) use settings::{Flows, Rule, stored_rule};
+
+use outrigger_work::Slot;
+
+impl Gates {
+    /// Runs the gates of the groups of a slot. It never ends.
+    pub(crate) async fn run(&self, slot: &Slot) {
+        let changes = self.flows.loaded().await;
+        tokio::join!(biased; self.follow_gates(slot), self.sweep_flows(slot, changes));
+    }
+}

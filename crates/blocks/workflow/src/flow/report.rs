@@ -2,64 +2,51 @@
 
 use super::{
     gate::occupancy,
-    settings::stored_rule,
     standing::hash_of,
     tables::{GATES, Group, PLACES, Place, QUEUED, WINDOWS},
 };
-use crate::{
-    Obstacle, Workflows,
-    extension::owner_of,
-    read::current_record,
-    tables::{Keys, SLOTS},
-};
-use outrigger_kernel::Wall;
-use outrigger_keyspace::{KeyRange, KeyTuple, Level, Record, Snapshot, StoreFault, Table};
+use crate::{names::owner_of, tables::SLOTS};
+use outrigger_keyspace::{KeyRange, KeyTuple, Record, Snapshot, StoreFault, Table};
 use outrigger_resources::saga::Flow;
-use outrigger_server::problems::{Apps, ListedProblem, Severity, command_line, stored_apps};
+use outrigger_server::problems::{Apps, stored_apps};
 use outrigger_work::{Limit, Row, Scan};
 use std::collections::BTreeMap;
 
-/// How long a queue may stand still behind its concurrency before that is a warning: 15 minutes.
-const BLOCKED_AFTER_US: u64 = 900_000_000;
-/// How long a queue may wait for the first worker of its app before that is an error: a minute.
-const UNSERVED_AFTER_US: u64 = 60_000_000;
-/// For how many queues of an app, the oldest first, `outrigger doctor` finds the cause.
-const INSPECTED_MAX: usize = 32;
 const PAGE_ROWS: usize = 1_000;
 
 /// How many rows of a table are read.
 #[derive(Clone, Copy)]
-pub(super) struct Effort {
+pub(crate) struct Effort {
     rows: usize,
     /// So that a long queue does not hide the others.
     rows_of_group: usize,
 }
 
 impl Effort {
-    pub(super) const REQUEST: Self = Self { rows: 500_000, rows_of_group: 200_000 };
+    pub(crate) const REQUEST: Self = Self { rows: 500_000, rows_of_group: 200_000 };
     const GAUGE: Self = Self { rows: 10_000, rows_of_group: 10_000 };
-    const DOCTOR: Self = Self { rows: 10_000, rows_of_group: 16 };
+    pub(crate) const DOCTOR: Self = Self { rows: 10_000, rows_of_group: 16 };
 }
 
 /// The groups of one app that are asked for.
 #[derive(Clone, Copy)]
-pub(super) struct Selection<'a> {
-    pub(super) app: &'a str,
-    pub(super) workflow: Option<&'a str>,
-    pub(super) key: Option<&'a str>,
+pub(crate) struct Selection<'a> {
+    pub(crate) app: &'a str,
+    pub(crate) workflow: Option<&'a str>,
+    pub(crate) key: Option<&'a str>,
 }
 
 /// The instances of a group.
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) running: u64,
+pub(crate) struct Tally {
+    pub(crate) running: u64,
     /// Those that wait for the gate.
-    pub(super) queued: u64,
+    pub(crate) queued: u64,
     /// Those that have a place, and wait for a worker.
-    pub(super) pending: u64,
-    pub(super) waiting_since_us: Option<u64>,
+    pub(crate) pending: u64,
+    pub(crate) waiting_since_us: Option<u64>,
     /// The id of one of them, whose record has the text of the key.
-    pub(super) example: String,
+    pub(crate) example: String,
 }
 
 impl Tally {
@@ -70,13 +57,13 @@ impl Tally {
 
 /// The tallies of groups, and whether rows were left unread.
 #[derive(Default)]
-pub(super) struct Census {
-    pub(super) groups: BTreeMap<Group, Tally>,
-    pub(super) is_cut_short: bool,
+pub(crate) struct Census {
+    pub(crate) groups: BTreeMap<Group, Tally>,
+    pub(crate) is_cut_short: bool,
 }
 
 impl Census {
-    pub(super) async fn of_queued(
+    pub(crate) async fn of_queued(
         snapshot: &dyn Snapshot,
         selection: Selection<'_>,
         effort: Effort,
@@ -91,7 +78,7 @@ impl Census {
         Ok(census)
     }
 
-    pub(super) async fn add_places(
+    pub(crate) async fn add_places(
         &mut self,
         snapshot: &dyn Snapshot,
         selection: Selection<'_>,
@@ -162,7 +149,7 @@ impl Census {
 }
 
 /// What the queued instances of a group wait for.
-pub(super) enum Hindrance {
+pub(crate) enum Hindrance {
     /// All places are taken.
     Concurrency {
         /// The instance that has had its place longest.
@@ -177,7 +164,7 @@ pub(super) enum Hindrance {
 }
 
 impl Hindrance {
-    pub(super) async fn of(
+    pub(crate) async fn of(
         snapshot: &dyn Snapshot,
         (app, group): (&str, &Group),
         flow: Option<&Flow>,
@@ -201,58 +188,12 @@ impl Hindrance {
 }
 
 /// The stored names of those of `apps` that have queued instances.
-async fn with_queues(snapshot: &dyn Snapshot, apps: &Apps) -> Result<Vec<String>, StoreFault> {
+pub(crate) async fn with_queues(
+    snapshot: &dyn Snapshot,
+    apps: &Apps,
+) -> Result<Vec<String>, StoreFault> {
     let names = stored_apps(snapshot, &QUEUED, |key| key.0).await?;
     Ok(names.into_iter().filter(|name| apps.contains(owner_of(name))).collect())
-}
-
-/// The queues of `apps` that have stood still for long. `workflows` are those of any app.
-pub(crate) async fn problems(
-    workflows: &Workflows,
-    apps: &Apps,
-) -> Result<Vec<ListedProblem>, StoreFault> {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await?;
-    let now_us = workflows.0.now_us();
-    let mut problems = Vec::new();
-    for name in with_queues(&*snapshot, apps).await? {
-        let has_workers = !workflows.0.members(&name).await?.is_empty();
-        let all = Selection { app: &name, workflow: None, key: None };
-        let census = Census::of_queued(&*snapshot, all, Effort::DOCTOR).await?;
-        let since = |(group, tally): (Group, Tally)| Some((tally.waiting_since_us?, group));
-        let mut queues: Vec<_> = census.groups.into_iter().filter_map(since).collect();
-        queues.retain(|(since_us, _)| now_us.saturating_sub(*since_us) >= UNSERVED_AFTER_US);
-        queues.sort();
-        for (waiting_us, group) in queues.into_iter().take(INSPECTED_MAX) {
-            let flow = stored_rule(&*snapshot, &name, &group.workflow).await?.map(|it| it.flow);
-            let app = owner_of(&name);
-            let problem = |severity, since_us: u64| {
-                let what = format!("queued instances of {} do not start", group.workflow);
-                ListedProblem::new(severity, "workflow-queue-blocked", app, what)
-                    .since(Wall(since_us / 1_000))
-            };
-            match Hindrance::of(&*snapshot, (&name, &group), flow.as_deref(), now_us).await? {
-                Hindrance::Concurrency { holder, since_us }
-                    if now_us.saturating_sub(since_us.max(waiting_us)) >= BLOCKED_AFTER_US =>
-                {
-                    let record = current_record(&*snapshot, &Keys::new(&name, &holder)).await?;
-                    let status = record.as_ref().map_or("gone", crate::api::status).to_lowercase();
-                    let cause = format!(
-                        "their key has reached its concurrency; the oldest instance that counts is {holder}, which is {status}"
-                    );
-                    let next = command_line("workflow show", &[&holder], Some(app));
-                    let problem = problem(Severity::Warning, since_us.max(waiting_us));
-                    problems.push(problem.cause(cause).next(next).about("workflow", &holder));
-                }
-                Hindrance::Worker if !has_workers => {
-                    let problem = problem(Severity::Error, waiting_us);
-                    problems
-                        .push(problem.cause(Obstacle::NoWorker.to_string()).next("outrigger list"));
-                }
-                _ => {}
-            }
-        }
-    }
-    Ok(problems)
 }
 
 /// By app and workflow, how many instances of `apps` wait for a limit.

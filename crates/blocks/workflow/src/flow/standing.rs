@@ -1,7 +1,7 @@
 //! What the record of an instance says about its flow, and how that changes. Pure.
 
-use super::{Rule, tables::Group};
-use crate::tables::Instance;
+use super::{settings::Rule, tables::Group};
+use crate::record::{Instance, Stage, Standing};
 use outrigger_resources::{
     json::Json,
     saga::{Flow, Template},
@@ -13,56 +13,6 @@ use xxhash_rust::xxh3::xxh3_64;
 const KEY_BYTES_MAX: usize = 256;
 /// How many groups of its nearest ancestors an instance remembers.
 const ANCESTORS_MAX: usize = 64;
-
-/// What orders the work of an instance in the queues for the workers. All instances without a flow share the default lane.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
-pub(crate) struct Lane {
-    /// The hash of its key, which may be inherited.
-    #[prost(fixed64, tag = "1")]
-    pub(crate) key: u64,
-    /// The higher goes first.
-    #[prost(sint32, tag = "2")]
-    pub(crate) priority: i32,
-}
-
-/// Where an instance stands in flow control.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Standing {
-    #[prost(message, required, tag = "1")]
-    pub(crate) lane: Lane,
-    /// The [ids](Group::id) of the groups of its ancestors.
-    #[prost(fixed64, repeated, tag = "2")]
-    ancestors: Vec<u64>,
-    /// The start of its own key. `None` if it has only inherited a lane.
-    #[prost(string, optional, tag = "3")]
-    pub(crate) key: Option<String>,
-    #[prost(fixed64, tag = "4")]
-    pub(super) key_hash: u64,
-    #[prost(enumeration = "Stage", tag = "5")]
-    pub(super) stage: i32,
-    /// When it has reached the stage, in microseconds since 1970.
-    #[prost(uint64, tag = "6")]
-    pub(super) since_us: u64,
-    /// The name of its group, if that is not the name of its workflow.
-    #[prost(string, optional, tag = "15")]
-    first_name: Option<String>,
-}
-
-/// How far an instance has come in its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
-#[repr(i32)]
-pub enum Stage {
-    /// It is in no group: its start is not due, or it has ended. If it is revived, it enters again.
-    Outside = 0,
-    /// It waits for the gate.
-    Queued = 1,
-    /// The gate has given it a place.
-    Admitted = 2,
-    /// It has taken a place while there was no limit. A new limit applies to it until its first turn.
-    Free = 3,
-    /// It runs in the place of an ancestor, which would otherwise wait for it forever.
-    Nested = 4,
-}
 
 /// The hash of a key. That of the empty key is the default lane's.
 pub(super) fn hash_of(key: &str) -> u64 {
@@ -93,33 +43,10 @@ impl Standing {
     fn group(&self, workflow: &str) -> Group {
         Group::new(self.first_name.as_deref().unwrap_or(workflow), self.key_hash)
     }
-
-    pub(super) fn reach(&mut self, stage: Stage, now_us: u64) {
-        self.set_stage(stage);
-        self.since_us = now_us;
-    }
 }
 
 impl Instance {
-    pub(crate) fn lane(&self) -> Lane {
-        self.flow.as_ref().map(|flow| flow.lane).unwrap_or_default()
-    }
-
-    pub(super) fn stage(&self) -> Stage {
-        self.flow.as_ref().map_or(Stage::Outside, |flow| flow.stage())
-    }
-
-    /// Whether it waits for a limit of its flow, so that nothing of it may run.
-    pub(crate) fn is_queued(&self) -> bool {
-        self.stage() == Stage::Queued
-    }
-
-    /// Whether its own key has been derived.
-    pub(crate) fn has_key(&self) -> bool {
-        self.flow.as_ref().is_some_and(|flow| flow.key.is_some())
-    }
-
-    pub(super) fn group(&self) -> Option<Group> {
+    pub(crate) fn group(&self) -> Option<Group> {
         Some(self.flow.as_ref()?.group(&self.name))
     }
 

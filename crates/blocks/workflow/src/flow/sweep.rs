@@ -2,13 +2,11 @@
 //! release 0.4 has ended, or whose standing it has dropped.
 
 use super::{
-    gate::Attempt,
-    tables::{AT_ONCE, Entry, Group, PLACES, Place, QUEUED},
+    entry::Entry,
+    gate::{Attempt, Gates},
+    tables::{AT_ONCE, Group, PLACES, Place, QUEUED},
 };
-use crate::{
-    hub::Hub,
-    tables::{INSTANCES, Keys},
-};
+use crate::tables::{INSTANCES, Keys};
 use futures_util::future::try_join_all;
 use outrigger_keyspace::{KeyRange, Level, StoreFault, Tx, Write};
 use outrigger_work::{Limit, Row, Scan, Slot, until_done};
@@ -23,14 +21,14 @@ const REST: Duration = Duration::from_secs(300);
 
 type Placed = Row<(String, Group, String), Place>;
 
-impl Hub {
+impl Gates {
     /// Makes a round at once, whenever `changes` says so, and now and then. It never ends.
     pub(super) async fn sweep_flows<T>(&self, slot: &Slot, mut changes: watch::Receiver<T>) {
         let world = &**self.world();
         loop {
             let round = async {
                 if slot.number == 0 {
-                    until_done(world, &self.app, || self.store_flows()).await;
+                    until_done(world, &self.app, || self.flows.store(&self.space, &self.app)).await;
                 }
                 until_done(world, &self.app, || self.sweep_queues(slot)).await;
                 until_done(world, &self.app, || self.sweep_places(slot)).await;

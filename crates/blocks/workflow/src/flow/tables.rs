@@ -1,4 +1,4 @@
-//! The tables of flow control, and the writes that keep them in step with the records.
+//! The tables of flow control.
 //!
 //! | number | key | value |
 //! |---|---|---|
@@ -10,11 +10,9 @@
 //!
 //! A key is users' data, so the rows have only its hash. Its text is in the records of its instances, and is purged with them.
 
-use super::{Flows, standing::Stage, window::Window};
-use crate::tables::{Instance, Keys, Mark, SLOTS, put};
-use bytes::Bytes;
+use super::window::Window;
+use crate::tables::{Mark, SLOTS, put};
 use outrigger_keyspace::{Corrupt, KeyPart, KeyReader, Table, Write};
-use outrigger_resources::saga::Flow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) const QUEUED: Table<(String, Group, u32, u64, String), Mark> = Table::new(0x0650);
@@ -24,14 +22,14 @@ pub(super) const WINDOWS: Table<(String, Group), Window> = Table::new(0x0653);
 pub(super) const SETTINGS: Table<(String, String), Settings> = Table::new(0x0654);
 
 /// No document has a longer name, and a key could not hold every name that a client sends.
-pub(super) const NAME_BYTES_MAX: usize = 1_024;
+pub(crate) const NAME_BYTES_MAX: usize = 1_024;
 /// The time of a gate's timer that is due at once. It is constant, so that a group has one such row however busy it is.
 pub(super) const AT_ONCE: u64 = 0;
 
 /// The instances of one workflow and key. In a stored key it begins with its slot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {
-    pub(super) workflow: String,
+    pub(crate) workflow: String,
     pub(super) key_hash: u64,
 }
 
@@ -95,92 +93,4 @@ pub(super) struct Settings {
     pub(super) json: String,
     #[prost(string, optional, tag = "2")]
     pub(super) first_name: Option<String>,
-}
-
-/// The row that an instance has.
-#[derive(PartialEq, Eq)]
-pub(super) enum Entry {
-    Queued {
-        key: Bytes,
-        /// Whether the instance waits for an operator after a restore. Those behind it wait too, so that they keep their order.
-        is_stopped: bool,
-    },
-    Placed {
-        key: Bytes,
-        place: Place,
-    },
-}
-
-impl Entry {
-    pub(super) fn of(keys: &Keys, record: &Instance) -> Option<Self> {
-        let standing = record.flow.as_ref().filter(|_| !record.has_ended())?;
-        let group = record.group()?;
-        let (app, id) = keys.pair();
-        match standing.stage() {
-            Stage::Outside | Stage::Nested => None,
-            // Others pass it, and it gets its position back when it is resumed.
-            Stage::Queued if record.is_suspended && !record.is_stopped() => None,
-            Stage::Queued => {
-                // Ascending keys are descending priorities.
-                let rank = i32::MAX.abs_diff(standing.lane.priority);
-                let key = QUEUED.key(&(app, group, rank, standing.since_us, id));
-                Some(Self::Queued { key, is_stopped: record.is_stopped() })
-            }
-            Stage::Admitted | Stage::Free => {
-                let is_pending =
-                    record.started_us == 0 && !record.is_suspended && !record.is_stalled;
-                let place = Place { since_us: standing.since_us, is_pending };
-                Some(Self::Placed { key: PLACES.key(&(app, group, id)), place })
-            }
-        }
-    }
-
-    pub(super) fn key(&self) -> &Bytes {
-        let (Self::Queued { key, .. } | Self::Placed { key, .. }) = self;
-        key
-    }
-}
-
-impl Flows {
-    /// The writes that go with a change of an instance's record. `before` is `None` if it is being created.
-    pub(crate) fn writes(
-        &self,
-        keys: &Keys,
-        before: Option<&Instance>,
-        after: &Instance,
-    ) -> Vec<Write> {
-        let mut writes = Vec::new();
-        let old = before.and_then(|before| Entry::of(keys, before));
-        let new = Entry::of(keys, after);
-        if old == new {
-            return writes;
-        }
-        let was_pending = matches!(&old, Some(Entry::Placed { place, .. }) if place.is_pending);
-        let was_queued = matches!(&old, Some(Entry::Queued { .. }));
-        let group = after.group();
-        let lacks = |has_limit: fn(&Flow) -> bool| {
-            group.as_ref().is_some_and(|group| self.lacks(&group.workflow, has_limit))
-        };
-        writes.extend(old.map(|old| Write::Delete { key: old.key().clone() }));
-        let concerns_gate = match new {
-            Some(Entry::Placed { key, place }) => {
-                writes.push(put(key, &place));
-                // A rate counts it from now on. A retried instance has had its first turn before.
-                let has_begun = !place.is_pending && (was_pending || was_queued);
-                has_begun && after.stage() == Stage::Admitted && !lacks(|it| it.rate.is_some())
-            }
-            Some(Entry::Queued { key, .. }) => {
-                writes.push(put(key, &Mark {}));
-                true
-            }
-            None => {
-                let was_free = before.is_some_and(|it| it.stage() == Stage::Free);
-                !was_free || !lacks(|it| it.concurrency.is_some())
-            }
-        };
-        if concerns_gate && let Some(group) = group {
-            writes.push(group.gate_write(&keys.app, AT_ONCE));
-        }
-        writes
-    }
 }

@@ -4,18 +4,17 @@
 //! failed children of all of those. So the result is the same whichever member of a failed family is named.
 
 use super::{
-    Retried, Retry, RetryError,
     plan::Plan,
     reopen::{Condition, Reopened, Stored},
 };
 use crate::{
-    access::{Action, Subject},
-    api::status,
     error::WorkflowError,
     family::requested_by,
-    hub::{Hub, Workflows},
-    purge::commit,
+    hub::{Action, Hub, Subject},
+    retry::{Retried, Retry, RetryError},
     tables::{INBOX, Keys, Origin},
+    transaction::commit,
+    workflows::Workflows,
 };
 use futures_util::future::try_join_all;
 use outrigger_keyspace::{Direction, TransactError, Tx};
@@ -31,11 +30,11 @@ pub(super) async fn retry(
     id: &str,
     retry: &Retry,
 ) -> Result<Option<Retried>, RetryError> {
-    let hub = &*workflows.0;
+    let hub = &**workflows.hub();
     let own = read(hub, Keys::new(&hub.app, id)).await?;
     let own = own.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
     if !own.record.needs_repair() {
-        return Err(RetryError::NotFailed(status(&own.record)));
+        return Err(RetryError::NotFailed(own.record.status_name()));
     }
     if retry.if_failed_by_us.is_some_and(|by_us| own.record.failed_or_retried_us() > by_us) {
         return Err(RetryError::Outdated);
@@ -66,7 +65,7 @@ pub(super) async fn retry(
 async fn read(hub: &Hub, keys: Keys) -> Result<Option<Stored>, RetryError> {
     let stored = Stored::read(hub, keys).await?;
     if let Some(Stored { keys, record, .. }) = &stored {
-        hub.authorize_in(&keys.app, Action::Rerun, Subject::Named(&record.name)).await?;
+        hub.access.authorize_in(&keys.app, Action::Rerun, Subject::Named(&record.name)).await?;
     }
     Ok(stored)
 }
@@ -162,7 +161,7 @@ async fn store(hub: &Hub, all: &[Reopened]) -> Result<bool, WorkflowError> {
         all.iter().flat_map(|it| &it.writes).for_each(|write| tx.write(write.clone()));
         Ok(true)
     };
-    commit(hub, body).await
+    commit(&hub.space, body).await
 }
 
 async fn is_unchanged(

@@ -3,11 +3,11 @@
 //! A failure is *open* if the code has done nothing new since. Nothing then depends on it, so it can be taken back. Any other failure
 //! has been *handled*, and only an operator can tell what the steps after it have undone.
 
-use super::{
-    RetryError,
-    steps::{Kind, Step, Steps, describe, is_action, outcome_of, turn_start},
+use super::steps::{Kind, Step, Steps, describe, is_action, turn_start};
+use crate::{
+    events::{outcome_of, quotes, step_of},
+    retry::RetryError,
 };
-use crate::history::step_of;
 use outrigger_proto::workflows::{HistoryEvent, TaskFailureDetails, history_event::EventType};
 use std::collections::BTreeSet;
 
@@ -192,21 +192,12 @@ impl Past {
     }
 }
 
-/// Whether the `error` of an instance passes on the error of a step. The SDKs link the two by nothing but the message.
-pub(crate) fn quotes(error: &TaskFailureDetails, cause: &TaskFailureDetails) -> bool {
-    // The error of a paused instance is shortened.
-    const QUOTED_BYTES_MAX: usize = 200;
-    let message = &cause.error_message;
-    let start = &message[..message.floor_char_boundary(QUOTED_BYTES_MAX)];
-    !start.is_empty() && error.error_message.contains(start)
-}
-
 #[cfg(test)]
 mod tests {
     use super::Past;
     use crate::{
-        RetryError,
-        turn::{event, failure},
+        events::{event, failure},
+        retry::RetryError,
     };
     use outrigger_proto::workflows::{
         self as pb, history_event::EventType, timer_created_event::Origin,

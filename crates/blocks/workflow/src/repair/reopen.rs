@@ -1,23 +1,22 @@
 //! Carries out the [`Plan`] for one instance: computes its record, its history and its inbox after the retry.
 
 use super::{
-    Repair, Retry, RetryError,
-    note::{Note, error_text},
     plan::{Past, Plan},
-    steps::{Kind, Step, is_action, is_turn_start, outcome_of, target_of},
+    steps::{Kind, Step, is_action},
 };
 use crate::{
-    family,
-    history::{self, decoded},
-    hub::Hub,
-    offers::TURN,
-    refusal::is_declined,
-    restored::{moved, moved_by},
-    tables::{
-        Batch, Caller, INBOX, INSTANCES, Instance, Keys, Message, PURGE_TIMER, PendingTimer, put,
+    events::{
+        decoded, error_text, from_app, is_control, is_declined, is_turn_start, outcome_of,
+        target_of, unnumbered_event,
     },
-    time::{due, micros, timestamp},
-    turn::{Turn, from_app, is_control, unnumbered_event},
+    family,
+    history::{self, Note, history_writes},
+    hub::Hub,
+    record::{Instance, PURGE_TIMER, PendingTimer, Repair, TURN},
+    retry::{Retry, RetryError},
+    tables::{Batch, Caller, INBOX, INSTANCES, Keys, Message, put},
+    time::{due, micros, moved, timestamp},
+    turn::{Turn, moved_by},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Level, Snapshot, Stamp, StoreFault, Write};
@@ -522,25 +521,6 @@ impl<'a> Edit<'a> {
             dropped_events,
         }
     }
-}
-
-/// The writes that replace the history of `record` by `events`.
-pub(crate) fn history_writes(
-    keys: &Keys,
-    record: &mut Instance,
-    events: &[HistoryEvent],
-) -> Vec<Write> {
-    let mut writes = vec![Write::DeleteRange { range: keys.history() }];
-    writes.extend(keys.later_discard_write(record));
-    record.archived = None;
-    record.summarize(events);
-    record.events = 0;
-    for turn in events.chunk_by(|_, next| !is_turn_start(next)) {
-        let events = turn.iter().map(|event| event.encode_to_vec().into()).collect();
-        writes.push(put(keys.batch(record.events), &Batch { events }));
-        record.events = record.events.saturating_add(turn.len() as u32);
-    }
-    writes
 }
 
 /// The writes that replace the record `before`, with its timers and its rows in the indexes, and that wake the instance.

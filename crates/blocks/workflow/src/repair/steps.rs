@@ -1,8 +1,8 @@
 //! What a history says about its steps: how each has ended, and which are only further attempts at an earlier one.
 
-use crate::history::{call_hash, step_of};
+use crate::events::{call_hash, is_turn_start, outcome_of, step_of};
 use outrigger_proto::workflows::{
-    HistoryEvent, TaskFailureDetails, history_event::EventType, timer_created_event::Origin,
+    HistoryEvent, history_event::EventType, timer_created_event::Origin,
 };
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -183,20 +183,6 @@ impl Steps {
     }
 }
 
-/// The number of the step that `event` ends, and its error if it has failed.
-pub(crate) fn outcome_of(event: &HistoryEvent) -> Option<(i32, Option<&TaskFailureDetails>)> {
-    Some(match event.event_type.as_ref()? {
-        EventType::TaskCompleted(it) => (it.task_scheduled_id, None),
-        EventType::TaskFailed(it) => (it.task_scheduled_id, it.failure_details.as_ref()),
-        EventType::ChildWorkflowInstanceCompleted(it) => (it.task_scheduled_id, None),
-        EventType::ChildWorkflowInstanceFailed(it) => {
-            (it.task_scheduled_id, it.failure_details.as_ref())
-        }
-        EventType::TimerFired(it) => (it.timer_id, None),
-        _ => return None,
-    })
-}
-
 /// Whether the code has asked for `event`, and must ask for it again in a replay.
 pub(super) fn is_action(event: &HistoryEvent) -> bool {
     kind_of(event).is_some()
@@ -204,10 +190,6 @@ pub(super) fn is_action(event: &HistoryEvent) -> bool {
             event.event_type,
             Some(EventType::EventSent(_) | EventType::DetachedWorkflowInstanceCreated(_))
         )
-}
-
-pub(super) fn is_turn_start(event: &HistoryEvent) -> bool {
-    matches!(event.event_type, Some(EventType::WorkflowStarted(_)))
 }
 
 /// The position at which the turn begins that has the event at `position`.
@@ -228,11 +210,6 @@ pub(super) fn describe(event: &HistoryEvent) -> String {
         _ => "a workflow",
     };
     format!("step {} ({name:.200})", event.event_id)
-}
-
-/// The app that gets the request for an activity or a child workflow, unless the owner of the instance runs it.
-pub(super) fn target_of(event: &HistoryEvent) -> Option<&String> {
-    event.router.as_ref()?.target_app_id.as_ref()
 }
 
 fn kind_of(event: &HistoryEvent) -> Option<Kind> {

@@ -3,20 +3,24 @@
 //! An activity without a claim is queued. It is claimed in a commit that depends on the instance's record, so none
 //! starts after the instance has been terminated; usually that is the commit of the turn that schedules it.
 
-use super::{Next, Runner, save::Commit};
+use super::{
+    commit::Commit,
+    state::{Next, Runner},
+};
 use crate::{
-    activity,
-    admission::{Class, Ticket},
-    history::decoded,
-    offers::TURN,
-    tables::{Claim, Instance, Message, Offer},
-    turn::{Outgoing, activity_of, propagated_history},
-    workers::Kind,
+    events::activity_of,
+    hub::{Hub, Signal},
+    record::{Claim, Instance, Offer, TURN},
+    tables::Message,
+    turn::Outgoing,
+    workers::{Class, Kind},
 };
 use outrigger_keyspace::StoreFault;
-use outrigger_proto::workflows::history_event::EventType;
 use outrigger_work::planted::Bug;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
 
 /// How many activities of one class an instance offers at a time.
 const OFFERS_MAX: usize = 64;
@@ -73,7 +77,7 @@ impl Runner {
         let is_known =
             |number: &i32| pending.contains(number) && !Bug::RepeatFinishedActivity.is_planted();
         let mut taken: HashSet<i32> = finished.filter(is_known).collect();
-        let session = hub.session();
+        let session = hub.ownership.session();
         let running = hub.activities.in_flight(id, &record.run);
         for claim in &mut record.claims {
             claim.activities.retain(|number| pending.contains(number));
@@ -101,7 +105,7 @@ impl Runner {
         let has_ended =
             self.ended_sessions.contains(&claim.session) || Bug::IgnoreActivityClaims.is_planted();
         if self.is_owner() && !has_ended {
-            self.hub.watch_claim(&claim.session, &self.keys.instance);
+            watch_claim(&self.hub, &claim.session, &self.keys.instance);
         }
         self.is_owner() && has_ended
     }
@@ -115,7 +119,7 @@ impl Runner {
     ) {
         self.are_activities_settled = true;
         // The unread part of the inbox may have results.
-        let session = self.hub.session().filter(|_| !self.inbox.has_backlog);
+        let session = self.hub.ownership.session().filter(|_| !self.inbox.has_backlog);
         let Some(session) = session.filter(|_| self.has_unclaimed(record, taken)) else { return };
         let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
         let pending: HashSet<i32> = record.activities.iter().copied().collect();
@@ -138,7 +142,8 @@ impl Runner {
                 continue;
             }
             let class = Class::new(Kind::Activity, &scheduled.name, scheduled.bytes);
-            let is_declined = record.offer(*number).is_some_and(|it| self.hub.has_declined(it));
+            let is_declined =
+                record.offer(*number).is_some_and(|it| self.hub.ownership.has_declined(it));
             if is_declined && !self.retries && !served.contains(&class) {
                 continue;
             }
@@ -167,30 +172,6 @@ impl Runner {
         }
     }
 
-    /// Hands claimed activities to workers. Each is given by the index of its event in the history.
-    pub(super) fn dispatch(&self, started: Vec<(usize, Ticket)>) -> Result<(), StoreFault> {
-        let Some(loaded) = &self.loaded else { return Ok(()) };
-        let app = &self.keys.app;
-        let id = &self.keys.instance;
-        let record = &loaded.record;
-        let past = loaded.events.as_ref().map_or(&[][..], |events| &events.past);
-        for (at, ticket) in started {
-            let Some(event) = past.get(at).map(decoded).transpose()? else { continue };
-            let Some(EventType::TaskScheduled(task)) = event.event_type else { continue };
-            let history =
-                propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
-            let mut request = activity::request((id, &record.run), event.event_id, task, history);
-            let mut interruptions = record.interruptions.get(&event.event_id).copied().unwrap_or(0);
-            // An extension decides by itself what follows an interruption.
-            if self.hub.extension().is_some() && interruptions > 0 {
-                interruptions = 0;
-                request.version = Some(crate::REPEATED.to_owned());
-            }
-            self.hub.start_activity(id, ticket, request, event.timestamp, interruptions);
-        }
-        Ok(())
-    }
-
     /// Writes the results that no turn can take now to the inbox, where they outlast this process.
     pub(super) async fn store_results(&mut self) -> Result<Next, StoreFault> {
         let outgoing = self.results.iter().map(|result| {
@@ -204,5 +185,25 @@ impl Runner {
         }
         self.is_stale = true;
         Ok(Next::Again)
+    }
+}
+
+/// Tells the runner of `instance` when the session of a claim has ended.
+fn watch_claim(hub: &Arc<Hub>, session: &str, instance: &str) {
+    let start_watching = |session: &str| {
+        let world = hub.world();
+        let hub = Arc::clone(hub);
+        let session = session.to_owned();
+        let watching = async move { hub.until_stopped(watch_claimant(&hub, session)).await };
+        drop(world.spawn("workflow claims", Box::pin(watching)));
+    };
+    hub.ownership.await_claimant(session, instance, start_watching);
+}
+
+async fn watch_claimant(hub: &Arc<Hub>, session: String) {
+    for instance in hub.ownership.claimant_ended(&session).await {
+        let session = session.clone();
+        let pace = hub.ownership.pace().await;
+        hub.signal(&instance, Signal::SessionEnded { session, pace });
     }
 }

@@ -1,19 +1,24 @@
 //! Terminates, suspends and resumes an instance, which needs no worker and no owner; and cleans up after its end.
 
-use super::{Next, Runner, load::NewEvent, save::Commit};
+use super::{
+    commit::Commit,
+    loaded::NewEvent,
+    state::{Next, Runner},
+};
 use crate::{
-    access::Action,
+    descendants::visit_descendants,
     error::WorkflowError,
     family,
-    hub::Workflows,
-    tables::{Instance, Message, PURGE_TIMER, PendingTimer},
+    hub::Action,
+    record::{Instance, PURGE_TIMER, PendingTimer},
+    tables::Message,
     turn::{self, Outgoing},
     withheld,
 };
 use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_work::planted::Bug;
-use std::{future::ready, sync::Arc};
+use std::future::ready;
 
 /// The shortest and the longest delay of a purge that has to wait for descendants: a second and an hour.
 const PURGE_DELAY_US: (u64, u64) = (1_000_000, 3_600_000_000);
@@ -128,10 +133,10 @@ impl Runner {
         if record.parent.is_none() || !record.has_children {
             return Ok(false);
         }
-        let workflows = Workflows(Arc::clone(&self.hub));
+
         let root = (&*self.keys.instance, record);
         let has_ended = |_, found: Instance| ready(Ok(found.has_ended()));
-        match workflows.visit_descendants(root, Action::Terminate, has_ended).await {
+        match visit_descendants(&self.hub, root, Action::Terminate, has_ended).await {
             Err(WorkflowError::Store(fault)) => Err(fault),
             ended => Ok(ended.is_ok_and(|ended| ended.contains(&false))),
         }

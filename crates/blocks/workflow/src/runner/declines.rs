@@ -1,23 +1,19 @@
 //! Declines work that no worker of this process has the code for. It is offered to the other processes, and stalls or
 //! fails once all have declined it.
 
-use super::{Next, Runner, save::Commit};
+use super::{
+    commit::Commit,
+    state::{Next, Runner},
+};
 use crate::{
-    offers::TURN,
-    tables::{Instance, Offer},
-    turn::{self, Turn, activity_of},
+    events::activity_of,
+    record::{Instance, Offer, TURN},
+    turn::{self, Turn},
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::ExecutionStalledEvent;
 
 impl Runner {
-    /// Whether this process may run the activity `number` of `record`, or its [`TURN`].
-    pub(super) fn may_run(&self, record: &Instance, number: i32) -> bool {
-        !record.is_stopped()
-            && !record.is_queued()
-            && (self.is_owner() || record.offer(number).is_some_and(|it| self.hub.takes(it)))
-    }
-
     /// Declines the turn, with the reason for which it would stall. Returns `false` if nobody knows the workflow.
     pub(super) async fn decline_turn(
         &mut self,
@@ -25,7 +21,7 @@ impl Runner {
     ) -> Result<bool, StoreFault> {
         let Some(mut record) = self.record().cloned() else { return Ok(true) };
         let mut offer = record.withdraw(TURN).unwrap_or(Offer { number: TURN, ..Offer::default() });
-        let is_last = self.hub.decline(&mut offer).await?;
+        let is_last = self.hub.ownership.decline(&mut offer).await?;
         offer.stall = stall.or(offer.stall);
         let stall = offer.stall.clone().filter(|_| is_last);
         if is_last && stall.is_none() {
@@ -56,10 +52,6 @@ impl Runner {
         Ok(())
     }
 
-    pub(super) fn is_turn_offered(&self) -> bool {
-        self.record().is_some_and(|record| record.offer(TURN).is_some())
-    }
-
     /// Declines an activity that the workers do not know; `None` if there is none. If nobody knows it, the worker's
     /// failure is its result, unless it has begun before: then it waits for its code to return.
     pub(super) async fn decline_activity(&mut self) -> Result<Option<Next>, StoreFault> {
@@ -71,12 +63,12 @@ impl Runner {
         let is_awaited = result.run == record.run && record.activities.contains(&number);
         let mut offer = record.withdraw(number).unwrap_or(Offer { number, ..Offer::default() });
         let has_begun = record.interruptions.contains_key(&number);
-        if !is_awaited || self.hub.decline(&mut offer).await? && !has_begun {
+        if !is_awaited || self.hub.ownership.decline(&mut offer).await? && !has_begun {
             self.results[at].is_unknown = false;
             return Ok(Some(Next::Again));
         }
         record.offers.push(offer);
-        let session = self.hub.session();
+        let session = self.hub.ownership.session();
         for claim in record.claims.iter_mut().filter(|it| Some(&it.session) == session.as_ref()) {
             claim.activities.retain(|claimed| *claimed != number);
         }

@@ -1,15 +1,16 @@
 //! Sends a turn to one worker after the other, until one has code that agrees with the instance's history.
 
 use crate::{
-    admission::Ticket,
+    events::turn_started,
     hub::Hub,
-    refusal::{self, Refusal},
-    repair::pause,
-    replay_check::{LastWorker, ReplayCheck},
-    tables::Instance,
-    turn::turn_started,
-    wire::TurnRequest,
-    workers::{Disconnect, MESSAGE_BYTES_MAX, Recipient, Response, Sent, Task},
+    record::Instance,
+    turn::{
+        ReplayCheck, pause,
+        refusal::{self, LastWorker, Refusal},
+    },
+    workers::{
+        Disconnect, MESSAGE_BYTES_MAX, Recipient, Sent, Task, Ticket, TurnRequest, response_to,
+    },
 };
 use bytes::Bytes;
 use outrigger_keyspace::StoreFault;
@@ -98,18 +99,11 @@ fn pause_for(
     response: &pb::WorkflowResponse,
 ) -> Option<Refusal> {
     let error = refusal::endings(response).next()?.failure_details.as_ref()?;
-    if hub.extension().is_some() || !hub.options_of(&record.name)?.pauses_on_error {
+    if hub.extension().is_some() || !hub.documents.options_of(&record.name)?.pauses_on_error {
         return None;
     }
-    pause::reason(task, error).map(|why| Refusal::Stall(StalledReason::PatchMismatch, why))
-}
-
-pub(crate) async fn response_to(sent: &mut Sent) -> Result<pb::WorkflowResponse, Disconnect> {
-    tokio::select! {
-        biased;
-        Ok(Response::Turn(response)) = &mut sent.response => Ok(response),
-        disconnect = &mut sent.disconnect => Err(disconnect.unwrap_or(Disconnect::Gone)),
-    }
+    let events = task.request.new_events.iter().chain(&task.past);
+    pause::reason(events, error).map(|why| Refusal::Stall(StalledReason::PatchMismatch, why))
 }
 
 /// The checks that the `response` to `sent` needs, and that its worker can receive.

@@ -3,10 +3,13 @@
 //! That is usually part of its first commit. It takes a commit of its own if the start was scheduled, if the flow is newer than the
 //! instance, and if the instance has ended before and is retried.
 
-use super::{Next, Runner, save::Commit};
+use super::{
+    commit::Commit,
+    state::{Next, Runner},
+};
 use crate::{
-    flow::{Lane, Rule, Standing},
-    tables::{Instance, START_TIMER},
+    flow::Rule,
+    record::{Instance, START_TIMER, Standing},
 };
 use outrigger_keyspace::{StoreFault, Write};
 use outrigger_proto::workflows::history_event::EventType;
@@ -18,7 +21,7 @@ impl Runner {
         let rule = if self.is_unstored() {
             self.hub.rule_of(&self.keys.app, &record.name).await?
         } else {
-            self.hub.own_rule(&record.name).await?
+            self.hub.documents.flows.rule(&**self.hub.world(), &record.name).await?
         };
         match rule {
             Some(rule) => Box::pin(self.enter(&rule)).await,
@@ -68,7 +71,7 @@ impl Runner {
         if record.timers.iter().any(|timer| timer.number == START_TIMER && timer.due_us > now_us) {
             None
         } else if self.is_unstored() || record.started_us > 0 || record.retries() > 0 {
-            Some(self.hub.flows.arrival(now_us))
+            Some(self.hub.documents.flows.arrival(now_us))
         } else {
             Some(record.created_us.max(record.scheduled_us))
         }
@@ -81,15 +84,5 @@ impl Runner {
         {
             loaded.record.flow = heritage;
         }
-    }
-
-    /// The lane of the instance, or of the activity that another app has requested.
-    pub(super) fn lane(&self) -> Lane {
-        self.record().map_or(self.requested_lane, Instance::lane)
-    }
-
-    /// Whether the instance exists only in memory so far.
-    pub(super) fn is_unstored(&self) -> bool {
-        self.creating.as_ref().is_some_and(|creating| creating.unstored.is_some())
     }
 }

@@ -16,6 +16,7 @@
 //! | file | what |
 //! |---|---|
 //! | `mod.rs` | the main loop |
+//! | `state.rs`, `loaded.rs` | what a runner knows |
 //! | `load.rs` | reading an instance, its history and its inbox |
 //! | `start.rs` | creating an instance |
 //! | `flow.rs` | queueing it for the limits of its key |
@@ -28,155 +29,55 @@
 //! | `remote.rs` | an activity that another app has requested |
 //! | `unawaited.rs` | activities that outlive their run |
 //! | `repairs.rs` | what a retry needs before and after it |
-//! | `save.rs` | commits |
+//! | `save.rs`, `announce.rs` | what is stored with a turn |
+//! | `commit.rs` | commits |
+//! | `attempt.rs`, `queues.rs` | the tasks that signal runners: an activity on a worker; a queue for tickets |
 
 mod activities;
+mod announce;
+mod attempt;
+mod commit;
 mod control;
 mod declines;
 mod dispatch;
 mod flow;
 mod load;
+mod loaded;
+mod queues;
 mod remote;
 mod repairs;
 mod save;
 mod start;
+mod state;
 mod summary;
 mod turns;
 mod unawaited;
 
-pub(crate) use start::{StartRequest, beginning};
-
-pub(crate) use dispatch::response_to;
-
 use crate::{
-    activity::Report,
-    admission::{Class, Ticket},
-    flow::Lane,
-    hub::Hub,
-    tables::{Instance, Keys},
-    vault::{Lack, Sealed},
-    workers::Kind,
+    hub::{Hub, Mailbox},
+    record::{Instance, Sealed},
+    vault::Lack,
 };
-use load::{Inbox, Loaded, NewEvent};
-use outrigger_kernel::{Deadline, Mono, sandbox::InFlight, within};
+use outrigger_kernel::{Deadline, sandbox::InFlight, within};
 use outrigger_keyspace::StoreFault;
-use start::Creating;
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use state::{Next, Runner};
+use std::{sync::Arc, time::Duration};
 
 /// How long a waiting instance stays in memory, if the cache has room for it.
 const LINGER: Duration = Duration::from_secs(1);
 /// The size of a runner apart from its events, for the cache.
 const RUNNER_BYTES: usize = 16 << 10;
-/// A worker that closed its stream over an oversized turn is expected to reconnect within this time.
-const RECONNECTED_WITHIN: Duration = Duration::from_secs(30);
 /// The delay before a retry after a store error.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A signal to the runner of an instance.
-pub(crate) enum Signal {
-    /// The store has changes for the instance, or its owner has changed.
-    Wake,
-    /// The same from the task of a slot.
-    Woken {
-        /// Held until the runner has looked at the instance.
-        pace: Option<OwnedSemaphorePermit>,
-        /// Whether the workers have changed, so that a stalled instance is tried again.
-        retries: bool,
-    },
-    /// The process that has claimed activities under this session is lost.
-    SessionEnded { session: String, pace: Option<OwnedSemaphorePermit> },
-    /// An activity has ended on its worker.
-    Activity(Report),
-    /// The instance's turn in a queue has come.
-    Ticket(Ticket),
-    /// The queue of this class stands still, so its activities are to be offered to the other processes.
-    Offer(Class),
-    /// Start the instance.
-    Start(StartRequest),
-}
-
-/// What to do next.
-enum Next {
-    /// There may be more to do.
-    Again,
-    /// There is nothing to do until a signal arrives.
-    Wait,
-}
-
-pub(crate) struct Runner {
-    hub: Arc<Hub>,
-    keys: Keys,
-    signals: mpsc::UnboundedReceiver<Box<Signal>>,
-    /// Whether the store must be read before the next step.
-    is_stale: bool,
-    /// The revision of the stored record; 0 if there is none.
-    revision: u64,
-    loaded: Option<Loaded>,
-    inbox: Inbox,
-    /// Results of activities that are not stored yet.
-    results: Vec<NewEvent>,
-    /// The activities that have come back without having begun, which is no interruption.
-    given_back: BTreeSet<i32>,
-    /// The run and number of each activity that has come back without a result, since the runner last waited.
-    losses: Vec<(String, i32)>,
-    /// The sessions whose claims are to be taken away.
-    ended_sessions: Vec<String>,
-    /// Clients' requests to start the instance.
-    start_requests: VecDeque<StartRequest>,
-    creating: Option<Creating>,
-    tickets: Vec<Ticket>,
-    /// For an activity that another app has requested: the lane of its caller.
-    requested_lane: Lane,
-    /// The classes whose activities are offered if they get no ticket.
-    overflowing: BTreeSet<Class>,
-    /// Whether nothing has happened since the activities were last claimed.
-    are_activities_settled: bool,
-    /// Held from reading a large history or inbox until the step ends or has a ticket.
-    reading: Option<OwnedSemaphorePermit>,
-    pace: Option<OwnedSemaphorePermit>,
-    /// Whether work that the workers could not run is sent to them again.
-    retries: bool,
-    /// How many times in a row a worker could not receive the turn, and when that last happened.
-    refusals: (u32, Mono),
+/// Starts the runner of `instance`.
+pub(crate) fn spawn_runner(hub: &Arc<Hub>, instance: &str, mailbox: Mailbox) {
+    let runner = Runner::new(Arc::clone(hub), instance, mailbox);
+    drop(hub.world().spawn("workflow", Box::pin(runner.run())));
 }
 
 impl Runner {
-    pub(crate) fn new(
-        hub: Arc<Hub>,
-        id: &str,
-        signals: mpsc::UnboundedReceiver<Box<Signal>>,
-    ) -> Self {
-        Self {
-            keys: Keys::new(&hub.app, id),
-            hub,
-            signals,
-            is_stale: true,
-            revision: 0,
-            loaded: None,
-            inbox: Inbox::default(),
-            results: Vec::new(),
-            given_back: BTreeSet::new(),
-            losses: Vec::new(),
-            ended_sessions: Vec::new(),
-            start_requests: VecDeque::new(),
-            creating: None,
-            tickets: Vec::new(),
-            requested_lane: Lane::default(),
-            overflowing: BTreeSet::new(),
-            are_activities_settled: false,
-            reading: None,
-            pace: None,
-            retries: false,
-            refusals: (0, Mono::default()),
-        }
-    }
-
-    pub(crate) async fn run(mut self) {
+    async fn run(mut self) {
         loop {
             while let Ok(signal) = self.signals.try_recv() {
                 self.handle(*signal);
@@ -196,40 +97,6 @@ impl Runner {
                     }
                 }
                 Err(fault) => self.recover(fault).await,
-            }
-        }
-    }
-
-    fn handle(&mut self, signal: Signal) {
-        self.are_activities_settled = false;
-        match signal {
-            Signal::Wake => self.is_stale = true,
-            Signal::Woken { pace, retries } => {
-                (self.is_stale, self.pace) = (true, pace);
-                self.retries |= retries && self.reconnects_until().is_none();
-            }
-            Signal::SessionEnded { session, pace } => {
-                (self.is_stale, self.pace) = (true, pace);
-                self.ended_sessions.push(session);
-            }
-            Signal::Activity(report) => {
-                self.hub.activities.reported(&self.keys.instance, &report);
-                let Report { run, number, result, is_unknown, .. } = report;
-                self.given_back.remove(&number);
-                self.given_back.extend((is_unknown && result.is_none()).then_some(number));
-                match result {
-                    Some(event) => self.results.push(NewEvent::result(event, run, is_unknown)),
-                    None => self.losses.push((run, number)),
-                }
-            }
-            Signal::Ticket(ticket) => {
-                self.retries |= ticket.class.kind == Kind::Turn;
-                self.tickets.push(ticket);
-            }
-            Signal::Offer(class) => drop(self.overflowing.insert(class)),
-            Signal::Start(request) => {
-                self.is_stale = true;
-                self.start_requests.push_back(request);
             }
         }
     }
@@ -306,14 +173,7 @@ impl Runner {
             self.handle(*signal);
             return false;
         }
-        self.hub.retire(&self.keys.instance, &self.signals)
-    }
-
-    /// Until when a worker that has refused an oversized turn is expected to reconnect; `None` if that is over.
-    fn reconnects_until(&self) -> Option<Deadline> {
-        let (times, at) = self.refusals;
-        let until = (times > 0).then(|| Deadline(at.plus(RECONNECTED_WITHIN)))?;
-        (!until.expired(self.hub.world().mono())).then_some(until)
+        self.hub.mailboxes.retire(&self.keys.instance, &self.signals)
     }
 
     /// Leaves an instance that this process cannot read until it can. Returns whether the runner must exit.
@@ -321,8 +181,8 @@ impl Runner {
         self.tickets.clear();
         self.invalidate();
         self.refuse_starts(&fault.clone().into());
-        self.hub.wait_for_vault(&self.keys.instance, fault);
-        self.hub.retire(&self.keys.instance, &self.signals)
+        self.hub.vault.keys.add_waiting(&self.keys.app, &self.keys.instance, fault);
+        self.hub.mailboxes.retire(&self.keys.instance, &self.signals)
     }
 
     /// Recovers from a store error, after which the state in memory cannot be trusted.
@@ -333,30 +193,5 @@ impl Runner {
             tracing::warn!(instance = self.keys.instance, error = %fault, "the store failed for a workflow; retrying");
             self.hub.world().sleep(RETRY_DELAY).await;
         }
-    }
-
-    fn record(&self) -> Option<&Instance> {
-        self.loaded.as_ref().map(|loaded| &loaded.record)
-    }
-
-    fn is_owner(&self) -> bool {
-        self.hub.slot(self.keys.slot).is_some()
-    }
-
-    /// A ticket that was sent to this runner, or one that is free now. Without one, the instance is queued.
-    fn ticket(&mut self, class: Class, bytes: usize, is_served: bool) -> Option<Ticket> {
-        let own = self.tickets.iter().position(|ticket| ticket.class == class);
-        let own = own.map(|at| self.tickets.swap_remove(at));
-        let ticket = own.or_else(|| self.hub.try_ticket(&class, bytes, is_served));
-        if ticket.is_none() {
-            let was_asked = self.overflowing.contains(&class);
-            self.hub.enqueue(class, self.lane(), (&self.keys.instance, bytes), was_asked);
-        }
-        ticket
-    }
-
-    /// Whether activities of this class that get no ticket are offered to the other processes.
-    fn overflows(&self, class: &Class) -> bool {
-        self.overflowing.contains(class) && self.is_owner()
     }
 }

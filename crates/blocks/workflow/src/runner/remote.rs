@@ -3,14 +3,18 @@
 //! The request is the only message of an inbox without a record. It holds the claim, and the commit that sends the
 //! result to the caller deletes it.
 
-use super::{Next, Runner, load::NewEvent, save::Commit, unawaited};
+use super::{
+    attempt,
+    commit::Commit,
+    loaded::{NewEvent, Request},
+    state::{Next, Runner},
+};
 use crate::{
-    access::DENIED,
-    activity,
-    admission::Class,
-    tables::{Caller, Claim, Message, Offer, put},
+    hub::DENIED,
+    record::{Claim, Offer},
+    tables::{Caller, Message, put, unawaited_mark},
     turn::Outgoing,
-    workers::Kind,
+    workers::{Class, Kind},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Level, StoreFault, Write};
@@ -19,14 +23,6 @@ use outrigger_proto::workflows::{
 };
 use outrigger_work::planted::Bug;
 use prost::Message as _;
-
-/// A stored request for an activity.
-pub(super) struct Request {
-    pub(super) row: Bytes,
-    pub(super) revision: u64,
-    pub(super) message: Message,
-    pub(super) event: HistoryEvent,
-}
 
 impl Request {
     /// A commit that depends on the request being as it was read.
@@ -55,8 +51,8 @@ impl Runner {
         let id = self.keys.instance.clone();
         let caller = message.requested_by.clone().unwrap_or_default();
         let number = event.event_id;
-        let slot = hub.slot(self.keys.slot);
-        let session = hub.session();
+        let slot = hub.ownership.slot(self.keys.slot);
+        let session = hub.ownership.session();
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
         let is_claimed = self.is_claimed(&message, is_running);
         let Some(EventType::TaskScheduled(task)) =
@@ -70,7 +66,7 @@ impl Runner {
         message.interruptions += u32::from(is_interrupted);
         let offer = message.offer.as_ref();
         let may_run = slot.is_some() || offer.is_some_and(|it| hub.takes(it));
-        let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
+        let is_declined = offer.is_some_and(|offer| hub.ownership.has_declined(offer));
         let mut ticket = None;
         let mut overflows = false;
         if may_run && !is_running && (!is_declined || self.retries || !self.tickets.is_empty()) {
@@ -111,8 +107,15 @@ impl Runner {
         {
             let history = propagated(message.ancestry);
             let request =
-                activity::request((&caller.instance, &caller.run), number, task.clone(), history);
-            hub.start_activity(&id, ticket, request, event.timestamp, message.interruptions);
+                attempt::request((&caller.instance, &caller.run), number, task.clone(), history);
+            attempt::start_activity(
+                &hub,
+                &id,
+                ticket,
+                request,
+                event.timestamp,
+                message.interruptions,
+            );
         }
         Ok(Next::Again)
     }
@@ -121,7 +124,7 @@ impl Runner {
     fn is_claimed(&self, message: &Message, is_running: bool) -> bool {
         match &message.claim {
             None => false,
-            Some(claim) if Some(&claim.session) == self.hub.session().as_ref() => {
+            Some(claim) if Some(&claim.session) == self.hub.ownership.session().as_ref() => {
                 // An inherited one is in flight for the runner of its instance, which tells this runner of its loss.
                 is_running || message.is_claim_inherited && self.losses.is_empty()
             }
@@ -134,9 +137,10 @@ impl Runner {
     async fn answer(&mut self, mut request: Request) -> Result<Next, StoreFault> {
         let Some(result) = self.results.first() else { return Ok(Next::Again) };
         let mut offer = request.message.offer.clone().unwrap_or_default();
-        if result.is_unknown && (!self.hub.decline(&mut offer).await? || request.message.has_begun)
+        if result.is_unknown
+            && (!self.hub.ownership.decline(&mut offer).await? || request.message.has_begun)
         {
-            let session = self.hub.session();
+            let session = self.hub.ownership.session();
             request.message.claim.take_if(|claim| Some(&claim.session) == session.as_ref());
             request.message.offer = Some(offer);
             let writes =
@@ -158,7 +162,7 @@ impl Runner {
     /// The commit that deletes the request.
     fn deletion(&self, request: &Request) -> Commit {
         let offer = request.message.offer.iter();
-        let mark = Write::Delete { key: unawaited::mark_of(self.keys.instance.clone()) };
+        let mark = Write::Delete { key: unawaited_mark(self.keys.instance.clone()) };
         let writes = offer.map(|_| self.keys.offers_write(0, false)).chain([mark]).collect();
         Commit { writes, rows: vec![request.row.clone()], ..request.commit() }
     }
@@ -170,9 +174,9 @@ impl Runner {
 
     /// Gives the requested activity the result that the access policy denies it.
     fn deny(&mut self, caller: Caller, number: i32, task: TaskScheduledEvent) {
-        let request = activity::request((&caller.instance, &caller.run), number, task, None);
-        let denied = activity::failed(DENIED.0, DENIED.1.to_owned());
-        let result = activity::outcome(&self.hub, &request, denied);
+        let request = attempt::request((&caller.instance, &caller.run), number, task, None);
+        let denied = attempt::failed(DENIED.0, DENIED.1.to_owned());
+        let result = attempt::outcome(&self.hub, &request, denied);
         self.results.push(NewEvent::result(result, caller.run, false));
     }
 }

@@ -1,12 +1,16 @@
 //! The runner's part in a [retry](crate::repair): it keeps what arrives for a failed instance, and sends the requests and fills the gaps of a retried one.
 
-use super::{Next, Runner, load::NewEvent, save::Commit};
+use super::{
+    commit::Commit,
+    loaded::NewEvent,
+    state::{Next, Runner},
+};
 use crate::{
-    history::decoded,
-    offers::TURN,
-    repair::{history_writes, note::Note, outcome_of, send_again},
-    tables::{Batch, Instance, Message, put},
-    turn::{Outgoing, Turn, activity_of},
+    events::{activity_of, decoded, outcome_of},
+    history::{Note, history_writes},
+    record::{Instance, TURN},
+    tables::{Batch, Message, put},
+    turn::{Outgoing, Turn, send_again},
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};

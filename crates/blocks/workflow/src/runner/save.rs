@@ -1,80 +1,20 @@
-//! The commits of a runner, and what follows them: waking the recipients of messages, and starting activities.
-//!
-//! Every commit depends on the record being as it was read, and an owner's commit on its fence.
+//! Turns the result of a turn into a [`Commit`]: its events, its timers, and all that follows from them.
 
-use super::{Next, Runner, Signal, load::Events, start::Unstored};
+use super::{announce::announce, commit::Commit, loaded::Events, state::Runner};
 use crate::{
-    admission::Ticket,
+    events::decoded,
     family,
-    history::decoded,
-    tables::{Batch, INBOX, Instance, Keys, PURGE_TIMER, PendingTimer, put},
-    turn::{Outgoing, Turn, TurnContext},
+    hub::Hub,
+    record::{Instance, PURGE_TIMER, PendingTimer},
+    tables::{Batch, Keys, Mark, NOTED, put},
+    turn::Turn,
 };
 use bytes::Bytes;
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::{
-    Direction, Level, StoreFault, TransactError, Tx, Write, accepted::continuing,
-    limits::TRANSACTION_AGE_MAX,
-};
+use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::HistoryEvent;
-use outrigger_work::Slot;
 use prost::Message as _;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-/// How long a commit is retried on conflicts.
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-
-/// A change of one instance, with the messages that it sends.
-#[derive(Default)]
-pub(super) struct Commit {
-    /// The new record, if it changes.
-    pub(super) record: Option<Instance>,
-    pub(super) writes: Vec<Write>,
-    /// The messages of the inbox that are consumed.
-    pub(super) rows: Vec<Bytes>,
-    pub(super) outgoing: Vec<Outgoing>,
-    /// The activities to start afterwards: the index of each in the history, and its ticket.
-    pub(super) started: Vec<(usize, Ticket)>,
-    /// Whether only the owner may commit this.
-    pub(super) is_fenced: bool,
-    /// Whether the commit is valid whatever has happened to the record.
-    pub(super) is_blind: bool,
-    /// Whether the commit is valid only while the inbox has no unread message.
-    pub(super) has_read_inbox: bool,
-    /// A message that must still exist, and if given, with this revision.
-    pub(super) required: Option<(Bytes, Option<u64>)>,
-    /// Whether the inbox keeps a message that is not in memory.
-    pub(super) keeps_mark: bool,
-}
-
-/// Why a commit has not happened.
-enum Outdated {
-    /// The store is not as the runner has read it.
-    Changed,
-    /// The slot has another owner.
-    Fenced(Arc<Slot>),
-    Store(StoreFault),
-}
-
-impl From<StoreFault> for Outdated {
-    fn from(fault: StoreFault) -> Self {
-        Self::Store(fault)
-    }
-}
 
 impl Runner {
-    /// Calls `f` with the instance and the time of a turn.
-    pub(super) fn with_context<T>(&self, f: impl FnOnce(&TurnContext<'_>) -> T) -> T {
-        let events = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
-        f(&TurnContext {
-            app: &self.keys.app,
-            instance: &self.keys.instance,
-            now_us: self.hub.now_us(),
-            new_id: &|| self.hub.new_id(),
-            past: events.map_or(&[], |events| &events.past),
-        })
-    }
-
     /// Commits a turn as part of `commit`. `encoded` is the encoding of its first events. Returns `false` if the
     /// instance had changed meanwhile.
     pub(super) async fn save(
@@ -96,9 +36,9 @@ impl Runner {
         let bytes = past.map(|it| it.bytes).chain(encoded.iter().map(Bytes::len)).sum();
         if is_first && record.derived_tags.is_empty() {
             // The process that has created the instance may have had no document for it.
-            self.hub.derive_tags(&mut record, &events);
+            self.hub.documents.derive_tags(&mut record, &events);
         }
-        self.hub.derive_tags(&mut record, &next_run);
+        self.hub.documents.derive_tags(&mut record, &next_run);
         if next_run.is_empty() {
             self.list_children(&mut record, &events, &mut commit);
             self.append(&mut record, &events, encoded, &mut commit);
@@ -119,8 +59,8 @@ impl Runner {
             record.keeps_id = self.hub.keeps_id(&record);
         }
         let was_noted = self.record().is_some_and(|it| it.custom_status.is_some());
-        commit.writes.extend(self.hub.extension_writes(&self.keys, was_noted, &mut record));
-        commit.writes.extend(self.hub.announce(&self.keys.instance, &mut record, is_first));
+        commit.writes.extend(extension_writes(&self.hub, &self.keys, was_noted, &mut record));
+        commit.writes.extend(announce(&self.hub, &self.keys.instance, &mut record, is_first));
         let taken = self.release_claims(&mut record, &mut commit);
         if commit.is_fenced {
             self.add_claims(&mut record, &taken, &mut commit);
@@ -148,7 +88,7 @@ impl Runner {
     /// In an encrypted app, remembers the children that `events` ask for, so that other apps find them without the key.
     fn list_children(&self, record: &mut Instance, events: &[HistoryEvent], commit: &mut Commit) {
         if record.has_children && self.record().is_some_and(|before| !before.has_children) {
-            record.lists_children = self.hub.vault.is_encrypted();
+            record.lists_children = self.hub.vault.keys.is_encrypted();
         }
         if record.has_all_children_listed() {
             let new =
@@ -158,7 +98,7 @@ impl Runner {
     }
 
     /// Appends `events` to the history, in `commit` and in memory.
-    fn append(
+    pub(super) fn append(
         &mut self,
         record: &mut Instance,
         events: &[HistoryEvent],
@@ -212,182 +152,23 @@ impl Runner {
         loaded.events = Some(Events::beginning_with(next_run));
         Ok(())
     }
+}
 
-    /// Deletes the mark of an idle instance if it is no longer needed.
-    pub(super) async fn tidy(&mut self) -> Result<Next, StoreFault> {
-        let is_needed = self.record().is_some_and(Instance::needs_owner) || !self.inbox.is_empty();
-        if self.inbox.is_marked && !is_needed {
-            self.commit(Commit::default()).await?;
-        }
-        Ok(if self.is_stale { Next::Again } else { Next::Wait })
+/// The writes that go with a turn in an extension: they keep the index of custom statuses, and release its keys at the end.
+fn extension_writes(hub: &Hub, keys: &Keys, was_noted: bool, record: &mut Instance) -> Vec<Write> {
+    if hub.extension().is_none() {
+        return Vec::new();
     }
-
-    /// Commits, and brings the state in memory up to date. Returns `false` if the store had changed meanwhile, which
-    /// the next step reads again.
-    pub(super) async fn commit(&mut self, mut commit: Commit) -> Result<bool, StoreFault> {
-        let is_needed = commit.record.as_ref().or(self.record()).is_some_and(Instance::needs_owner);
-        let to_itself = commit
-            .outgoing
-            .iter()
-            .any(|out| out.instance == self.keys.instance && out.app == self.keys.app);
-        let keeps_mark = is_needed || commit.keeps_mark || to_itself || !self.inbox.is_empty();
-        let (slots, woken) = self.complete(&mut commit, keeps_mark);
-        if commit.is_fenced && !slots.contains_key(&self.keys.slot) {
-            self.invalidate();
-            return Ok(false);
-        }
-        let deadline = Deadline::after(&**self.hub.world(), COMMIT_WITHIN);
-        let body = |tx| self.transact(tx, &commit, &slots, keeps_mark);
-        let committed = if self.is_starting_from_inbox() {
-            Box::pin(continuing(self.hub.space.transact(deadline, body))).await
-        } else {
-            self.hub.space.transact(deadline, body).await
-        };
-        let (has_unread, committed) = match committed.map_err(TransactError::into_error) {
-            Ok(committed) => committed,
-            Err(Outdated::Store(fault)) => {
-                if fault.is_uncertain() {
-                    self.wake_when_decided(woken);
-                }
-                return Err(fault);
-            }
-            Err(outdated) => {
-                if let Outdated::Fenced(slot) = outdated {
-                    slot.draining.cancel();
-                }
-                self.invalidate();
-                return Ok(false);
-            }
-        };
-        self.inbox.is_marked = keeps_mark || has_unread;
-        self.is_stale |= has_unread || self.inbox.has_backlog && !commit.rows.is_empty();
-        if let (Some(record), Some(loaded)) = (commit.record, &mut self.loaded) {
-            (loaded.indexed, loaded.is_needed) = (Some(record.indexed()), is_needed);
-            (loaded.record, self.revision) = (record, committed.revision);
-            self.creating.iter_mut().for_each(|creating| creating.unstored = None);
-        }
-        woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
-        self.dispatch(commit.started)?;
-        Ok(true)
+    let has_ended = record.has_ended();
+    let key = NOTED.key(&keys.pair());
+    record.custom_status.take_if(|status| has_ended || status.is_empty());
+    let mut writes = match (was_noted, record.custom_status.is_some()) {
+        (false, true) => vec![put(key, &Mark {})],
+        (true, false) => vec![Write::Delete { key }],
+        _ => Vec::new(),
+    };
+    if has_ended {
+        writes.extend(record.held.drain(..).map(|key| Write::Delete { key }));
     }
-
-    /// Adds the writes that follow from the rest of `commit`. Returns the slots whose fences it carries, and their
-    /// instances that get messages. Those are woken from here, and the instances of other slots by a notice.
-    fn complete(
-        &self,
-        commit: &mut Commit,
-        keeps_mark: bool,
-    ) -> (BTreeMap<u32, Arc<Slot>>, Vec<String>) {
-        let keys = &self.keys;
-        let mut writes = Vec::new();
-        if let (Some(record), Some(loaded)) = (&commit.record, &self.loaded) {
-            if let Some(Unstored { cleanup, row }) =
-                self.creating.iter().flat_map(|it| it.unstored.clone()).next()
-            {
-                writes = cleanup;
-                if record.is_new && record.run == loaded.record.run {
-                    writes.extend(self.creation_writes(record));
-                }
-                commit.rows.extend(row.clone());
-                commit.required = row.map(|row| (row, None));
-            }
-            writes.push(put(keys.record.clone(), record));
-            if record.offer_state() != loaded.record.offer_state() {
-                writes.push(keys.offers_write(record.offers.len(), record.is_stalled));
-            }
-            writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
-            let before = (!self.is_unstored()).then_some(&loaded.record);
-            writes.extend(self.hub.flows.writes(keys, before, record));
-            if record.needs_owner() && (!loaded.is_needed || record.lane() != loaded.record.lane())
-            {
-                writes.push(keys.mark_write_in(record.lane()));
-            }
-        }
-        writes.append(&mut commit.writes);
-        writes.extend(commit.rows.iter().map(|row| Write::Delete { key: row.clone() }));
-        let own = self.hub.slot(keys.slot);
-        let has_timers = commit.record.as_ref().is_some_and(|record| !record.timers.is_empty());
-        writes.extend((own.is_none() && (keeps_mark || has_timers)).then(|| keys.notice_write()));
-        let mut slots: BTreeMap<_, _> = own.into_iter().map(|slot| (slot.number, slot)).collect();
-        let mut woken = Vec::new();
-        for Outgoing { app, instance, mut message } in commit.outgoing.drain(..) {
-            if app != keys.app {
-                message.sender.clone_from(&keys.app);
-            }
-            let to = Keys::new(&app, &instance);
-            // The sender's lane is the best guess: most messages stay within a family of instances.
-            writes.extend(to.enqueue_writes_in(self.lane(), &message));
-            if let Some(slot) = self.hub.slot(to.slot).filter(|_| app == keys.app) {
-                slots.insert(to.slot, slot);
-                woken.push(instance);
-            } else {
-                writes.push(to.notice_write());
-            }
-        }
-        commit.writes = writes;
-        (slots, woken)
-    }
-
-    /// Checks the conditions of `commit`, and writes it. Returns whether the inbox was found to have unread messages.
-    async fn transact(
-        &self,
-        tx: Tx,
-        commit: &Commit,
-        slots: &BTreeMap<u32, Arc<Slot>>,
-        keeps_mark: bool,
-    ) -> Result<bool, TransactError<Outdated>> {
-        let changed = || Err(TransactError::Refused(Outdated::Changed));
-        let revision =
-            async |key| Ok::<_, TransactError<_>>(tx.get_raw(key).await?.map(|it| it.revision));
-        if !commit.is_blind && revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
-            return changed();
-        }
-        if let Some((row, expected)) = &commit.required
-            && revision(row).await?.is_none_or(|found| expected.is_some_and(|it| it != found))
-        {
-            return changed();
-        }
-        if let Some(receipt) = self.receipt().filter(|_| commit.record.is_some())
-            && !receipt.add_to(&tx).await?
-        {
-            return changed();
-        }
-        for slot in slots.values() {
-            if !slot.fence.holds(&tx).await? {
-                return Err(TransactError::Refused(Outdated::Fenced(Arc::clone(slot))));
-            }
-        }
-        let unmarks = self.inbox.is_marked && !keeps_mark;
-        let mut has_unread = false;
-        if unmarks || commit.has_read_inbox {
-            let unread = INBOX.range_after(&self.keys.pair(), self.inbox.seen);
-            has_unread = !tx.scan(&unread, 1, Direction::Forward).await?.entries.is_empty();
-        }
-        if has_unread && commit.has_read_inbox {
-            return changed();
-        }
-        commit.writes.iter().cloned().for_each(|write| tx.write(write));
-        if unmarks && !has_unread {
-            tx.write(Write::Delete { key: self.keys.mark() });
-        }
-        if commit
-            .writes
-            .iter()
-            .all(|it| matches!(it, Write::Delete { .. } | Write::DeleteRange { .. }))
-        {
-            tx.making_room();
-        }
-        Ok(has_unread)
-    }
-
-    /// Wakes this instance and `others` once a commit with an unknown outcome can no longer happen.
-    fn wake_when_decided(&self, mut others: Vec<String>) {
-        let hub = Arc::clone(&self.hub);
-        others.push(self.keys.instance.clone());
-        let waking = async move {
-            hub.world().sleep(TRANSACTION_AGE_MAX + Duration::from_secs(1)).await;
-            others.iter().for_each(|instance| hub.signal(instance, Signal::Wake));
-        };
-        drop(self.hub.world().spawn("workflow commit", Box::pin(waking)));
-    }
+    writes
 }

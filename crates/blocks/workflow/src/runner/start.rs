@@ -3,89 +3,26 @@
 //! If a worker is at hand, the instance is stored together with its first turn.
 
 use super::{
-    Next, Runner,
-    load::{Events, Loaded, NewEvent},
-    save::Commit,
+    commit::Commit,
+    loaded::{Events, Loaded, NewEvent},
+    state::{Creating, Next, Runner, Unstored},
 };
 use crate::{
-    access::{Action, DENIED, Subject},
     error::WorkflowError,
+    events::{failure, unnumbered_event},
     family,
-    tables::{Batch, Instance, Message, Origin, PendingTimer, START_TIMER, put},
-    time::micros,
-    turn::{Outgoing, failure, run_of, unnumbered_event},
+    hub::{Action, DENIED, StartRequest, Subject},
+    read::beginning,
+    record::Instance,
+    tables::{Message, Origin},
+    turn::Outgoing,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{
-    ChildWorkflowInstanceFailedEvent, ExecutionStartedEvent, HistoryEvent, OrchestrationStatus,
-    PropagatedHistory, history_event::EventType,
+    ChildWorkflowInstanceFailedEvent, ExecutionStartedEvent, HistoryEvent, history_event::EventType,
 };
 use outrigger_work::{idempotency::Receipt, planted::Bug};
-use prost::Message as _;
-use tokio::sync::oneshot;
-
-/// A client's request to start an instance.
-pub(crate) struct StartRequest {
-    pub(crate) event: HistoryEvent,
-    /// The event of a signal-with-start.
-    pub(crate) raised: Option<Box<HistoryEvent>>,
-    /// Whether to reject the id even if the instance that has it has ended.
-    pub(crate) is_unique: bool,
-    /// The request's idempotency key, which the first commit stores.
-    pub(crate) receipt: Option<Receipt>,
-    pub(crate) response: oneshot::Sender<Result<(), WorkflowError>>,
-}
-
-impl StartRequest {
-    fn answer(self, response: Result<(), WorkflowError>) {
-        // The client may have disconnected.
-        drop(self.response.send(response));
-    }
-}
-
-/// The creation of an instance, until its first turn is stored or no longer waited for.
-pub(super) struct Creating {
-    /// The request of the client that waits for it.
-    client: Option<StartRequest>,
-    /// `None` once the instance is stored.
-    pub(super) unstored: Option<Unstored>,
-}
-
-/// What the first commit of an instance has to do besides.
-#[derive(Clone)]
-pub(super) struct Unstored {
-    /// The writes that delete the instance that has had the id.
-    pub(super) cleanup: Vec<Write>,
-    /// The inbox key of the start message.
-    pub(super) row: Option<Bytes>,
-}
-
-/// The record of a new instance that starts with `event`. `None` if that is not a start event.
-pub(crate) fn beginning(event: &HistoryEvent, ancestry: &Bytes, now_us: u64) -> Option<Instance> {
-    let Some(EventType::ExecutionStarted(begins)) = &event.event_type else { return None };
-    let scheduled_us = begins.scheduled_start_timestamp.as_ref().map(micros);
-    let mut record = Instance {
-        name: begins.name.clone(),
-        version: begins.version.clone().unwrap_or_default(),
-        created_us: now_us,
-        updated_us: now_us,
-        scheduled_us: scheduled_us.unwrap_or_default(),
-        run: run_of(begins),
-        first_run: run_of(begins),
-        parent: begins.parent_instance.clone(),
-        tags: begins.tags.clone(),
-        is_new: true,
-        trace: begins.parent_trace_context.clone(),
-        ancestry: PropagatedHistory::decode(ancestry.clone()).ok().filter(|_| !ancestry.is_empty()),
-        ..Instance::default()
-    };
-    record.set_state(OrchestrationStatus::Pending);
-    if record.scheduled_us > now_us {
-        record.timers.push(PendingTimer { number: START_TIMER, due_us: record.scheduled_us });
-    }
-    Some(record)
-}
 
 /// The app whose workflow has sent a start message; empty if the message does not say.
 fn sender_of(start: &NewEvent) -> &str {
@@ -100,20 +37,6 @@ fn sender_of(start: &NewEvent) -> &str {
 impl Runner {
     pub(super) fn has_start_request(&self) -> bool {
         !self.inbox.starts.is_empty() || !self.start_requests.is_empty()
-    }
-
-    /// Whether the next commit creates an instance whose start is stored already, such as a child.
-    pub(super) fn is_starting_from_inbox(&self) -> bool {
-        self.creating
-            .as_ref()
-            .and_then(|it| it.unstored.as_ref())
-            .is_some_and(|it| it.row.is_some())
-    }
-
-    /// The idempotency key of the request for an instance that is not stored yet.
-    pub(super) fn receipt(&self) -> Option<&Receipt> {
-        let creating = self.creating.as_ref().filter(|it| it.unstored.is_some());
-        creating?.client.as_ref()?.receipt.as_ref()
     }
 
     /// Takes the next request to start the instance. Those in the inbox are first, since clients have seen them.
@@ -154,7 +77,9 @@ impl Runner {
                 _ if !is_free || exists && is_unique || is_repeated => {
                     Err(WorkflowError::Exists(self.keys.instance.clone()))
                 }
-                Some(name) => self.hub.authorize(Action::Schedule, Subject::Named(&name)).await,
+                Some(name) => {
+                    self.hub.access.authorize(Action::Schedule, Subject::Named(&name)).await
+                }
                 None => Ok(()),
             };
             let orphans = match allowed {
@@ -195,8 +120,8 @@ impl Runner {
     ) {
         let Some(mut record) = beginning(&event, ancestry, self.hub.now_us()) else { return };
         // The first turn may run in a process that has other documents.
-        self.hub.add_destination(&mut record);
-        self.hub.derive_tags(&mut record, std::slice::from_ref(&event));
+        self.hub.documents.add_destination(&mut record);
+        self.hub.documents.derive_tags(&mut record, std::slice::from_ref(&event));
         let raised = client.as_ref().and_then(|it| it.raised.as_deref().cloned());
         record.takes_signals = raised.is_some();
         let known = self.loaded.take();
@@ -215,42 +140,12 @@ impl Runner {
         self.commit(Commit { record: Some(record), ..Commit::default() }).await
     }
 
-    /// The writes that store the start event and the timers of a new instance, for a commit without its first turn.
-    pub(super) fn creation_writes(&self, record: &Instance) -> Vec<Write> {
-        let start = self.loaded.iter().flat_map(|loaded| &loaded.events).flat_map(|it| &it.start);
-        let events = start.map(|event| event.encode_to_vec().into()).collect();
-        let timers = record.timers.iter().map(|timer| self.keys.timer_write(*timer));
-        timers.chain([put(self.keys.start(), &Batch { events })]).collect()
-    }
-
     /// Stores a new instance whose first turn has to wait, and answers its client.
     pub(super) async fn create_without_turn(&mut self) -> Result<Next, StoreFault> {
         if self.create().await? {
             self.created(Ok(()));
         }
         Ok(Next::Again)
-    }
-
-    /// Ends the creation, and answers the client that waits for it.
-    pub(super) fn created(&mut self, response: Result<(), WorkflowError>) {
-        if let Some(client) = self.creating.take().and_then(|creating| creating.client) {
-            client.answer(response);
-        }
-    }
-
-    /// Ends a creation whose view of the store is outdated. If the instance is not stored, its request is decided anew.
-    pub(super) fn restart_creation(&mut self) {
-        match self.creating.take_if(|creating| creating.unstored.is_some()) {
-            Some(Creating { client: Some(client), .. }) => self.start_requests.push_front(client),
-            _ => self.created(Ok(())),
-        }
-    }
-
-    /// Refuses the clients that wait for their request to be decided. Returns whether there were any.
-    pub(super) fn refuse_starts(&mut self, error: &WorkflowError) -> bool {
-        let has_clients = !self.start_requests.is_empty();
-        self.start_requests.drain(..).for_each(|request| request.answer(Err(error.clone())));
-        has_clients
     }
 
     /// Deletes the start message `row`, and tells the parent workflow, if there is one, that its child has failed.

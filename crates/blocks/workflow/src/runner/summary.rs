@@ -1,7 +1,10 @@
 //! Keeps the [summary](crate::search) in the record of an instance up to date with its turns.
 
-use super::Runner;
-use crate::{history::decoded, tables::Instance, turn::failure};
+use super::state::Runner;
+use crate::{
+    events::{decoded, failure},
+    record::Instance,
+};
 use outrigger_proto::workflows::HistoryEvent;
 
 /// The type of the error of an instance that waits for an operator.

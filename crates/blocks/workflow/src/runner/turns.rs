@@ -1,20 +1,17 @@
 //! Runs a turn: collects its events, sends it to the workers until one can run it, and commits the result.
 
 use super::{
-    Next, Runner,
+    commit::Commit,
     dispatch::{Outcome, ask_each, stalled},
-    save::Commit,
+    state::{Next, Runner},
 };
 use crate::{
-    admission::{Class, SMALL_BYTES, Ticket},
     error::WorkflowError,
-    history::decoded,
-    offers::TURN,
-    tables::{Instance, PendingTimer, START_TIMER},
+    events::{decoded, turn_started},
+    record::{Instance, PendingTimer, START_TIMER, TURN},
     time::micros,
-    turn::{Turn, conclude, turn_started},
-    wire::TurnRequest,
-    workers::{Kind, REFUSALS_MAX, Task, too_large},
+    turn::{Turn, conclude},
+    workers::{Class, Kind, REFUSALS_MAX, SMALL_BYTES, Task, Ticket, TurnRequest, too_large},
 };
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
@@ -108,7 +105,7 @@ impl Runner {
         let now_us = self.hub.now_us();
         let is_early = |timer: &PendingTimer| timer.number == START_TIMER && timer.due_us > now_us;
         let is_declined =
-            record.offer(TURN).map_or(record.is_stalled, |it| self.hub.has_declined(it));
+            record.offer(TURN).map_or(record.is_stalled, |it| self.hub.ownership.has_declined(it));
         let is_held = record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted()
             || is_declined && !self.retries
             // Behind a backlog, the outcomes for the gaps would never be read.

@@ -4,40 +4,20 @@
 //! other apps (`remote.rs`), and marks all its requests as wanted. So it does with a running activity, whose request inherits its
 //! claim. The end of that activity is still reported to the instance, which passes it on.
 
-use super::{Runner, Signal, save::Commit};
+use super::{commit::Commit, state::Runner};
 use crate::{
-    activity::Report,
-    history::decoded,
-    read::current_record,
-    tables::{Caller, Claim, Instance, Keys, Mark, UNAWAITED},
-    turn::{self, Turn, activity_of},
+    events::{activity_of, decoded},
+    hub::{Report, Signal},
+    record::{Claim, Instance},
+    tables::{Caller, Mark, unawaited_mark},
+    turn::{self, Turn},
 };
-use bytes::Bytes;
-use outrigger_keyspace::{Level, Record, Snapshot, StoreFault, Write};
-use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
+use outrigger_keyspace::{Level, Record, StoreFault, Write};
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use std::{collections::BTreeSet, time::Duration};
 
 /// A mark is deleted with its request. It expires in case another app has answered the request just before.
 const MARK_LIFETIME: Duration = Duration::from_secs(366 * 86_400);
-
-pub(super) fn mark_of(request_id: String) -> Bytes {
-    UNAWAITED.key(&(request_id,))
-}
-
-impl Caller {
-    /// Whether its requested activity `number` is still to run.
-    pub(crate) async fn wants(
-        &self,
-        snapshot: &dyn Snapshot,
-        number: i32,
-    ) -> Result<bool, StoreFault> {
-        match current_record(snapshot, &Keys::new(&self.app, &self.instance)).await? {
-            Some(instance) if self.waits(&instance, number) => Ok(true),
-            Some(instance) if instance.state() == OrchestrationStatus::Terminated => Ok(false),
-            _ => Ok(snapshot.get(&mark_of(self.request_id(number))).await?.is_some()),
-        }
-    }
-}
 
 impl Runner {
     /// Adds that to `commit`. `run` is the record before its end, and `last_events` are those of its last turn.
@@ -56,7 +36,7 @@ impl Runner {
         }
         // An activity can still run here although its claim was taken away.
         let running = self.hub.activities.in_flight(&self.keys.instance, &run.run);
-        run.claims.extend(self.hub.session().map(|session| Claim {
+        run.claims.extend(self.hub.ownership.session().map(|session| Claim {
             session,
             since_us: self.hub.now_us(),
             activities: Vec::from_iter(running),
@@ -68,7 +48,7 @@ impl Runner {
         };
         let expires_at = Some(self.hub.space.now().plus(MARK_LIFETIME));
         let mark = |number: &i32| Write::Put {
-            key: mark_of(caller.request_id(*number)),
+            key: unawaited_mark(caller.request_id(*number)),
             value: Mark {}.encode_record(),
             expires_at,
         };
@@ -140,7 +120,7 @@ impl Runner {
             let (app, instance) = self.keys.pair();
             let request =
                 Caller { app, instance, run: report.run.clone() }.request_id(report.number);
-            if snapshot.get(&mark_of(request.clone())).await?.is_some() {
+            if snapshot.get(&unawaited_mark(request.clone())).await?.is_some() {
                 self.hub.signal(&request, Signal::Activity(report));
                 self.results.retain(|it| it.run != run || activity_of(&it.event) != number);
             }

@@ -3,48 +3,24 @@
 //! Such a release keeps neither the index nor the summaries. While it runs, the registry shows it. That it has run in the absence of
 //! this release, as after a rollback, shows in [`ALL_BY_TIME`]: a build deletes that row, and the earlier releases write it again.
 
-use super::{BUILDING_SLOT, Terms, summarize};
+use super::state::{BUILDING_SLOT, StoredState, summarize};
 use crate::{
-    WorkflowError, Workflows,
+    client::{by_id, index_all},
+    error::WorkflowError,
     hub::Hub,
-    listing::{by_id, index_all},
-    purge::commit,
+    index::Terms,
     tables::{ALL_BY_TIME, INSTANCES, IndexPhase, IndexState, Keys, SEARCH_INDEX, TERMS, put},
+    transaction::commit,
+    workflows::Workflows,
 };
 use futures_util::{FutureExt, future::join};
 use outrigger_coordination::Registry;
-use outrigger_keyspace::{Direction, Level, ReadError, Snapshot, StoreFault, Tx, Watch, Write};
+use outrigger_keyspace::{Direction, Level, ReadError, StoreFault, Tx, Watch, Write};
 use outrigger_server::registry::versions::shown;
 use outrigger_work::{Limit, RETRY_DELAY, until_done};
-use std::sync::Arc;
 
 /// The instances that one commit indexes.
 const BATCH: Limit = Limit { rows: 64, bytes: 1 << 20 };
-
-/// The state of the index of an app, and the revision of its row.
-struct Found {
-    state: IndexState,
-    revision: u64,
-}
-
-impl Found {
-    async fn read(snapshot: &dyn Snapshot, app: &str) -> Result<Self, StoreFault> {
-        let app = (app.to_owned(),);
-        let rows = snapshot.get_many(&[SEARCH_INDEX.key(&app), ALL_BY_TIME.key(&app)]).await?;
-        let [row, of_earlier_release] = <[_; 2]>::try_from(rows).unwrap_or_default();
-        let revision = row.as_ref().map_or(0, |it| it.revision);
-        let state = match (row, of_earlier_release) {
-            (Some(row), None) => SEARCH_INDEX.decode(row.bytes)?,
-            _ => IndexState::default(),
-        };
-        Ok(Self { state, revision })
-    }
-}
-
-/// Whether the index has exactly the rows of the instances of `app`.
-pub(super) async fn is_complete(snapshot: &dyn Snapshot, app: &str) -> Result<bool, StoreFault> {
-    Ok(Found::read(snapshot, app).await?.state.phase() == IndexPhase::Complete)
-}
 
 /// What follows a step.
 enum Then {
@@ -55,7 +31,8 @@ enum Then {
 }
 
 /// Keeps the index and the derived tags complete until the engine is closed.
-pub(crate) async fn keep_index(hub: Arc<Hub>) {
+pub(crate) async fn keep_index(workflows: Workflows) {
+    let hub = workflows.hub();
     let world = hub.world();
     let app = (hub.app.clone(),);
     let keeping = async {
@@ -63,7 +40,7 @@ pub(crate) async fn keep_index(hub: Arc<Hub>) {
         let mut changes = ranges.map(|range| hub.space.watch(range));
         loop {
             let began = world.mono();
-            match until_done(&**world, &hub.app, || Box::pin(step(&hub))).await {
+            match until_done(&**world, &hub.app, || Box::pin(step(hub))).await {
                 // It leaves half of the time to the app's work.
                 Then::Continue => world.sleep(world.mono().since(began)).await,
                 Then::Poll => world.sleep(RETRY_DELAY).await,
@@ -71,12 +48,13 @@ pub(crate) async fn keep_index(hub: Arc<Hub>) {
             }
         }
     };
-    let workflows = Workflows(Arc::clone(&hub));
+
     hub.until_stopped(join(keeping, workflows.keep_tags()).map(drop)).await;
 }
 
 async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
-    let found = Found::read(&*hub.space.snapshot(Level::Linearizable).await?, &hub.app).await?;
+    let found =
+        StoredState::read(&*hub.space.snapshot(Level::Linearizable).await?, &hub.app).await?;
     let phase = found.state.phase();
     if phase == IndexPhase::Outdated {
         index_all(hub).await?;
@@ -91,7 +69,9 @@ async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
     match phase {
         IndexPhase::Complete => return Ok(Then::Watch),
         IndexPhase::Outdated => begin(hub, found.revision).await?,
-        IndexPhase::Building if hub.slot(BUILDING_SLOT).is_none() => return Ok(Then::Poll),
+        IndexPhase::Building if hub.ownership.slot(BUILDING_SLOT).is_none() => {
+            return Ok(Then::Poll);
+        }
         IndexPhase::Building => index_batch(hub, &found).await?,
     }
     Ok(Then::Continue)
@@ -126,11 +106,11 @@ async fn begin(hub: &Hub, revision: u64) -> Result<(), WorkflowError> {
         tx.put(&SEARCH_INDEX, app, &IndexState { phase: phase.into(), after: None }, None);
         Ok(())
     };
-    commit(hub, body).await
+    commit(&hub.space, body).await
 }
 
 /// Indexes the next instances, and stores how far that has come.
-async fn index_batch(hub: &Hub, found: &Found) -> Result<(), WorkflowError> {
+async fn index_batch(hub: &Hub, found: &StoredState) -> Result<(), WorkflowError> {
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let (mut batch, has_more) =
         by_id(&*snapshot, &hub.app, found.state.after.as_deref(), BATCH).await?;
@@ -168,5 +148,5 @@ async fn index_batch(hub: &Hub, found: &Found) -> Result<(), WorkflowError> {
         tx.put(&SEARCH_INDEX, &(hub.app.clone(),), &state, None);
         Ok(())
     };
-    commit(hub, body).await
+    commit(&hub.space, body).await
 }

@@ -1,12 +1,14 @@
 //! Failures grouped by their cause: those that a filter selects, and the recent ones for `outrigger doctor`.
 
-use super::{CauseId, Filter, terms::WITH_ERRORS};
 use crate::{
-    Instance, WorkflowError, Workflows,
-    access::{Action, Subject},
-    extension::owner_of,
+    error::WorkflowError,
+    hub::{Action, Subject},
+    index::{CauseId, Filter, WITH_ERRORS},
+    names::owner_of,
     read::current_record,
+    record::Instance,
     tables::{FAILURES, Keys},
+    workflows::Workflows,
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Snapshot, StoreFault};
@@ -72,9 +74,9 @@ impl Workflows {
     ) -> Result<(Vec<FailureGroup>, bool), WorkflowError> {
         let mut groups = Groups::new();
         for engine in self.engines_in_use() {
-            engine.0.authorize(Action::Get, Subject::All).await?;
+            engine.hub().access.authorize(Action::Get, Subject::All).await?;
             let mut filter = filter.clone();
-            if engine.0.extension().is_some() {
+            if engine.hub().extension().is_some() {
                 // One that waits for an operator is running. This condition spares reading those without an error.
                 filter.failed_since.get_or_insert(Wall(0));
             } else if filter.status.is_empty() {

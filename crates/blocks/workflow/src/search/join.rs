@@ -3,8 +3,10 @@
 //! The rows of each term are ordered by time of creation and id. So an intersection is a zig-zag join: each condition in turn skips
 //! to the position that the one before has reached. Its cost follows the rarest condition, not the number of instances.
 
-use super::{Filter, Position};
-use crate::tables::{BY_TIME, TERMS};
+use crate::{
+    index::Filter,
+    tables::{BY_TIME, TERMS},
+};
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, KeyReader, KeyTuple, Snapshot, StoreFault};
 use std::collections::VecDeque;
@@ -15,6 +17,9 @@ const ROWS_MIN: usize = 4;
 const ROWS_MAX: usize = 1_024;
 /// How many positions a join may reject before it returns, so that no snapshot gets old.
 const REJECTED_MAX: usize = 2_000;
+
+/// The time of creation and the id of an instance. In the order by id, the time is 0.
+pub(super) type Position = (u64, String);
 
 /// Instances that may match, in order.
 pub(super) struct Candidates {

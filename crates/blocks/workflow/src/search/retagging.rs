@@ -1,13 +1,16 @@
 //! Gives existing instances the tags of a new or changed document, in the background.
 
-use super::{BUILDING_SLOT, Filter, Part, terms::hash};
+use super::{query::Part, state::BUILDING_SLOT};
 use crate::{
-    Instance, Order, WorkflowError, Workflows,
-    hub::locked,
-    purge::commit,
+    client::Order,
+    error::WorkflowError,
+    index::{Filter, hash},
     read,
+    record::Instance,
     tables::{INSTANCES, Keys, RETAGGED, Retagged, put},
+    transaction::commit,
     vault::Lack,
+    workflows::Workflows,
 };
 use outrigger_keyspace::{Level, StoreFault, Tx};
 use outrigger_resources::saga::Options;
@@ -43,7 +46,7 @@ impl Workflows {
             return Ok(None);
         }
         for engine in self.engines_in_use() {
-            let mut documents = locked(&engine.0.options).clone();
+            let mut documents = engine.hub().documents.all_options();
             documents.retain(|name, _| filter.name.as_ref().is_none_or(|wanted| wanted == name));
             for (name, options) in &documents {
                 let is_derived = |tag: &&String| options.tags.iter().any(|(it, _)| it == *tag);
@@ -76,8 +79,8 @@ impl Workflows {
         name: &str,
         options: &Options,
     ) -> Result<Option<Retagged>, StoreFault> {
-        let key = RETAGGED.key(&(self.0.app.clone(), name.to_owned()));
-        let stored = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
+        let key = RETAGGED.key(&(self.hub().app.clone(), name.to_owned()));
+        let stored = self.hub().space.snapshot(Level::Linearizable).await?.get(&key).await?;
         let stored = stored.map(|it| RETAGGED.decode(it.bytes)).transpose()?;
         Ok(stored.filter(|it| it.rules == rules_of(options)))
     }
@@ -101,8 +104,8 @@ impl Workflows {
             if instance.is_archived() && has_all {
                 continue;
             }
-            let keys = Keys::new(&self.0.app, &id);
-            let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
+            let keys = Keys::new(&self.hub().app, &id);
+            let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
             let input = match read::input(&*snapshot, &keys).await {
                 // An object that is gone must not hold up all later instances.
                 Err(error) if Lack::of(&error) == Some(Lack::Archive) => {
@@ -122,10 +125,10 @@ impl Workflows {
 
     /// Never returns.
     pub(super) async fn keep_tags(&self) {
-        let world = self.0.world();
+        let world = self.hub().world();
         loop {
             world.sleep(POLL).await;
-            let mut documents = locked(&self.0.options).clone();
+            let mut documents = self.hub().documents.all_options();
             documents.retain(|_, options| !options.tags.is_empty());
             for (name, options) in &documents {
                 loop {
@@ -144,10 +147,10 @@ impl Workflows {
 
     /// Derives the tags of the next instances of the workflow `name`. Returns whether more follow.
     async fn retag(&self, name: &str, options: &Options) -> Result<bool, WorkflowError> {
-        let hub = &self.0;
+        let hub = self.hub();
         // The document may have been reloaded meanwhile.
-        let is_current = hub.options_of(name).is_some_and(|it| it.tags == options.tags);
-        if !is_current || hub.slot(BUILDING_SLOT).is_none() || !self.is_indexed().await? {
+        let is_current = hub.documents.options_of(name).is_some_and(|it| it.tags == options.tags);
+        if !is_current || hub.ownership.slot(BUILDING_SLOT).is_none() || !self.is_indexed().await? {
             return Ok(false);
         }
         let key = RETAGGED.key(&(hub.app.clone(), name.to_owned()));
@@ -189,7 +192,7 @@ impl Workflows {
             tx.write(put(key.clone(), &progress));
             Ok(())
         };
-        commit(hub, body).await?;
+        commit(&hub.space, body).await?;
         Ok(has_more)
     }
 }

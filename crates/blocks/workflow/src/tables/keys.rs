@@ -1,13 +1,25 @@
 //! The keys of one instance in all tables, and the writes that change them.
 
 use super::{
-    BY_STATUS, BY_TIME, Due, EARLIER_CHILDREN, HISTORY, INBOX, INSTANCES, Indexed, Instance,
-    Listed, MARKS, Mark, Message, NOTICES, Notice, OFFERS, Offered, PURGE_TIMER, PendingTimer,
-    START_TIMER, STARTS, TIMERS, Timer, WITHHELD, put, slot_of,
+    BY_STATUS, BY_TIME, DISCARDED, Due, EARLIER_CHILDREN, HISTORY, INBOX, INSTANCES, Listed, MARKS,
+    Mark, Message, NOTICES, Notice, OFFERS, Offered, STARTS, TIMERS, Timer, WITHHELD, put,
+    search::{FAILURES, Failed, TERMS},
+    slot_of,
 };
-use crate::{flow::Lane, search::Terms};
+use crate::{
+    index::{Indexed, Terms},
+    names::owner_of,
+    record::{Instance, Lane, PURGE_TIMER, PendingTimer, START_TIMER},
+};
 use bytes::Bytes;
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Record, Write};
+use std::time::Duration;
+
+/// How long a failure counts as recent.
+const RECENT: Duration = Duration::from_secs(60 * 60);
+/// How long the object of a retried instance stays. Older backups point to it, and only they still have its key.
+const KEPT_FOR_BACKUPS: Duration = Duration::from_hours(35 * 24);
 
 /// The keys of one instance.
 #[derive(Clone, Debug)]
@@ -157,5 +169,41 @@ impl Keys {
         let value = Notice { instance: self.instance.clone() }.encode_record();
         let prefix = NOTICES.start_with(&(self.app.clone(), self.slot));
         Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None }
+    }
+
+    /// The write that has the object of `record` deleted, if it has one. It goes with the deletion of its history.
+    pub(crate) fn discard_write(&self, record: &Instance) -> Option<Write> {
+        self.discard_write_at(record, Wall(0))
+    }
+
+    /// The same for a history that has just moved back to the store.
+    pub(crate) fn later_discard_write(&self, record: &Instance) -> Option<Write> {
+        self.discard_write_at(record, Wall(record.updated_us / 1_000).plus(KEPT_FOR_BACKUPS))
+    }
+
+    fn discard_write_at(&self, record: &Instance, time: Wall) -> Option<Write> {
+        let object = record.archived.as_ref()?.object.clone();
+        Some(put(DISCARDED.key(&(owner_of(&self.app).to_owned(), time.0, object)), &Mark {}))
+    }
+}
+
+impl Terms {
+    /// The writes that replace the rows `self` of an instance by the rows `new`.
+    pub(crate) fn writes_to(&self, new: &Self, keys: &Keys) -> Vec<Write> {
+        let key = |term, at_us| TERMS.key(&(keys.app.clone(), term, at_us, keys.instance.clone()));
+        let deleted =
+            self.without(new).map(|term| Write::Delete { key: key(term, self.created_us) });
+        let added = new.without(self).map(|term| put(key(term, new.created_us), &Mark {}));
+        let mut writes = Vec::from_iter(deleted.chain(added));
+        if self.failure != new.failure {
+            let key = |at_us| FAILURES.key(&(keys.app.clone(), at_us, keys.instance.clone()));
+            writes.extend(self.failure.map(|(at_us, _)| Write::Delete { key: key(at_us) }));
+            writes.extend(new.failure.map(|(at_us, cause)| Write::Put {
+                key: key(at_us),
+                value: Failed { cause: cause.0 }.encode_record(),
+                expires_at: Some(Wall(at_us / 1_000).plus(RECENT)),
+            }));
+        }
+        writes
     }
 }

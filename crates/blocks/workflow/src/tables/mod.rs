@@ -32,21 +32,19 @@
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
-mod instance;
 mod keys;
 mod search;
 
-pub use instance::{Claim, Instance, Offer, PendingTimer, Replacement};
-pub(crate) use instance::{FailingActivity, Indexed, listed};
 pub(crate) use keys::Keys;
 pub(crate) use search::{
-    FAILURES, Failed, IndexPhase, IndexState, RETAGGED, Retagged, SEARCH_INDEX, TERMS,
+    FAILURES, IndexPhase, IndexState, RETAGGED, Retagged, SEARCH_INDEX, TERMS,
 };
 
-use crate::flow::{Lane, Standing};
+use crate::record::{Claim, Instance, Lane, Offer, Sealed, Standing};
 use bytes::Bytes;
 use outrigger_keyspace::{Record, Stamp, Table, Write};
-use outrigger_proto::workflows::HistoryEvent;
+use outrigger_proto::workflows::{HistoryEvent, ParentInstanceInfo};
+use outrigger_work::planted::Bug;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) const INSTANCES: Table<(String, String), Instance> = Table::new(0x0600);
@@ -70,6 +68,12 @@ pub(crate) const UNAWAITED: Table<(String,), Mark> = Table::new(0x0611);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
+/// The announcements of each app that are not published yet, in their order.
+pub const ANNOUNCEMENTS: Table<(String, Stamp), Announcement> = Table::new(0x060d);
+/// The objects to delete: by app, the time in milliseconds from which that may happen, and the object's name.
+pub(crate) const DISCARDED: Table<(String, u64, String), Mark> = Table::new(0x0661);
+/// The data of each [batch](crate::batch), apart from its plan so that it can be encrypted.
+pub(crate) const BATCH_DATA: Table<(String, String), String> = Table::new(0x0642);
 
 /// The slot of an instance.
 pub(crate) fn slot_of(instance: &str) -> u32 {
@@ -127,7 +131,7 @@ pub(crate) struct Message {
     pub(crate) sender: String,
     /// The whole event and the ancestry, if this process cannot decrypt them. `event` is then only an outline.
     #[prost(message, optional, boxed, tag = "55")]
-    pub(crate) sealed: Option<Box<crate::vault::Sealed>>,
+    pub(crate) sealed: Option<Box<Sealed>>,
 }
 
 impl Message {
@@ -267,10 +271,53 @@ pub(crate) enum Due {
     Purge = 2,
 }
 
-/// Timer numbers that are reserved for the runtime's own timers.
-pub(crate) const START_TIMER: u32 = u32::MAX;
-pub(crate) const PURGE_TIMER: u32 = u32::MAX - 1;
-
 pub(crate) fn put<R: Record>(key: Bytes, record: &R) -> Write {
     Write::Put { key, value: record.encode_record(), expires_at: None }
+}
+
+/// The start or the end of an instance.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Announcement {
+    /// The id of the instance.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The parts of its record that are announced.
+    #[prost(message, required, tag = "2")]
+    pub instance: Instance,
+}
+
+impl Origin {
+    /// The origin that `parent` describes, for a child of `app`.
+    pub(crate) fn of(parent: &ParentInstanceInfo, app: &str) -> Self {
+        let waiting = parent.workflow_instance.clone().unwrap_or_default();
+        Self {
+            app: parent.app_id.as_deref().unwrap_or(app).to_owned(),
+            instance: waiting.instance_id,
+            run: waiting.execution_id.unwrap_or_default(),
+            number: parent.task_scheduled_id,
+        }
+    }
+
+    /// The key under which the parent remembers the child after it has continued as new.
+    pub(crate) fn key(&self) -> Bytes {
+        let Self { app, instance, run, number } = self.clone();
+        EARLIER_CHILDREN.key(&(app, instance, run, number.cast_unsigned()))
+    }
+
+    /// Whether `record`, an instance of `app`, was started here.
+    pub(crate) fn has_started(&self, app: &str, record: &Instance) -> bool {
+        record.origin(app).as_ref() == Some(self) || Bug::ChildrenById.is_planted()
+    }
+}
+
+impl Instance {
+    /// Where this instance of `app` was started, if it is a child workflow.
+    pub(crate) fn origin(&self, app: &str) -> Option<Origin> {
+        self.parent.as_ref().map(|parent| Origin::of(parent, app))
+    }
+}
+
+/// The key that says that the activity of this request is to run although its run has ended.
+pub(crate) fn unawaited_mark(request_id: String) -> Bytes {
+    UNAWAITED.key(&(request_id,))
 }

@@ -150,7 +150,7 @@ async fn a_policy_holds_while_its_app_is_down_and_ends_with_its_last_process() {
     assert!(may_start().await, "after its shutdown");
 
     let crashing = process(&closed).await;
-    crashing.0.stop.cancel();
+    crashing.hub().stop.cancel();
     assert!(!may_start().await);
     setup.pass(41).await;
     assert!(may_start().await, "after its crash");

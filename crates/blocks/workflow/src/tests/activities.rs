@@ -106,7 +106,7 @@ async fn an_activity_that_hangs_fails_at_its_time_limit() {
     let Some(Work::Turn(turn)) = items.next().now_or_never().flatten().unwrap().work else {
         panic!()
     };
-    let failed = crate::history::decoded(&turn.new_events[1]).unwrap().event_type;
+    let failed = crate::events::decoded(&turn.new_events[1]).unwrap().event_type;
     let Some(EventType::TaskFailed(failed)) = failed else { panic!("{failed:?}") };
     assert_eq!(failed.failure_details.unwrap().error_type, "ActivityTimeout");
     assert!(!workflows.activity_done(late));
@@ -125,7 +125,7 @@ async fn an_activity_that_has_timed_out_keeps_its_place_until_its_worker_is_free
         () = setup.pass(100) => {}
         _ = next_activity(&workflows, &mut items, "a") => panic!("two run at once"),
     }
-    assert_eq!(workflows.stuck().await.unwrap().0[0].why, crate::Obstacle::Blocked(1));
+    assert_eq!(workflows.stuck().await.unwrap().0[0].why, crate::client::Obstacle::Blocked(1));
     workflows.activity_done(late);
     assert_eq!(next_activity(&workflows, &mut items, "a").await.task_id, 1);
 }
@@ -143,7 +143,7 @@ fn connect_hanging(setup: &Setup, workflows: &Workflows) {
 }
 
 async fn count_unfinished(workflows: &Workflows) -> usize {
-    let all = workflows.list((crate::Order::Id, None), 1_000, None).await.unwrap().0;
+    let all = workflows.list((crate::client::Order::Id, None), 1_000, None).await.unwrap().0;
     all.iter().filter(|(_, instance)| !instance.has_ended()).count()
 }
 
@@ -163,7 +163,7 @@ async fn activities_that_queue_at_a_full_process_run_once_at_an_idle_one() {
     assert_eq!(count_unfinished(&idle).await, 1);
     assert!((3 * 699..3 * 700).contains(&runs(&setup)), "{}", runs(&setup));
     assert_eq!(setup.log.applied.lock().unwrap().len(), runs(&setup));
-    assert!(crate::hub::locked(&full.0.ownership.offered).is_empty());
+    assert!(crate::sync::locked(&full.hub().ownership.offered).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,7 +179,7 @@ async fn activities_for_another_app_leave_a_full_process_too() {
     }
     setup.pass(3).await;
     assert_eq!((count_unfinished(&shop).await, ran.lock().unwrap().len()), (1, 19));
-    assert!(crate::hub::locked(&full.0.ownership.offered).is_empty());
+    assert!(crate::sync::locked(&full.hub().ownership.offered).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,7 +243,7 @@ async fn an_activity_goes_to_the_worker_that_knows_it() {
     workflows.raise("a", "go", Some("7".to_owned())).await.unwrap();
     let (mut items, response) = first_activity(&workflows, "a").await;
     setup.add_worker(&workflows);
-    let unknown = crate::turn::failure("TaskActivityNotRegistered", "no activity add".to_owned());
+    let unknown = crate::events::failure("TaskActivityNotRegistered", "no activity add".to_owned());
     workflows.activity_done(pb::ActivityResponse { failure_details: Some(unknown), ..response });
     tokio::select! {
         ended = end(&workflows, "a") => assert_eq!(ended.1.as_deref(), Some("8")),
@@ -288,7 +288,7 @@ async fn an_activity_that_keeps_crashing_its_worker_is_counted_and_listed_as_stu
     let waits = awaited(&workflows, "a").await;
     assert!(matches!(waits[..], [Awaited::Activity { attempt: 4, .. }]), "{waits:?}");
     let stuck = workflows.stuck().await.unwrap().0;
-    assert!(matches!(stuck[0].why, crate::Obstacle::Failing { times: 3, .. }), "{stuck:?}");
+    assert!(matches!(stuck[0].why, crate::client::Obstacle::Failing { times: 3, .. }), "{stuck:?}");
 }
 
 #[tokio::test(start_paused = true)]

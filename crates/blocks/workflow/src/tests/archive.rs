@@ -160,7 +160,7 @@ async fn an_upload_loses_against_a_new_instance_with_the_id() {
         shop.start(start("a", "deaf", "new")).await.unwrap();
     };
     let (archived, ()) = tokio::join!(shop.archive_now("a"), replacing);
-    assert_eq!(archived, Err(crate::WorkflowError::NotEnded("a".to_owned())));
+    assert_eq!(archived, Err(crate::error::WorkflowError::NotEnded("a".to_owned())));
     assert_eq!(histories(&bucket).await, 1);
     setup.pass(2 * upload.as_secs()).await;
     assert_eq!(histories(&bucket).await, 0);
@@ -180,7 +180,7 @@ async fn a_crash_at_any_commit_keeps_the_history_and_leaves_one_object() {
         shop.close().await;
 
         let crashing = setup.without_worker(commits);
-        crashing.0.vault.configure(Arc::new(archiving(&bucket)));
+        crashing.hub().vault.configure(Arc::new(archiving(&bucket)));
         tokio::select! {
             biased;
             done = crashing.archive_now("a") => panic!("{commits}: {done:?}"),
@@ -251,11 +251,11 @@ async fn a_history_that_cannot_be_read_is_listed_for_a_while() {
     for object in bucket.list(None).try_collect::<Vec<_>>().await.unwrap() {
         bucket.delete(&object.location).await.unwrap();
     }
-    assert!(shop.0.vault.problems().is_empty());
+    assert!(shop.hub().vault.problems().is_empty());
     shop.history("a").await.unwrap_err();
-    assert_eq!(shop.0.vault.problems()[0].what, "an archived history could not be read");
+    assert_eq!(shop.hub().vault.problems()[0].what, "an archived history could not be read");
     setup.pass(601).await;
-    assert!(shop.0.vault.problems().is_empty());
+    assert!(shop.hub().vault.problems().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     Until, Work, WorkflowBlock, WorkflowError, Workflows,
     batch::{BatchError, NewBatch, Plan, Progress, State, Verb},
-    history::decoded,
+    events::decoded,
 };
 use futures_util::StreamExt;
 use outrigger_kernel::World;
@@ -64,7 +64,7 @@ async fn ended(workflows: &Workflows, id: &str) -> Progress {
         if progress.has_ended() {
             return progress;
         }
-        workflows.0.world().sleep(Duration::from_millis(100)).await;
+        workflows.hub().world().sleep(Duration::from_millis(100)).await;
     }
     panic!("{:?} never ends", workflows.read_batch(id).await);
 }
@@ -89,7 +89,7 @@ fn add_broken_worker(setup: &Setup, workflows: &Workflows) {
             let Some(Work::Turn(turn)) = item.work else { continue };
             let end = WorkflowActionType::CompleteWorkflow(pb::CompleteWorkflowAction {
                 workflow_status: Failed.into(),
-                failure_details: Some(crate::turn::failure("KeyError", "currency".to_owned())),
+                failure_details: Some(crate::events::failure("KeyError", "currency".to_owned())),
                 ..Default::default()
             });
             workflows.turn_done(pb::WorkflowResponse {
@@ -226,12 +226,12 @@ async fn a_batch_keeps_its_rate_stops_when_cancelled_and_is_erased_and_deleted_l
     }
     assert_eq!(completed, progress.done);
 
-    let snapshot = shop.0.space.snapshot(Level::Linearizable).await.unwrap();
+    let snapshot = shop.hub().space.snapshot(Level::Linearizable).await.unwrap();
     for plans_or_data in [0x0641_u16, 0x0642] {
         let table = KeyRange::prefix(plans_or_data.to_be_bytes().to_vec());
         assert!(snapshot.scan(&table, 1, Direction::Forward).await.unwrap().entries.is_empty());
     }
-    crate::batch::erase_quotes(&shop.0.space).await.unwrap();
+    crate::batch::erase_quotes(&shop.hub().space).await.unwrap();
     assert_eq!(shop.get_batch(&id).await.unwrap().selection, ERASED);
     shop.close().await;
     setup.pass(8 * 24 * 60 * 60).await;
@@ -268,7 +268,7 @@ async fn a_restore_cancels_the_batches_of_the_backup() {
     let shop = setup.without_worker(i64::MAX);
     start_many(&shop, "order", 2).await;
     let id = begin(&shop, named(&shop, Verb::Terminate, "order")).await.unwrap();
-    WorkflowBlock.suspend(&shop.0.space).await.unwrap();
+    WorkflowBlock.suspend(&shop.hub().space).await.unwrap();
     shop.run_batches();
     setup.pass(60).await;
     let progress = shop.get_batch(&id).await.unwrap();

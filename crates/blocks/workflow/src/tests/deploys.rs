@@ -1,7 +1,7 @@
 //! A deploy of code that does not get through the stored history, and its rollback.
 
 use super::{Setup, end, fake_worker, start};
-use crate::{Obstacle, Until, WORKER_CONCURRENCY, Work, Workflows, turn::failure};
+use crate::{Obstacle, Until, WORKER_CONCURRENCY, Work, Workflows, events::failure};
 use futures_util::StreamExt;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{
@@ -66,7 +66,7 @@ fn deploy(setup: &Setup, process: &Workflows, code: Code) -> Deployment {
                     let is_parent = request.instance_id == PARENT;
                     let mut response = fake_worker::turn(&mut cache, request, completion_token);
                     counted.fetch_add(1, Ordering::SeqCst);
-                    let completes = crate::refusal::endings(&response).count() > 0;
+                    let completes = crate::turn::refusal::endings(&response).count() > 0;
                     match code {
                         _ if is_parent => {}
                         Code::Declines if completes => {

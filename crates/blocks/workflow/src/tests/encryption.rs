@@ -24,7 +24,7 @@ pub(super) fn keys(primary: Option<char>, secondary: Option<char>) -> Storage {
 }
 
 pub(super) fn configure(workflows: &Workflows, storage: Storage) {
-    workflows.0.vault.configure(Arc::new(storage));
+    workflows.hub().vault.configure(Arc::new(storage));
     workflows.start_vault(None);
 }
 
@@ -36,7 +36,7 @@ pub(super) fn lack<T: std::fmt::Debug>(result: Result<T, WorkflowError>) -> Opti
 }
 
 pub(super) fn problems(workflows: &Workflows) -> Vec<String> {
-    workflows.0.vault.problems().into_iter().map(|problem| problem.kind).collect()
+    workflows.hub().vault.problems().into_iter().map(|problem| problem.kind).collect()
 }
 
 pub(super) fn has_secret(bytes: &[u8]) -> bool {
@@ -161,7 +161,7 @@ async fn a_runtime_with_a_wrong_key_or_none_runs_nothing_and_loses_nothing() {
         second.raise("old", "go", Some(SECRET.to_owned())).await.unwrap();
         setup.pass(60).await;
         assert_eq!(problems(&second), ["workflow-key-missing"]);
-        let next = second.0.vault.problems().remove(0).next;
+        let next = second.hub().vault.problems().remove(0).next;
         assert!(next.starts_with("add the key") && next.ends_with("EncryptionKey"), "{next}");
         assert_eq!(*setup.log.runs.lock().unwrap(), 1);
         assert_eq!(lack(second.history("old").await), Some(Lack::Key));
@@ -272,16 +272,16 @@ async fn a_record_is_indexed_alike_with_and_without_its_key() {
         ended_us: 1,
         custom_status: Some(SECRET.to_owned()),
         stall_reason: SECRET.to_owned(),
-        failure: Some(crate::turn::failure("ValueError", SECRET.to_owned())),
+        failure: Some(crate::events::failure("ValueError", SECRET.to_owned())),
         ..Instance::default()
     };
     record.set_state(OrchestrationStatus::Terminated);
-    shop.0.space.write(vec![put(Keys::new("shop", "a").record, &record)]).await.unwrap();
+    shop.hub().space.write(vec![put(Keys::new("shop", "a").record, &record)]).await.unwrap();
     assert!(!setup.shows_secret().await);
 
-    assert_eq!(read::record(&shop.0.space, "shop", "a").await.unwrap().unwrap(), record);
+    assert_eq!(read::record(&shop.hub().space, "shop", "a").await.unwrap().unwrap(), record);
     let outside = setup.app("web");
-    let without_key = read::record(&outside.0.space, "shop", "a").await.unwrap().unwrap();
+    let without_key = read::record(&outside.hub().space, "shop", "a").await.unwrap().unwrap();
     assert_eq!(without_key.custom_status, None);
     assert_eq!(without_key.indexed(), record.indexed());
 }

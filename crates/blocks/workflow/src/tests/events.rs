@@ -1,9 +1,7 @@
 //! The events that a turn is given: their order, and that none is taken by a worker that cannot run it.
 
 use super::{Setup, end, fake_worker, start};
-use crate::{
-    TurnRequest, Until, WORKER_CONCURRENCY, Work, WorkStream, Workflows, history::decoded,
-};
+use crate::{TurnRequest, Until, WORKER_CONCURRENCY, Work, WorkStream, Workflows, events::decoded};
 use futures_util::StreamExt;
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
 

@@ -71,7 +71,7 @@ async fn instances_are_listed_by_time_page_by_page() {
 #[tokio::test(start_paused = true)]
 async fn retention_keeps_a_child_until_its_descendants_have_ended() {
     let setup = Setup::new();
-    let space = setup.app("shop").0.space.clone();
+    let space = setup.app("shop").hub().space.clone();
     // A long lease, since the cost of simulated hours is in renewals.
     let workflows = Workflows::with_lease(space, "shop", std::time::Duration::from_secs(3_600));
     setup.add_worker(&workflows);

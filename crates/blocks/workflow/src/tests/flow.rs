@@ -63,7 +63,7 @@ async fn instance(workflows: &Workflows, id: &str) -> Instance {
 /// Lets a second pass. Returns the instances that have begun and not ended.
 async fn running(setup: &Setup, workflows: &Workflows) -> Vec<String> {
     setup.pass(1).await;
-    let (all, _) = workflows.list((crate::Order::Id, None), 1_000, None).await.unwrap();
+    let (all, _) = workflows.list((crate::client::Order::Id, None), 1_000, None).await.unwrap();
     let running = all.into_iter().filter(|(_, it)| it.started_us > 0 && !it.has_ended());
     running.map(|(id, _)| id).collect()
 }
@@ -73,7 +73,7 @@ async fn finish(workflows: &Workflows, id: &str) {
 }
 
 async fn rows(workflows: &Workflows, range: KeyRange) -> usize {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await.unwrap();
+    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await.unwrap();
     snapshot.scan(&range, 1_000, Direction::Forward).await.unwrap().entries.len()
 }
 
@@ -192,7 +192,7 @@ async fn limits_can_be_added_changed_and_removed() {
 async fn scheduled_starts_and_reruns_queue_when_they_are_due() {
     let setup = Setup::new();
     let workflows = process(&setup, &[("event", ONE_AT_A_TIME)]);
-    let at = Some(timestamp(workflows.0.now_us() + 10_000_000));
+    let at = Some(timestamp(workflows.hub().now_us() + 10_000_000));
     workflows.start(Start { at, ..of_tenant("a1", "event") }).await.unwrap();
     start_all(&workflows, &["a2"]).await;
     setup.pass(20).await;
@@ -304,7 +304,7 @@ async fn a_restored_queue_keeps_its_order_whichever_is_resumed_first() {
     start_all(&before, &["a1", "a2", "a3"]).await;
     setup.pass(1).await;
     before.close().await;
-    WorkflowBlock.suspend(&before.0.space).await.unwrap();
+    WorkflowBlock.suspend(&before.hub().space).await.unwrap();
     let workflows = process(&setup, &[("event", ONE_AT_A_TIME)]);
     rule(&workflows, "a3", Ruling::Resume).await.unwrap();
     rule(&workflows, "a1", Ruling::Complete).await.unwrap();
@@ -320,9 +320,9 @@ async fn rows_that_an_old_runtime_has_left_are_removed() {
     start_all(&workflows, &["a1", "a2", "a3"]).await;
     setup.pass(5).await;
     for id in ["a1", "a2"] {
-        let stored = record(&workflows.0.space, "shop", id).await.unwrap().unwrap();
+        let stored = record(&workflows.hub().space, "shop", id).await.unwrap().unwrap();
         let ended = Instance { flow: None, ended_us: 1, ..stored };
-        workflows.0.space.write(vec![put(Keys::new("shop", id).record, &ended)]).await.unwrap();
+        workflows.hub().space.write(vec![put(Keys::new("shop", id).record, &ended)]).await.unwrap();
     }
     setup.pass(310).await;
     assert_eq!(running(&setup, &workflows).await, ["a3"]);

@@ -158,7 +158,7 @@ async fn a_rerun_continues_from_the_given_event() {
     let input = Some(Some("10".to_owned()));
     let rerun = Rerun { of: "a".to_owned(), event: 1, id: "b".to_owned(), input, child: None };
     setup.pass(100).await;
-    let now_us = workflows.0.now_us();
+    let now_us = workflows.hub().now_us();
     assert_eq!(workflows.rerun(rerun.clone()).await.unwrap(), "b");
     let events = super::scripted::decoded(workflows.history("b").await.unwrap());
     let again = events.iter().find(|event| event.event_id == 1).unwrap();
@@ -248,7 +248,7 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
         SEARCH_INDEX.range(&app),
     ];
     let writes = ranges.map(|range| Write::DeleteRange { range });
-    workflows.0.space.write(writes.to_vec()).await.unwrap();
+    workflows.hub().space.write(writes.to_vec()).await.unwrap();
     assert_eq!(found().await, ["c", "a", "b"]);
     assert_eq!(workflows.purge("b", false, false).await, Ok(1));
     assert_eq!(found().await, ["c", "a", ""]);

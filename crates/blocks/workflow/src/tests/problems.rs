@@ -21,7 +21,7 @@ use std::sync::{
 async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
-    let other = Workflows::new(workflows.0.space.clone(), "other");
+    let other = Workflows::new(workflows.hub().space.clone(), "other");
     let running = ["shop".to_owned()].into();
     let found = async || problems(&other, &Apps::default(), &running).await.unwrap();
     let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
@@ -103,7 +103,7 @@ async fn a_scheduled_start_without_a_worker_is_a_problem_from_its_time() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
     let mut later = start("a", "sequence", "1");
-    later.at = Some(crate::time::timestamp(workflows.0.now_us() + 100_000_000));
+    later.at = Some(crate::time::timestamp(workflows.hub().now_us() + 100_000_000));
     workflows.start(later).await.unwrap();
     for (seconds, kinds) in [(90, ""), (20, "workflow-stuck")] {
         setup.pass(seconds).await;

@@ -15,7 +15,10 @@
 //! | `bug` | raises until the fix |
 
 use super::{Setup, scripted::decoded};
-use crate::{TurnRequest, Work, Workflows, repair::outcome_of, turn::failure};
+use crate::{
+    TurnRequest, Work, Workflows,
+    events::{failure, outcome_of},
+};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use outrigger_kernel::World;
@@ -79,7 +82,7 @@ impl Setup {
                     Some(Work::Activity(request)) => {
                         let code = Arc::clone(&code);
                         let running = run(workflows.clone(), code, request, item.completion_token);
-                        drop(workflows.0.world().spawn("activity", Box::pin(running)));
+                        drop(workflows.hub().world().spawn("activity", Box::pin(running)));
                     }
                     _ => {}
                 }
@@ -101,7 +104,7 @@ async fn run(workflows: Workflows, code: Arc<Code>, request: pb::ActivityRequest
     code.ran.lock().unwrap().push((name.clone(), request.task_execution_id));
     let attempts = code.ran.lock().unwrap().iter().filter(|it| it.0 == name).count();
     let seconds = if name == "slow" { 60 } else { 1 };
-    workflows.0.world().sleep(Duration::from_secs(seconds)).await;
+    workflows.hub().world().sleep(Duration::from_secs(seconds)).await;
     let failure_details = match &*name {
         "declined" => Some(failure("NonRetryableError", "no funds".to_owned())),
         _ if name.ends_with('*') && attempts % 2 == 1 => Some(failure("Busy", "later".to_owned())),

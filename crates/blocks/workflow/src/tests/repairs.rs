@@ -19,7 +19,7 @@ struct Shop {
 
 /// A process with a long lease, since the cost of simulated minutes is in renewals.
 fn process(setup: &Setup, app: &str) -> Workflows {
-    Workflows::with_lease(setup.app(app).0.space.clone(), app, Duration::from_secs(3_600))
+    Workflows::with_lease(setup.app(app).hub().space.clone(), app, Duration::from_secs(3_600))
 }
 
 impl Shop {
@@ -238,7 +238,8 @@ async fn a_crash_at_any_commit_of_a_retry_repeats_no_finished_step() {
         shop.raise("e", "kept").await;
         shop.workflows.close().await;
         shop.code.fix();
-        let retry = Retry { if_failed_by_us: Some(shop.workflows.0.now_us()), ..Retry::default() };
+        let retry =
+            Retry { if_failed_by_us: Some(shop.workflows.hub().now_us()), ..Retry::default() };
         let crashing = shop.setup.without_worker(commits);
         shop.setup.repairable(&crashing, &shop.code);
         tokio::select! {
@@ -413,7 +414,8 @@ async fn a_parent_gets_the_result_of_a_child_that_it_cannot_read() {
 #[tokio::test(start_paused = true)]
 async fn a_pause_counts_as_the_time_of_the_failure() {
     let shop = Shop::pausing();
-    let earlier = Retry { if_failed_by_us: Some(shop.workflows.0.now_us()), ..Retry::default() };
+    let earlier =
+        Retry { if_failed_by_us: Some(shop.workflows.hub().now_us()), ..Retry::default() };
     shop.start("bad~30").await;
     shop.setup.pass(60).await;
     shop.code.fix();
@@ -427,7 +429,7 @@ async fn a_pause_counts_as_the_time_of_the_failure() {
 async fn an_instance_that_was_failed_in_a_backup_is_retried_only_after_a_confirmation() {
     let shop = Shop::new();
     shop.start("@bad").await;
-    WorkflowBlock.suspend(&shop.workflows.0.space).await.unwrap();
+    WorkflowBlock.suspend(&shop.workflows.hub().space).await.unwrap();
     assert_eq!(shop.retry("a").await, Err(RetryError::Restored));
     shop.workflows.retry("a", Retry { is_after_restore: true, ..Retry::default() }).await.unwrap();
     assert_eq!(shop.output().await, "FAILED");
@@ -456,7 +458,7 @@ async fn signal_with_start_keeps_a_failed_instance_and_its_events() {
 async fn an_old_instance_is_found_by_the_time_of_its_failure_or_pause() {
     for shop in [Shop::new(), Shop::pausing()] {
         shop.start("#e bad").await;
-        let now = Some(shop.workflows.0.world().wall());
+        let now = Some(shop.workflows.hub().world().wall());
         shop.raise("e", "go").await;
         shop.setup.pass(10).await;
         for (filter, expected) in [

@@ -13,7 +13,7 @@ async fn queued_requests_wait_for_the_ruling_on_their_parent() {
             setup.scripted(&shop);
             shop.start(start("a", "order", script)).await.unwrap();
             setup.pass(10).await;
-            WorkflowBlock.suspend(&shop.0.space).await.unwrap();
+            WorkflowBlock.suspend(&shop.hub().space).await.unwrap();
             let ran = setup.scripted(&setup.app("pay"));
             setup.pass(60).await;
             assert_eq!(ran.lock().unwrap().len(), 0, "{script}");

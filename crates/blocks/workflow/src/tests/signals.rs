@@ -3,7 +3,7 @@
 use super::{Setup, end, fake_worker, start};
 use crate::{
     Start, TurnRequest, WORKER_CONCURRENCY, Work, WorkStream, WorkflowError, Workflows,
-    history::decoded,
+    events::decoded,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, future::join_all};
@@ -98,7 +98,8 @@ async fn a_document_keeps_the_ids_of_its_workflow_also_from_other_apps() {
     let mut options = Options::default();
     options.refuses_reuse = true;
     workflows.set_options([("empty".to_owned(), options)]);
-    let other = Workflows::new(workflows.0.space.clone(), "billing").for_app(Some("shop")).unwrap();
+    let other =
+        Workflows::new(workflows.hub().space.clone(), "billing").for_app(Some("shop")).unwrap();
     other.start(start("a", "empty", "1")).await.unwrap();
     end(&workflows, "a").await;
     let taken = Err(WorkflowError::Exists("a".to_owned()));

@@ -1,7 +1,7 @@
 //! The diagnosis of stuck instances.
 
 use super::{Setup, end, start};
-use crate::{Obstacle, stuck::failing};
+use crate::{Obstacle, client::failing};
 use futures_util::StreamExt;
 use outrigger_proto::workflows::{
     self as pb, HistoryEvent, history_event::EventType, timer_created_event::Origin,
@@ -43,7 +43,13 @@ async fn an_unknown_version_and_a_missing_worker_are_diagnosed() {
     workflows.resume("a", None).await.unwrap();
     setup.pass(1).await;
     assert!(
-        workflows.get("a", crate::Until::Now, false).await.unwrap().unwrap().instance.has_ended()
+        workflows
+            .get("a", crate::client::Until::Now, false)
+            .await
+            .unwrap()
+            .unwrap()
+            .instance
+            .has_ended()
     );
 }
 

@@ -1,7 +1,7 @@
 //! Two versions of an app, each with a runtime of its own.
 
 use super::{Setup, end, fake_worker, start};
-use crate::{WORKER_CONCURRENCY, Work, Workflows, turn::failure};
+use crate::{WORKER_CONCURRENCY, Work, Workflows, events::failure};
 use futures_util::StreamExt;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{
@@ -72,7 +72,7 @@ async fn start_all(workflows: &Workflows) {
 }
 
 async fn statuses(workflows: &Workflows) -> Vec<OrchestrationStatus> {
-    let all = workflows.list((crate::Order::Id, None), 10, None).await.unwrap().0;
+    let all = workflows.list((crate::client::Order::Id, None), 10, None).await.unwrap().0;
     all.into_iter().map(|(_, instance)| instance.status()).collect()
 }
 
@@ -102,13 +102,13 @@ async fn a_version_on_standby_runs_what_no_other_has_the_code_for() {
         let regular = old(&setup, lacks);
         let held_back = setup.without_worker(i64::MAX);
         setup.pass(1).await;
-        held_back.0.ownership.slots.follow_standby(standby.subscribe());
+        held_back.hub().ownership.slots.follow_standby(standby.subscribe());
         setup.add_worker(&held_back);
         setup.pass(1).await;
         start_all(&regular).await;
         setup.pass(3).await;
         assert_eq!(statuses(&regular).await, [OrchestrationStatus::Completed; 8], "{lacks:?}");
-        assert_eq!(regular.0.members(&regular.0.app).await.unwrap().len(), 1);
+        assert_eq!(regular.hub().ownership.members(&regular.hub().app).await.unwrap().len(), 1);
     }
 }
 
@@ -138,7 +138,7 @@ async fn what_no_process_knows_fails_also_if_one_leaves_without_having_tried() {
         drop(silent);
         setup.pass(40).await;
         for id in IDS {
-            let found = crate::read::record(&processes[0].0.space, "shop", id).await;
+            let found = crate::read::record(&processes[0].hub().space, "shop", id).await;
             let instance = found.unwrap().unwrap();
             assert_eq!((instance.offers.len(), instance.activities.len()), (0, 0), "{instance:?}");
             let has_failed = instance.status() == OrchestrationStatus::Failed;
@@ -177,7 +177,7 @@ async fn work_that_has_begun_waits_while_its_code_is_away() {
         let other = old(&setup, lacks);
         setup.pass(65).await;
         let stuck = other.stuck().await.unwrap().0;
-        assert!(matches!(stuck[0].why, crate::Obstacle::Stalled(_)), "{stuck:?}");
+        assert!(matches!(stuck[0].why, crate::client::Obstacle::Stalled(_)), "{stuck:?}");
         setup.add_worker(&canary);
         assert!(end(&other, "a").await.1.is_some());
     }

@@ -1,9 +1,14 @@
 //! Applies the actions of a worker's response: the events that they record, and the messages and timers that they cause.
 
-use super::{Outgoing, Turn, TurnContext, event, from_app, unnumbered_event};
+use super::{
+    failing_runs,
+    result::{Outgoing, Turn, TurnContext},
+};
 use crate::{
-    failing_runs, namespace,
-    tables::{Caller, Instance, Message, PendingTimer},
+    events::{UNNUMBERED, event, failure, from_app, run_of, unnumbered_event},
+    names,
+    record::{Instance, PendingTimer},
+    tables::{Caller, Message},
     time::due,
 };
 use bytes::Bytes;
@@ -20,7 +25,7 @@ impl Turn {
         else {
             return;
         };
-        let other_app = router.and_then(|router| namespace::target(context.app, &router).ok()?);
+        let other_app = router.and_then(|router| names::target(context.app, &router).ok()?);
         let app = other_app.clone().unwrap_or_else(|| context.app.to_owned());
         let router = TaskRouter {
             source_app_id: context.app.to_owned(),
@@ -262,7 +267,7 @@ impl Turn {
                 })
             } else {
                 let why = format!("the workflow {:?} was terminated", context.instance);
-                let terminated = super::failure("WorkflowTerminated", why);
+                let terminated = crate::events::failure("WorkflowTerminated", why);
                 let failure_details = failure.clone().or(Some(terminated));
                 EventType::ChildWorkflowInstanceFailed(pb::ChildWorkflowInstanceFailedEvent {
                     task_scheduled_id: id,
@@ -295,6 +300,12 @@ impl Turn {
         self.cleared.append(&mut record.timers);
         self.timers.clear();
     }
+
+    /// Ends the instance with a failure that the runtime reports.
+    pub(crate) fn fail(&mut self, context: &TurnContext<'_>, error_type: &str, why: String) {
+        let failure = Some(failure(error_type, why));
+        self.complete(context, UNNUMBERED, OrchestrationStatus::Failed, None, failure);
+    }
 }
 
 /// The trace context of a new child span of `trace`.
@@ -317,12 +328,6 @@ pub(crate) fn start_event(context: &TurnContext<'_>, instance: &str) -> pb::Exec
         }),
         ..pb::ExecutionStartedEvent::default()
     }
-}
-
-/// The run id in a start event.
-pub(crate) fn run_of(start_event: &pb::ExecutionStartedEvent) -> String {
-    let instance = start_event.workflow_instance.as_ref();
-    instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default()
 }
 
 fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventType {

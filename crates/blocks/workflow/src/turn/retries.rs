@@ -2,9 +2,8 @@
 //! with its old input, and the Python SDK also with another task execution id, which is an app's idempotency key.
 
 use crate::{
-    history::{call_hash, decoded, step_of},
-    repair::outcome_of,
-    tables::Instance,
+    events::{call_hash, decoded, outcome_of, step_of},
+    record::Instance,
 };
 use bytes::Bytes;
 use outrigger_proto::workflows::{
@@ -107,7 +106,7 @@ fn retry(action: &pb::WorkflowAction) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::turn::unnumbered_event;
+    use crate::events::unnumbered_event;
     use prost::Message;
 
     /// The links after a turn with the failures `new`, in which the SDK sets retry timers for `retried`.

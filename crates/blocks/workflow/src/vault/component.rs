@@ -1,10 +1,9 @@
 //! The component `workflow.outrigger`, which names the keys and the archive of an app's workflows and sagas.
 
-use super::sealing::key_id;
 use object_store::ObjectStore;
 use outrigger_buckets::{Buckets, folder_of};
 use outrigger_cipher::{
-    EncryptionKey,
+    EncryptionKey, PublicKey,
     settings::{ALLOW_UNENCRYPTED, keys},
 };
 use outrigger_command::failure::Failure;
@@ -23,6 +22,8 @@ const SECRET_KEY: &str = "archiveSecretKey";
 const AFTER_DEFAULT: Duration = Duration::from_hours(7 * 24);
 /// Of one request to the bucket.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
+/// The types of the component that says how workflows are stored.
+pub(crate) const COMPONENT_TYPES: &[&str] = &["workflow.outrigger", "workflow.dapr"];
 
 /// How an app stores its workflows. The default is that of an app without the component.
 #[derive(Debug, Default)]
@@ -62,7 +63,7 @@ pub(crate) struct StorageFactory;
 
 impl Factory for StorageFactory {
     fn types(&self) -> &'static [&'static str] {
-        crate::api::COMPONENT_TYPES
+        COMPONENT_TYPES
     }
 
     fn check(&self, component: &Component, settings: &Settings<'_>, _: bool) -> Vec<Issue> {
@@ -144,4 +145,9 @@ fn variables(
         ("AWS_SESSION_TOKEN", settings.text("archiveSessionToken").unwrap_or_default()),
     ];
     Ok(login.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
+}
+
+/// What tells keys apart, whatever their names are: the first bytes of the public key.
+pub(super) fn key_id(key: PublicKey) -> u64 {
+    key.0.first_chunk().copied().map_or(0, u64::from_be_bytes)
 }

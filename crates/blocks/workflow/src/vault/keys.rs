@@ -6,32 +6,24 @@
 //! out after a key is lost.
 
 use super::{
-    Storage, Vault, reason,
-    sealing::{Sealer, key_id},
+    component::{Storage, key_id},
+    error::{Lack, reason},
+    sealing::Sealer,
 };
-use crate::{
-    extension::owner_of,
-    hub::{Hub, Workflows, locked},
-};
+use crate::{names::owner_of, sync::locked, transaction::transact};
 use bytes::Bytes;
 use outrigger_cipher::PublicKey;
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Corrupt, Level, StoreFault, Table, TransactError, Tx, Write};
-use outrigger_work::{Scan, until_done};
+use outrigger_keyspace::{
+    Corrupt, Level, Space, StoreFault, Table, TransactError, Tx, Watch, Write,
+};
+use outrigger_work::Scan;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
-    time::Duration,
 };
 use tokio::sync::{Notify, watch};
 
 const KEYS_IN_USE: Table<(String,), KeyInUse> = Table::new(0x0660);
-
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// How often the waiting instances are tried again, since another runtime may have rewritten their rows.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// What each of them adds to that, so that many cost a small share of the time.
-const RETRY_PAUSE_PER_INSTANCE: Duration = Duration::from_millis(1);
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 struct KeyInUse {
@@ -50,11 +42,14 @@ impl KeyInUse {
 }
 
 /// By app; one that is missing is not encrypted.
-pub(super) type Sealers = BTreeMap<String, Sealer>;
+pub(crate) type Sealers = BTreeMap<String, Sealer>;
 
 /// What a process knows about the keys in use.
-#[derive(Default)]
-pub(super) struct Keyring {
+pub(crate) struct Keyring {
+    /// The rows as they are stored.
+    stored: Space,
+    app: String,
+    storage: watch::Receiver<Arc<Storage>>,
     known: Mutex<Known>,
     /// Held while the keys are read, so that an older result never replaces a newer one.
     reading: tokio::sync::Mutex<()>,
@@ -79,10 +74,24 @@ pub(super) struct Waiting {
     pub(super) instances: BTreeSet<(String, String)>,
     /// Why the last one waits.
     pub(super) reason: String,
+    pub(super) lack: Option<Lack>,
 }
 
 impl Keyring {
-    fn sealers(&self) -> Option<Arc<Sealers>> {
+    pub(super) fn new(stored: Space, app: &str, storage: watch::Receiver<Arc<Storage>>) -> Self {
+        Self {
+            stored,
+            app: app.to_owned(),
+            storage,
+            known: Mutex::default(),
+            reading: tokio::sync::Mutex::default(),
+            missing: watch::Sender::default(),
+            waiting: Mutex::default(),
+            has_waiting: Notify::new(),
+        }
+    }
+
+    fn known_sealers(&self) -> Option<Arc<Sealers>> {
         locked(&self.known).sealers.clone()
     }
 
@@ -92,30 +101,28 @@ impl Keyring {
     }
 
     /// Has the settings take effect in the store before the next write.
-    pub(super) fn announce_again(&self) {
+    pub(crate) fn announce_again(&self) {
         let mut known = locked(&self.known);
         known.sealers = None;
         known.generation += 1;
     }
-}
 
-impl Vault {
     /// How the rows of each app are to be encrypted.
-    pub(super) async fn sealers(&self) -> Result<Arc<Sealers>, StoreFault> {
-        match self.keys.sealers() {
+    pub(crate) async fn sealers(&self) -> Result<Arc<Sealers>, StoreFault> {
+        match self.known_sealers() {
             Some(sealers) => Ok(sealers),
             None => Box::pin(self.read_sealers(false)).await,
         }
     }
 
-    async fn read_sealers(&self, is_outdated: bool) -> Result<Arc<Sealers>, StoreFault> {
-        let _reading = self.keys.reading.lock().await;
-        let generation = locked(&self.keys.known).generation;
-        let known = self.keys.sealers();
+    pub(crate) async fn read_sealers(&self, is_outdated: bool) -> Result<Arc<Sealers>, StoreFault> {
+        let _reading = self.reading.lock().await;
+        let generation = locked(&self.known).generation;
+        let known = self.known_sealers();
         if let Some(sealers) = known.as_ref().filter(|_| !is_outdated) {
             return Ok(Arc::clone(sealers));
         }
-        let storage = self.storage();
+        let storage = Arc::clone(&self.storage.borrow());
         if storage.primary.is_some() || storage.allows_unencrypted {
             self.announce(&storage, known.is_none()).await?;
         }
@@ -125,11 +132,11 @@ impl Vault {
             sealers.insert(row.key.0, row.value.sealer(&storage)?);
         }
         let sealers = Arc::new(sealers);
-        let mut known = locked(&self.keys.known);
+        let mut known = locked(&self.known);
         if known.generation == generation {
             known.sealers = Some(Arc::clone(&sealers));
             let missing = sealers.get(&self.app).filter(|sealer| sealer.key.is_none());
-            let before = self.keys.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
+            let before = self.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
             if let Some(sealer) = missing.filter(|it| before.as_ref() != Some(&it.name)) {
                 tracing::error!(
                     app = self.app,
@@ -163,8 +170,7 @@ impl Vault {
             }
             Ok::<_, TransactError<StoreFault>>(())
         };
-        let deadline = Deadline::after(&**self.stored.world(), COMMIT_WITHIN);
-        self.stored.transact(deadline, body).await.map(drop).map_err(TransactError::into_error)
+        transact(&self.stored, body).await.map(drop)
     }
 
     /// What an operator does if this process lacks the `key` in use.
@@ -177,69 +183,57 @@ impl Vault {
     /// Whether the app's own rows are encrypted, as far as this process knows.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.storage.borrow().primary.is_some()
-            || self.keys.sealers().is_some_and(|sealers| sealers.contains_key(&self.app))
+            || self.known_sealers().is_some_and(|sealers| sealers.contains_key(&self.app))
     }
 
     /// Whether this process lacks the app's own key. It then leaves the instances to other processes.
     pub(crate) fn is_locked_out(&self) -> bool {
-        self.keys.missing.borrow().is_some()
+        self.missing.borrow().is_some()
     }
 
     pub(crate) async fn until_locked_out(&self) {
-        drop(self.keys.missing.subscribe().wait_for(Option::is_some).await);
+        drop(self.missing.subscribe().wait_for(Option::is_some).await);
     }
-}
 
-impl Hub {
-    /// Whether this engine's rows are encrypted with a key that this process lacks.
-    pub(crate) async fn lacks_key(&self) -> Result<bool, StoreFault> {
-        let sealers = self.vault.sealers().await?;
-        Ok(sealers.get(owner_of(&self.app)).is_some_and(|sealer| sealer.key.is_none()))
+    /// Whether the rows of the engine with this name are encrypted with a key that this process lacks.
+    pub(crate) async fn lacks_key(&self, engine: &str) -> Result<bool, StoreFault> {
+        let sealers = self.sealers().await?;
+        Ok(sealers.get(owner_of(engine)).is_some_and(|sealer| sealer.key.is_none()))
     }
 
     /// Remembers to wake an instance whose runner gives up after `fault`. Another app's instance is left to that app.
-    pub(crate) fn wait_for_vault(&self, instance: &str, fault: &StoreFault) {
-        if owner_of(&self.app) != self.vault.app {
+    pub(crate) fn add_waiting(&self, engine: &str, instance: &str, fault: &StoreFault) {
+        if owner_of(engine) != self.app {
             return;
         }
-        let mut waiting = locked(&self.vault.keys.waiting);
-        waiting.instances.insert((self.app.clone(), instance.to_owned()));
+        let mut waiting = locked(&self.waiting);
+        waiting.instances.insert((engine.to_owned(), instance.to_owned()));
         let reason = reason(fault);
         if waiting.reason != reason {
-            tracing::error!(app = self.app, instance, reason, "a workflow waits");
+            tracing::error!(app = engine, instance, reason, "a workflow waits");
             waiting.reason = reason;
+            waiting.lack = Lack::of(fault);
         }
-        self.vault.keys.has_waiting.notify_one();
+        self.has_waiting.notify_one();
     }
-}
 
-impl Workflows {
-    /// Keeps the keys in use up to date, and wakes the waiting instances whenever they may have become readable.
-    pub(super) async fn follow_keys(&self) {
-        let vault = &self.0.vault;
-        let world = &**self.0.world();
-        let mut rows = vault.stored.watch(KEYS_IN_USE.range(&()));
-        let mut settings = vault.storage.subscribe();
-        loop {
-            until_done(world, "the keys of workflows", || vault.read_sealers(true)).await;
-            let waiting = std::mem::take(&mut locked(&vault.keys.waiting).instances);
-            let pause = RETRY_PAUSE + RETRY_PAUSE_PER_INSTANCE * waiting.len() as u32;
-            for (name, instance) in waiting {
-                let engine = self.engines().find(|engine| engine.app() == name);
-                if let Some(engine) = engine {
-                    engine.0.wake_in_turn(&instance, true).await;
-                }
-            }
-            let retry = async {
-                vault.keys.has_waiting.notified().await;
-                world.sleep(pause).await;
-            };
-            tokio::select! {
-                biased;
-                _ = settings.changed() => {}
-                _ = rows.changed() => {}
-                () = retry => {}
-            }
-        }
+    /// Removes the waiting instances, each with the name of its engine.
+    pub(crate) fn take_waiting(&self) -> BTreeSet<(String, String)> {
+        std::mem::take(&mut locked(&self.waiting).instances)
+    }
+
+    /// Waits until an instance has begun to wait.
+    pub(crate) async fn until_waiting(&self) {
+        self.has_waiting.notified().await;
+    }
+
+    /// Reports changes of the keys in use.
+    pub(crate) fn watch(&self) -> Watch {
+        self.stored.watch(KEYS_IN_USE.range(&()))
+    }
+
+    /// Changes when this process gets or loses the app's own key.
+    pub(crate) fn missing_changes(&self) -> watch::Receiver<Option<String>> {
+        self.missing.subscribe()
     }
 }

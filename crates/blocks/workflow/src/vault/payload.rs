@@ -3,12 +3,10 @@
 //! The rest of a record or a message stays readable, since processes without the key work with it: a restore suspends instances,
 //! `doctor` inspects them, and other apps ask whether their caller or child still exists.
 
-use super::sealing::Sealed;
 use crate::{
-    ANNOUNCEMENTS,
-    batch::BATCH_DATA,
-    search::Terms,
-    tables::{HISTORY, INBOX, INSTANCES, Instance, Message, STARTS},
+    index::Terms,
+    record::{Instance, Sealed},
+    tables::{ANNOUNCEMENTS, BATCH_DATA, HISTORY, INBOX, INSTANCES, Message, STARTS},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, Record};
@@ -19,7 +17,7 @@ use std::{collections::BTreeMap, mem::take};
 
 /// How the values of a table are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(crate) enum Form {
     /// The payload of an [`Instance`].
     Record,
     /// The payload of a [`Message`].
@@ -29,7 +27,7 @@ pub(super) enum Form {
 }
 
 /// The tables whose values hold an app's data, in the order of their numbers. The first part of their keys is the app.
-pub(super) const ENCRYPTED_TABLES: &[(u16, Form)] = &[
+pub(crate) const ENCRYPTED_TABLES: &[(u16, Form)] = &[
     (INSTANCES.number(), Form::Record),
     (STARTS.number(), Form::Whole),
     (HISTORY.number(), Form::Whole),

@@ -4,10 +4,14 @@
 //! row and tries again later, where it would otherwise replay an empty history.
 
 use super::{
-    Storage, VaultError,
+    component::{Storage, key_id},
+    error::VaultError,
     payload::{Form, HasPayload},
 };
-use crate::tables::{Instance, Message};
+use crate::{
+    record::{Instance, Sealed},
+    tables::Message,
+};
 use bytes::Bytes;
 use outrigger_cipher::{EncryptionKey, PublicKey};
 use outrigger_keyspace::{Corrupt, Record, StoreFault};
@@ -21,30 +25,6 @@ struct Envelope {
     readable: Bytes,
     #[prost(message, required, tag = "2")]
     sealed: Sealed,
-}
-
-/// Encrypted data.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Sealed {
-    /// See [`key_id`].
-    #[prost(fixed64, tag = "1")]
-    key_id: u64,
-    /// The name of the key, for messages.
-    #[prost(string, tag = "2")]
-    key_name: String,
-    /// Whether the writer had only the public key.
-    #[prost(bool, tag = "3")]
-    is_from_public_key: bool,
-    #[prost(bytes = "bytes", tag = "4")]
-    ciphertext: Bytes,
-    /// For a record: the hashes under which the search index has its payload.
-    #[prost(fixed64, repeated, tag = "5")]
-    pub(crate) terms: Vec<u64>,
-}
-
-/// What tells keys apart, whatever their names are: the first bytes of the public key.
-pub(super) fn key_id(key: PublicKey) -> u64 {
-    key.0.first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 impl Sealed {
@@ -70,11 +50,11 @@ impl Sealed {
 }
 
 /// How this process encrypts the rows of one app.
-pub(super) struct Sealer {
-    pub(super) name: String,
+pub(crate) struct Sealer {
+    pub(crate) name: String,
     pub(super) public_key: PublicKey,
     /// The key itself, which is much faster, if this process has it.
-    pub(super) key: Option<EncryptionKey>,
+    pub(crate) key: Option<EncryptionKey>,
 }
 
 impl Sealer {
@@ -189,4 +169,36 @@ fn open_payload<R: HasPayload>(
     };
     record.restore_payload(R::Payload::decode_record(plain)?);
     Ok(Opened::Whole(record.encode_record()))
+}
+
+/// What is to happen to a row.
+pub(crate) enum Verdict {
+    Current,
+    Rewrite(Bytes),
+    /// It needs the key with this name.
+    Unreadable(String),
+}
+
+/// What `stored` needs to be as a write with `sealer` would store it.
+pub(crate) fn judge(
+    form: Form,
+    stored: &Bytes,
+    storage: &Storage,
+    sealer: Option<&Sealer>,
+) -> Result<Verdict, VaultError> {
+    let plain = match needed_key(stored)? {
+        None => stored.clone(),
+        Some((id, _)) if sealer.is_some_and(|it| key_id(it.public_key) == id) => {
+            return Ok(Verdict::Current);
+        }
+        Some((_, name)) => match open(form, stored, storage) {
+            Ok(Opened::Whole(plain)) => plain,
+            Ok(Opened::WithoutPayload(_)) | Err(VaultError::KeyMissing(_)) => {
+                return Ok(Verdict::Unreadable(name));
+            }
+            Err(error) => return Err(error),
+        },
+    };
+    let wanted = seal(form, &plain, sealer)?;
+    Ok(if wanted == stored { Verdict::Current } else { Verdict::Rewrite(wanted) })
 }

@@ -1,23 +1,98 @@
-//! The view of the key space that encrypts and decrypts the values of workflows, and fetches archived histories.
+//! [`Vault`] joins the keys and the bucket behind a view of the key space, which encrypts and decrypts the values of workflows, and
+//! fetches archived histories.
 
 use super::{
-    Vault, VaultError, archive,
+    bucket::{Bucket, is_pointer},
+    component::Storage,
+    error::VaultError,
+    keys::Keyring,
     payload::Form,
     sealing::{self, Opened},
 };
-use crate::extension::owner_of;
+use crate::names::owner_of;
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{
     CommitError, Committed, Corrupt, Direction, KeyPart, KeyRange, KeyReader, KeySpace, Level,
-    Page, ReadError, Snapshot, Status, StoreFault, Transaction, Value, Watch, Write,
+    Page, ReadError, Snapshot, Space, Status, StoreFault, Transaction, Value, Watch, Write,
 };
 use std::{
     path::Path,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
+use tokio::sync::watch;
 
-pub(super) struct View(pub(super) Arc<Vault>);
+/// The keys and the archive of one app in one process. Its engines share it, and so do those that it opens for other apps.
+pub(crate) struct Vault {
+    /// The rows as they are stored.
+    pub(crate) stored: Space,
+    pub(crate) app: String,
+    pub(crate) storage: watch::Sender<Arc<Storage>>,
+    pub(crate) keys: Keyring,
+    pub(crate) bucket: Bucket,
+    /// Whether a record or a message has been read without its payload, and so may be written again without it.
+    has_hidden_payloads: AtomicBool,
+
+    pub(crate) is_started: AtomicBool,
+}
+
+impl Vault {
+    /// A vault of `app` that has no keys and no archive yet.
+    pub(crate) fn new(stored: Space, app: &str) -> Arc<Self> {
+        let app = owner_of(app);
+        let storage = watch::Sender::default();
+        Arc::new(Self {
+            keys: Keyring::new(stored.clone(), app, storage.subscribe()),
+            bucket: Bucket::new(stored.clone(), app, storage.subscribe()),
+            stored,
+            app: app.to_owned(),
+            storage,
+            has_hidden_payloads: AtomicBool::new(false),
+            is_started: AtomicBool::new(false),
+        })
+    }
+
+    /// The key space with decrypted values and whole histories.
+    pub(crate) fn space(self: &Arc<Self>) -> Space {
+        self.stored.through(Arc::new(View(Arc::clone(self))))
+    }
+
+    pub(crate) fn storage(&self) -> Arc<Storage> {
+        Arc::clone(&self.storage.borrow())
+    }
+
+    /// Replaces the keys and the archive.
+    pub(crate) fn configure(&self, storage: Arc<Storage>) {
+        self.storage.send_replace(storage);
+        self.keys.announce_again();
+        self.bucket.forget_failures();
+    }
+
+    /// Gives the values of `writes` their stored form. Each is encrypted for the app that owns its row, whoever writes it.
+    async fn seal_all(&self, writes: &mut [Write]) -> Result<(), StoreFault> {
+        for write in writes {
+            let (Write::Put { key, value, .. } | Write::PutStamped { prefix: key, value, .. }) =
+                write
+            else {
+                continue;
+            };
+            let Some(form) = Form::of(key) else { continue };
+            let sealers = self.keys.sealers().await?;
+            *value = sealing::seal(form, value, sealers.get(&app_of(key)?))?;
+        }
+        Ok(())
+    }
+}
+
+/// A view of `space` for work on the rows of all apps. It has no keys, and keeps what it cannot decrypt.
+pub(crate) fn without_keys(space: &Space) -> Space {
+    Vault::new(space.clone(), "").space()
+}
+
+struct View(Arc<Vault>);
 
 impl KeySpace for View {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
@@ -79,23 +154,6 @@ fn app_of(key: &[u8]) -> Result<String, Corrupt> {
     Ok(owner_of(&String::read(&mut parts)?).to_owned())
 }
 
-impl Vault {
-    /// Gives the values of `writes` their stored form. Each is encrypted for the app that owns its row, whoever writes it.
-    async fn seal_all(&self, writes: &mut [Write]) -> Result<(), StoreFault> {
-        for write in writes {
-            let (Write::Put { key, value, .. } | Write::PutStamped { prefix: key, value, .. }) =
-                write
-            else {
-                continue;
-            };
-            let Some(form) = Form::of(key) else { continue };
-            let sealers = self.sealers().await?;
-            *value = sealing::seal(form, value, sealers.get(&app_of(key)?))?;
-        }
-        Ok(())
-    }
-}
-
 struct ViewSnapshot {
     stored: Arc<dyn Snapshot>,
     vault: Arc<Vault>,
@@ -113,9 +171,9 @@ impl ViewSnapshot {
                 }
             };
         }
-        if archive::is_pointer(value) {
+        if is_pointer(value) {
             let app = app_of(key)?;
-            *value = Box::pin(self.vault.fetch(&app, value)).await?;
+            *value = Box::pin(self.vault.bucket.fetch(&app, value)).await?;
         }
         Ok(())
     }

@@ -107,7 +107,7 @@ async fn start(
     let starting = async { workflows.start_batch(new, receipt.get()).await.map_err(fault) };
     let id = match RequestKey::of_http(x)? {
         Some(key) => {
-            let commit = (Some(&workflows.0.space), &receipt);
+            let commit = (Some(&workflows.hub().space), &receipt);
             let once = key.once(commit, (new_id, x.deadline), Box::new(|_| Box::pin(starting)));
             Box::pin(once).await?
         }

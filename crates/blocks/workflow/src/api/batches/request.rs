@@ -2,10 +2,11 @@
 
 use super::messages::BatchBody;
 use crate::{
-    Filter, Workflows,
     api::{codes, operation::find, search::Filtered},
     batch::{Plan, Verb},
-    operations::check,
+    index::Filter,
+    names::check_id,
+    workflows::Workflows,
 };
 use outrigger_resources::spellings::nearest;
 use outrigger_server::{
@@ -140,7 +141,7 @@ fn checked_ids(mut ids: Vec<String>) -> Result<Vec<String>, Fault> {
     if !(1..=IDS_MAX).contains(&ids.len()) {
         return Err(invalid(format!("a batch has 1 to {IDS_MAX} ids, not {}", ids.len())));
     }
-    ids.iter().try_for_each(|id| check(id)).map_err(|error| invalid(error.to_string()))?;
+    ids.iter().try_for_each(|id| check_id(id)).map_err(|error| invalid(error.to_string()))?;
     Ok(ids)
 }
 

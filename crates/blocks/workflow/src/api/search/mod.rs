@@ -3,16 +3,18 @@
 mod messages;
 mod query;
 
-pub use messages::{WorkflowCount, WorkflowFailure, WorkflowFailureGroup, WorkflowFailures};
+pub use messages::{WorkflowCount, WorkflowFailureGroup, WorkflowFailures};
 pub use query::{FilterQuery, Filtered, PageQuery};
 
 use super::{
     codes,
-    messages::{ListedWorkflow, WorkflowPage},
+    messages::{ListedWorkflow, WorkflowFailure, WorkflowPage},
     operation::{fault, find, status},
     parameters::AppQuery,
 };
-use crate::{Filter, Instance, Order, Workflows, search::FailureGroup};
+use crate::{
+    client::Order, index::Filter, record::Instance, search::FailureGroup, workflows::Workflows,
+};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     clock::rfc3339,

@@ -1,9 +1,8 @@
 //! A [`Filter`] as the query of a request, for every route that takes one.
 
 use crate::{
-    Filter,
     api::{codes, parameters::Tags},
-    search::{CauseId, name_of_status, status_named},
+    index::{CauseId, Filter, name_of_status, status_named},
 };
 use outrigger_kernel::{Wall, World};
 use outrigger_resources::spellings::nearest;

@@ -1,55 +1,28 @@
 //! `outrigger workflow check`: replays the open instances of a running app, or of an export, against new code.
 
+mod args;
 mod source;
 mod throwaway;
 
-pub(super) use source::recording;
+pub(crate) use args::CheckArgs;
+pub(crate) use source::recording;
 
-use crate::check::{Divergence, Finding, WorkflowPath, report::Report};
+use crate::check::{
+    paths::WorkflowPath,
+    report::{Divergence, Finding, Report},
+};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
     output::{self, OutputFormat},
-    target::{ClientArgs, seconds, without_from_alias},
 };
 use serde::Serialize;
 use source::Source;
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::process::ExitCode;
 use throwaway::Throwaway;
 
 /// The check ends after the code has hung or exited this often, since each time costs a timeout and a restart.
 const RESTARTS_MAX: usize = 3;
-
-/// Replay the open and the failed instances against new code, before you deploy it.
-///
-/// COMMAND is started beside a throwaway runtime. No activity runs, and the instances do not change. The exit code is 10 if the code diverges from the history of an open instance.
-#[derive(Clone, Debug, clap::Args)]
-#[command(mut_arg("app_id", without_from_alias))]
-pub(super) struct CheckArgs {
-    /// Take the instances from this output of `workflow export`, or from `-`, and not from a running app.
-    #[arg(long, value_name = "FILE")]
-    from: Option<PathBuf>,
-    /// Only instances of this workflow.
-    #[arg(long, short = 'w', value_name = "WORKFLOW")]
-    name: Option<String>,
-    /// Replay every instance, and not a few of each path.
-    #[arg(long)]
-    every_instance: bool,
-    /// End with 3 if there is no open instance.
-    #[arg(long)]
-    fail_if_empty: bool,
-    /// How long the code may take for one turn. --timeout is for its start.
-    #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "30s")]
-    turn_timeout: Duration,
-    /// A folder or file with resources that the code needs to start.
-    #[arg(long, value_name = "PATH")]
-    resources_path: Vec<PathBuf>,
-    #[command(flatten)]
-    client_args: ClientArgs,
-    /// The command line that starts the new code's worker.
-    #[arg(value_name = "COMMAND", last = true, required = true)]
-    command: Vec<String>,
-}
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -1,21 +1,24 @@
-//! The arguments of `outrigger workflow raise`, `suspend`, `resume` and `terminate`. One instance gets a request of its own, and more a batch.
+//! `outrigger workflow raise`, `suspend`, `resume` and `terminate`. One instance gets a request of its own, and more a batch.
 
 use super::{
-    control, instance_and_event, look_up,
+    common::{COMPONENT, done, look_up, usage, what},
     many::{Many, Options},
-    raise, suspend_query, usage,
 };
 use crate::{
     api::{
         event_data,
-        http::{PauseWorkflow, ResumeWorkflow, TerminateWorkflow},
+        http::{PauseWorkflow, RaiseEventWorkflow, ResumeWorkflow, TerminateWorkflow},
+        parameters::SuspendQuery,
     },
     batch::Verb,
 };
 use outrigger_command::{
-    Context, Outcome, output,
+    Context, Outcome,
+    failure::Failure,
+    output,
     target::{ClientArgs, data},
 };
+use outrigger_server::http::{Operation, answer::Empty};
 use serde_json::value::RawValue;
 use std::process::ExitCode;
 
@@ -99,7 +102,7 @@ impl SuspendArgs {
         };
         let query = suspend_query(recursive);
         if verb == Verb::Suspend {
-            control::<PauseWorkflow>(&client_args, context, id, &query, "pauses").await?;
+            apply::<PauseWorkflow>(&client_args, context, id, &query, "pauses").await?;
         } else {
             let found = look_up(&client_args, context, id).await;
             // Its children may be suspended all the same.
@@ -110,7 +113,7 @@ impl SuspendArgs {
                     "if an error has paused it, use `outrigger workflow retry {id}`; `outrigger workflow show {id}` has the reason"
                 )));
             }
-            control::<ResumeWorkflow>(&client_args, context, id, &query, "goes on").await?;
+            apply::<ResumeWorkflow>(&client_args, context, id, &query, "goes on").await?;
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -123,7 +126,68 @@ impl TerminateArgs {
             return many.run(Verb::Terminate, ids, Options::default(), &client_args, context).await;
         };
         let query = Default::default();
-        control::<TerminateWorkflow>(&client_args, context, id, &query, "has ended").await?;
+        apply::<TerminateWorkflow>(&client_args, context, id, &query, "has ended").await?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+async fn raise(
+    client_args: &ClientArgs,
+    context: &Context,
+    [id, event]: [&str; 2],
+    data: bytes::Bytes,
+) -> Result<(), Failure> {
+    let client = client_args.runtime.client(context)?;
+    let too_late = ended(client_args, context, id, true).await;
+    let call = RaiseEventWorkflow::call(&client, [COMPONENT, id, event]);
+    call.content(data).send(&what(id)).await?;
+    let message = too_late.unwrap_or_else(|| format!("{event} was sent to {id}"));
+    done(client_args.output.format(), id, &message);
+    Ok(())
+}
+
+/// The two words of `raise`, which Dapr's CLI writes as one with a slash.
+fn instance_and_event(word: &str) -> Result<(String, String), Failure> {
+    let missing = || usage("the name of the event is missing after the instance");
+    let (id, event) = word.split_once('/').ok_or_else(missing)?;
+    Ok((id.to_owned(), event.to_owned()))
+}
+
+fn suspend_query(recursive: bool) -> SuspendQuery {
+    SuspendQuery { recursive: Some(recursive).into(), ..SuspendQuery::default() }
+}
+
+/// Applies the operation `O` to an instance, and says so with `message`.
+async fn apply<'a, O>(
+    client_args: &ClientArgs,
+    context: &Context,
+    id: &'a str,
+    query: &O::Query,
+    message: &str,
+) -> Result<(), Failure>
+where
+    O: Operation<Path<&'a str> = [&'a str; 2], Answer = Empty<202>>,
+{
+    let client = client_args.runtime.client(context)?;
+    let too_late = ended(client_args, context, id, false).await;
+    O::call(&client, [COMPONENT, id]).query(query).send(&what(id)).await?;
+    done(client_args.output.format(), id, &too_late.unwrap_or_else(|| format!("{id} {message}")));
+    Ok(())
+}
+
+/// What to say in place of a success if the instance is known to have ended: the API then accepts a request and does nothing.
+async fn ended(
+    client_args: &ClientArgs,
+    context: &Context,
+    id: &str,
+    is_event: bool,
+) -> Option<String> {
+    let found = look_up(client_args, context, id).await?;
+    let status = found.runtime_status.to_lowercase();
+    if is_event && status == "failed" && !found.is_saga {
+        return Some(format!("{id} has failed, so the event is kept for its retry"));
+    }
+    ["completed", "failed", "terminated", "canceled"]
+        .contains(&&*status)
+        .then(|| format!("{id} has ended already ({status}), so this has no effect on it"))
 }

@@ -1,10 +1,9 @@
 //! Starts a batch for a command that names several instances or a filter, once the user has agreed.
 
 use super::{
-    Search,
     batch::{follow, how_to_follow, note_each},
-    retry::operator,
-    usage,
+    common::{operator, usage},
+    search::Search,
 };
 use crate::{
     api::{

@@ -3,12 +3,14 @@
 //! The forms without a flag of a batch delete one instance after the other. They print each id, and work on a store that is full or on hold.
 
 use super::{
-    COMPONENT, Search, done,
+    common::{COMPONENT, done, what},
     many::{Many, Options},
-    what,
+    search::Search,
 };
-use crate::api::{http::PurgeWorkflow, parameters::PurgeQuery};
-use crate::batch::Verb;
+use crate::{
+    api::{http::PurgeWorkflow, parameters::PurgeQuery},
+    batch::Verb,
+};
 use http::StatusCode;
 use outrigger_command::{
     Context, Outcome, client::Client, failure::Failure, output, target::ClientArgs,

@@ -1,6 +1,6 @@
 //! `outrigger workflow queues`: how many instances of each key run and wait.
 
-use crate::flow::api::{ListWorkflowQueues, QueuesQuery};
+use crate::api::queues::{ListWorkflowQueues, QueuesQuery};
 use outrigger_command::{
     Context, Outcome,
     output::{self, Column},

@@ -1,12 +1,13 @@
 //! `outrigger workflow retry`: lets a failed or paused instance go on.
 
 use super::{
-    COMPONENT, as_json,
+    common::{COMPONENT, as_json, operator, what},
     many::{Many, Options},
-    what,
 };
-use crate::api::retry::{RetriedWorkflow, RetryBody, RetryWorkflow};
-use crate::batch::Verb;
+use crate::{
+    api::retry::{RetriedWorkflow, RetryBody, RetryWorkflow},
+    batch::Verb,
+};
 use outrigger_command::{
     Context, Outcome, output,
     target::{ClientArgs, data, without_from_alias},
@@ -67,12 +68,6 @@ pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
         output::note(&format!("{count} events for it were not kept: raise them again."));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Who runs the command.
-pub(super) fn operator(context: &Context) -> Option<String> {
-    let user = context.environment.get("SUDO_USER").or(context.environment.get("USER"))?;
-    Some(format!("user {user}"))
 }
 
 fn summary(retried: &RetriedWorkflow, has_result: bool) -> String {

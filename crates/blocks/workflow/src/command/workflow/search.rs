@@ -1,6 +1,9 @@
 //! `outrigger workflow list`, `count`, `failures` and `export`: the instances that match a search.
 
-use super::{COMPONENT, by_name, tag, usage, what};
+use super::{
+    check::recording,
+    common::{COMPONENT, by_name, tag, usage, what},
+};
 use crate::api::{
     http::{GetWorkflow, GetWorkflowHistory},
     messages::{ListedWorkflow, WorkflowHistory, WorkflowStatus},
@@ -277,7 +280,7 @@ pub(super) async fn export(
 async fn exported(client: Client, listed: ListedWorkflow) -> Result<Option<Json>, Failure> {
     let ListedWorkflow { id, tags, .. } = listed;
     // First, so that an instance which ends meanwhile is not exported as open without one.
-    let recording = super::check::recording(&client, &id).await?;
+    let recording = recording(&client, &id).await?;
     let instance = GetWorkflow::call(&client, [COMPONENT, &id]).response().await?;
     let history = GetWorkflowHistory::call(&client, [COMPONENT, &id]).response().await?;
     if history.status == StatusCode::NOT_FOUND {

@@ -1,8 +1,9 @@
 //! `outrigger workflow reencrypt` and `outrigger workflow archive`.
 
-use super::{COMPONENT, done, what};
-use crate::vault::api::{
-    ArchiveWorkflow, ReencryptQuery, ReencryptWorkflows, WorkflowReencryption,
+use super::common::{COMPONENT, done, what};
+use crate::{
+    api::storage::{ArchiveWorkflow, ReencryptQuery, ReencryptWorkflows},
+    storage::WorkflowReencryption,
 };
 use outrigger_command::{Context, Outcome, failure::Exit, output, target::ClientArgs};
 use outrigger_server::http::Operation;

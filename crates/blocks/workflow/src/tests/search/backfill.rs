@@ -1,10 +1,11 @@
 //! Searches are correct beside an earlier release and after it, and the index is built again.
 
-use super::{Setup, connect, filter, found, rows_of, run, shop};
+use super::{connect, filter, found, rows_of, run, shop};
 use crate::{
     Workflows,
     read::record,
     tables::{ALL_BY_TIME, Keys, Mark, TERMS, put},
+    tests::Setup,
 };
 use outrigger_coordination::{Instance, Registry};
 use outrigger_keyspace::Write;
@@ -12,7 +13,7 @@ use serde_json::json;
 
 /// Leaves the instances `ids` as release 0.4 would have written them, and purges `gone` as that would.
 async fn as_of_earlier_release(workflows: &Workflows, ids: &[&str]) {
-    let space = &workflows.0.space;
+    let space = &workflows.hub().space;
     let mut writes = Vec::new();
     for id in ids {
         let keys = Keys::new("shop", id);
@@ -56,7 +57,7 @@ async fn the_index_waits_for_the_end_of_an_upgrade() {
     let setup = Setup::new();
     let shop = shop(&setup).await;
     let cause = fill(&setup, &shop).await;
-    let registry = Registry::new(shop.0.space.clone());
+    let registry = Registry::new(shop.hub().space.clone());
     let earlier =
         Instance { id: "old".to_owned(), version: "0.1.0".to_owned(), ..Instance::default() };
     registry.announce(&earlier, &[]).await.unwrap();
@@ -86,7 +87,7 @@ async fn the_index_is_built_again_after_a_rollback() {
     before.close().await;
     as_of_earlier_release(&before, &["failed", "waits", "a0", "a69"]).await;
     let listed = put(ALL_BY_TIME.key(&("shop".to_owned(),)), &Mark {});
-    before.0.space.write(vec![listed]).await.unwrap();
+    before.hub().space.write(vec![listed]).await.unwrap();
 
     let shop = setup.app("shop");
     assert_found(&shop, &cause).await;

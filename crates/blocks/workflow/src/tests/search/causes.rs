@@ -2,7 +2,7 @@
 
 use crate::{
     Instance,
-    turn::{event, failure},
+    events::{event, failure},
 };
 use outrigger_proto::workflows::{self as pb, TaskFailureDetails, history_event::EventType};
 

@@ -1,10 +1,11 @@
 //! The index follows the life of an instance, at a small cost.
 
-use super::{Setup, connect, filter, found, paged, rows_of, run, shop};
+use super::{connect, filter, found, paged, rows_of, run, shop};
 use crate::{
     Extension, Instance, Order, Rerun, Retention, Retry, WorkflowError,
     api::problems::problems,
     tables::{Keys, put},
+    tests::Setup,
 };
 use outrigger_kernel::World;
 use outrigger_proto::workflows::OrchestrationStatus;
@@ -119,7 +120,7 @@ async fn a_long_join_over_workflows_and_sagas_loses_nothing() {
         writes.extend(keys.index_writes(None, Some(record.indexed())));
         expected.extend(is_match.then_some(keys.instance));
     }
-    shop.0.space.write(writes).await.unwrap();
+    shop.hub().space.write(writes).await.unwrap();
     assert_eq!(found(&shop, json!({"tags": {"even": "", "odd": ""}})).await, expected.join(" "));
     let even = filter(json!({"tags": {"even": ""}}));
     assert_eq!(paged(&shop, &even, Order::Newest, 1_200).await.len(), 1_503);

@@ -46,7 +46,7 @@ fn connect(setup: &Setup, workflows: &Workflows, concurrency: [usize; 2]) {
                 Some(Work::Activity(request)) if !request.name.starts_with("hang") => {
                     let instance_id = request.workflow_instance.unwrap().instance_id;
                     let failure =
-                        crate::turn::failure("KeyError", format!("no price for {instance_id}"));
+                        crate::events::failure("KeyError", format!("no price for {instance_id}"));
                     workflows.activity_done(pb::ActivityResponse {
                         instance_id,
                         task_id: request.task_id,
@@ -90,7 +90,7 @@ fn respond(events: &[HistoryEvent]) -> pb::WorkflowResponse {
         })
     };
     let fail = |error_type, message| {
-        end(OrchestrationStatus::Failed, Some(crate::turn::failure(error_type, message)))
+        end(OrchestrationStatus::Failed, Some(crate::events::failure(error_type, message)))
     };
     let step = input["steps"][done].as_str().unwrap_or_default();
     let id = done as i32;
@@ -177,7 +177,7 @@ async fn found(workflows: &Workflows, conditions: Value) -> String {
 
 /// The revisions of the rows that the search index has for the instance `id`.
 async fn rows_of(workflows: &Workflows, id: &str) -> Vec<u64> {
-    let snapshot = workflows.0.space.snapshot(Level::Linearizable).await.unwrap();
+    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await.unwrap();
     let rows = Scan::new(&*snapshot, &TERMS, TERMS.range(&())).rows().await.unwrap();
     rows.into_iter().filter(|row| row.key.3 == id).map(|row| row.revision).collect()
 }

@@ -1,9 +1,11 @@
 //! A filter in a query: mistakes are refused, and nothing is lost.
 
-use super::Setup;
-use crate::api::{
-    parameters::AppQuery,
-    search::{FilterQuery, Filtered},
+use crate::{
+    api::{
+        parameters::AppQuery,
+        search::{FilterQuery, Filtered},
+    },
+    tests::Setup,
 };
 use outrigger_server::http::{Query, query::Parameters};
 

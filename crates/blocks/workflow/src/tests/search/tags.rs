@@ -1,9 +1,10 @@
 //! Tags that a document derives from the input.
 
-use super::{Setup, filter, found, run, shop, start};
+use super::{filter, found, run, shop};
 use crate::{
     Rerun, Workflows,
     batch::{BatchError, Plan, Verb},
+    tests::{Setup, start},
 };
 use outrigger_resources::Body;
 use serde_json::json;

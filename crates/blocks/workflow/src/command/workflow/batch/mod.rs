@@ -2,7 +2,7 @@
 
 mod follow;
 
-pub(super) use follow::{follow, how_to_follow, note_each};
+pub(crate) use follow::{follow, how_to_follow, note_each};
 
 use crate::api::batches::{
     BatchPageQuery, CancelWorkflowBatch, GetWorkflowBatch, ListWorkflowBatches,

@@ -1,13 +1,13 @@
 //! Where a check gets its instances: from a running app, which is only read, or from an export.
 
-use super::{
-    super::{COMPONENT, what},
-    CheckArgs,
-};
-use crate::check::{
-    Recording, WorkflowPath,
-    api::{GetWorkflowRecording, ListWorkflowPaths, PathsQuery},
-    paths::{Grouping, Paths},
+use super::args::CheckArgs;
+use crate::{
+    api::check::{GetWorkflowRecording, ListWorkflowPaths, PathsQuery},
+    check::{
+        Recording,
+        paths::{Grouping, Paths, WorkflowPath},
+    },
+    command::workflow::common::{COMPONENT, what},
 };
 use http::StatusCode;
 use outrigger_command::{
@@ -60,10 +60,7 @@ struct Exported {
 }
 
 /// What an export has of an instance for a check. `None` for a saga, and for an instance that no code will replay.
-pub(in crate::command::workflow) async fn recording(
-    client: &Client,
-    id: &str,
-) -> Result<Option<Recording>, Failure> {
+pub(crate) async fn recording(client: &Client, id: &str) -> Result<Option<Recording>, Failure> {
     let response = GetWorkflowRecording::call(client, [COMPONENT, id]).response().await?;
     if response.status == StatusCode::NOT_FOUND {
         return Ok(None);

@@ -2,14 +2,14 @@
 //!
 //! That runtime keeps its store in memory, and gives the code no address, token or setting of any other.
 
-use super::CheckArgs;
+use super::args::CheckArgs;
 use crate::{
-    api::codes,
-    check::{
-        Divergence, Recording,
-        api::{ReplayQuery, ReplayWorkflow, WorkflowReplay},
+    api::{
+        check::{ReplayQuery, ReplayWorkflow, WorkflowReplay},
+        codes,
     },
-    hub::locked,
+    check::{Recording, report::Divergence},
+    sync::locked,
 };
 use outrigger_command::{
     ADMIN_TOKEN_VARIABLES, Context,

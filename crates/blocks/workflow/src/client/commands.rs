@@ -1,0 +1,96 @@
+//! What the instances of an extension have beyond workflows in code: commands, held keys, and an index of custom statuses.
+
+use crate::{
+    error::WorkflowError,
+    extension::{COMMAND_PREFIX, Extension},
+    hub::{Action, Signal},
+    names::owner_of,
+    read::current_record,
+    record::Instance,
+    tables::{INSTANCES, Keys, NOTED, put},
+    transaction::commit,
+    workflows::Workflows,
+};
+use bytes::Bytes;
+use outrigger_keyspace::{Level, StoreFault, Tx, Write};
+use outrigger_proto::workflows::{EventRaisedEvent, history_event::EventType};
+use outrigger_server::problems::stored_apps;
+use outrigger_work::{Limit, Scan};
+
+/// How many instances with a custom status are read for each app.
+const NOTED_MAX: Limit = Limit { rows: 200, bytes: 1 << 20 };
+
+impl Workflows {
+    /// Sends the event `name` to an instance of an extension, for a client that may terminate it.
+    ///
+    /// # Errors
+    /// As [`Workflows::raise`].
+    pub async fn command(&self, id: &str, name: &str, input: String) -> Result<(), WorkflowError> {
+        let raised =
+            EventRaisedEvent { name: format!("{COMMAND_PREFIX}{name}"), input: Some(input) };
+        let instance = self.existing(id, Action::Terminate).await?;
+        Ok(self.send(id, &instance, EventType::EventRaised(raised)).await.map(drop)?)
+    }
+
+    /// Sets `keys` of any table to `value` until the run of the instance `id` ends; its last commit deletes them. If one of them
+    /// belongs to another instance, nothing is set, and its value is returned.
+    ///
+    /// # Errors
+    /// [`WorkflowError::NotFound`] if the run has ended; when the store fails.
+    pub async fn hold(
+        &self,
+        (id, run): (&str, &str),
+        keys: &[Bytes],
+        value: &Bytes,
+    ) -> Result<Option<Bytes>, WorkflowError> {
+        let own = &Keys::new(&self.hub().app, id);
+        let body = |tx: Tx| async move {
+            let found = tx.get(&INSTANCES, &own.pair()).await?.map(|(instance, _)| instance);
+            let Some(mut instance) = found.filter(|it| it.run == run && !it.has_ended()) else {
+                let gone = WorkflowError::NotFound(id.to_owned());
+                return Err(outrigger_keyspace::TransactError::Refused(gone));
+            };
+            let before = instance.held.len();
+            for key in keys {
+                if !instance.held.contains(key) {
+                    if let Some(theirs) = tx.get_raw(key).await? {
+                        return Ok(Some(theirs.bytes));
+                    }
+                    instance.held.push(key.clone());
+                }
+            }
+            for key in &instance.held[before..] {
+                tx.write(Write::Put { key: key.clone(), value: value.clone(), expires_at: None });
+            }
+            tx.write(put(own.record.clone(), &instance));
+            Ok(None)
+        };
+        let held = commit(&self.hub().space, body).await;
+        self.hub().signal(id, Signal::Wake);
+        held
+    }
+
+    /// The instances of `extension` that have a custom status and have not ended, with their apps and ids. `self` may be of any app.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn noted(
+        &self,
+        extension: Extension,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(String, String, Instance)>, StoreFault> {
+        let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+        let mut found = Vec::new();
+        let names = stored_apps(&*snapshot, &NOTED, |key| key.0).await?;
+        for name in names.into_iter().filter(|name| {
+            is_wanted(owner_of(name)) && *name == extension.stored_name(owner_of(name))
+        }) {
+            let range = NOTED.range(&(name.clone(),));
+            for row in Scan::new(&*snapshot, &NOTED, range).limit(NOTED_MAX).rows().await? {
+                let instance = current_record(&*snapshot, &Keys::new(&name, &row.key.1)).await?;
+                found.extend(instance.map(|it| (owner_of(&name).to_owned(), row.key.1, it)));
+            }
+        }
+        Ok(found)
+    }
+}

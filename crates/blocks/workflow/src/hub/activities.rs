@@ -1,0 +1,77 @@
+//! The activities that this process has in flight.
+//!
+//! An activity counts as in flight until its runner has taken its [`Report`]. So at any moment a runner knows of each
+//! activity that this process has started: either it is in flight, or the runner has its result.
+
+use crate::{sync::locked, workers::REFUSALS_MAX};
+use outrigger_proto::workflows::HistoryEvent;
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Mutex,
+};
+
+/// The maximum number of oversized activities whose refusals are counted.
+const OVERSIZED_MAX: usize = 1_024;
+
+/// The activities that this process has started.
+#[derive(Default)]
+pub(crate) struct Activities {
+    /// By instance, the run id and number of those in flight.
+    in_flight: Mutex<HashMap<String, BTreeSet<(String, i32)>>>,
+    /// By execution id, how often a worker has closed its stream over an oversized activity.
+    refusals: Mutex<HashMap<String, u32>>,
+    /// Held by the activity that runs in isolation, since it has often lost its worker.
+    pub(crate) isolation: tokio::sync::Mutex<()>,
+}
+
+/// The end of an activity on one worker.
+pub(crate) struct Report {
+    pub(crate) run: String,
+    pub(crate) number: i32,
+    /// `None` if the activity must be started again.
+    pub(crate) result: Option<HistoryEvent>,
+    /// Whether an earlier report has given this attempt up.
+    pub(crate) is_late: bool,
+    /// Whether no worker has begun the activity. A result then says that no worker of this process knows it.
+    pub(crate) is_unknown: bool,
+}
+
+impl Activities {
+    /// The numbers of the run's activities that are in flight.
+    pub(crate) fn in_flight(&self, instance: &str, run: &str) -> BTreeSet<i32> {
+        let in_flight = locked(&self.in_flight);
+        let all = in_flight.get(instance).into_iter().flatten();
+        all.filter(|(of, _)| of == run).map(|(_, number)| *number).collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        locked(&self.in_flight).is_empty()
+    }
+
+    /// Records that an activity of `instance` is on its way to a worker.
+    pub(crate) fn started(&self, instance: &str, run: String, number: i32) {
+        locked(&self.in_flight).entry(instance.to_owned()).or_default().insert((run, number));
+    }
+
+    /// Records that the runner of `instance` has taken `report`.
+    pub(crate) fn reported(&self, instance: &str, report: &Report) {
+        let mut in_flight = locked(&self.in_flight);
+        if let Some(all) = in_flight.get_mut(instance).filter(|_| !report.is_late) {
+            all.remove(&(report.run.clone(), report.number));
+            if all.is_empty() {
+                in_flight.remove(instance);
+            }
+        }
+    }
+
+    /// Counts a refusal of an oversized activity. Returns whether it is the last one.
+    pub(crate) fn is_too_large(&self, execution: &str) -> bool {
+        let mut refusals = locked(&self.refusals);
+        if refusals.len() >= OVERSIZED_MAX {
+            refusals.clear();
+        }
+        let count = refusals.entry(execution.to_owned()).or_default();
+        *count += 1;
+        *count >= REFUSALS_MAX
+    }
+}

@@ -1,0 +1,158 @@
+//! Connects workers, and keeps this process in the group of its app while it has any.
+
+use super::{offers::follow_offers, slot::own};
+use crate::{
+    hub::{Hub, Ownership},
+    search::keep_index,
+    sync::locked,
+    workers::WorkStream,
+    workflows::Workflows,
+};
+use outrigger_kernel::{Deadline, within};
+use std::{
+    sync::{Arc, Weak, atomic::Ordering},
+    time::Duration,
+};
+
+/// How long a process without workers keeps its slots, so that a reconnecting worker causes no reassignment.
+const WORKERLESS_GRACE: Duration = Duration::from_secs(5);
+
+impl Workflows {
+    /// Connects a worker with these capabilities until the returned stream is dropped. `concurrency` is the maximum
+    /// number of turns and of activities that it has in flight, usually
+    /// [`WORKER_CONCURRENCY`](crate::WORKER_CONCURRENCY).
+    #[must_use]
+    pub fn connect(&self, capabilities: &[i32], concurrency: [usize; 2]) -> WorkStream {
+        self.connect_draining(capabilities, concurrency, Weak::new())
+    }
+
+    /// Like [`Workflows::connect`], for a worker that stops by closing its stream and then finishing its activities. They
+    /// are left to it for up to 30 seconds, as long as `connection` is alive.
+    #[must_use]
+    pub fn connect_draining(
+        &self,
+        capabilities: &[i32],
+        concurrency: [usize; 2],
+        connection: Weak<()>,
+    ) -> WorkStream {
+        let workflows = self.clone();
+        let on_end = move || workers_changed(&workflows);
+        let stream = self.hub().workers.connect(
+            self.hub().world(),
+            (capabilities, concurrency),
+            connection,
+            on_end,
+        );
+        workers_changed(self);
+        stream
+    }
+}
+
+/// Joins the group if this process has workers, and gives stalled instances another try.
+fn workers_changed(workflows: &Workflows) {
+    let hub = workflows.hub();
+    let ownership = &hub.ownership;
+    ownership.note_worker_change();
+    let mut is_member = locked(&ownership.is_member);
+    if hub.workers.count() > 0 && !std::mem::replace(&mut *is_member, true) {
+        ownership.is_assigned.send_replace(false);
+        let world = hub.world();
+
+        if !ownership.keeps_index.swap(true, Ordering::Relaxed) {
+            drop(world.spawn("workflow index", Box::pin(keep_index(workflows.clone()))));
+        }
+        drop(world.spawn("workflow member", Box::pin(be_member(Arc::clone(hub)))));
+    }
+}
+
+/// Keeps a session, and takes part in the group under it.
+async fn be_member(hub: Arc<Hub>) {
+    let Ownership { slots, closed, .. } = &hub.ownership;
+    loop {
+        if let Some(session) = closed.run_until_cancelled(slots.open_session()).await {
+            hub.ownership.set_session(Some(session.clone()));
+            slots.keep_session(&session, take_part(&hub)).await;
+            hub.ownership.set_session(None);
+            hub.admission.permits.close_session().await;
+        }
+        let mut is_member = locked(&hub.ownership.is_member);
+        if closed.is_cancelled() || hub.workers.count() == 0 {
+            *is_member = false;
+            hub.ownership.is_assigned.send_replace(true);
+            return;
+        }
+    }
+}
+
+/// Owns slots while this process has workers and is not draining. Ends when its claims are no longer needed.
+async fn take_part(hub: &Arc<Hub>) {
+    let Ownership { slots, closed, is_assigned, .. } = &hub.ownership;
+    while !closed.is_cancelled() {
+        if hub.takes_offers() {
+            tokio::select! {
+                biased;
+                () = Box::pin(own_slots(hub)) => {}
+                () = follow_offers(hub) => {}
+                never = slots.show_standby() => match never {},
+            }
+            continue;
+        }
+        is_assigned.send_replace(true);
+        if hub.workers.count() == 0 && hub.is_idle() {
+            return;
+        }
+        let mut workers = hub.ownership.worker_changes();
+        let pause = Deadline::after(&**hub.world(), WORKERLESS_GRACE);
+        let waiting = within(&**hub.world(), pause, workers.changed());
+        let _changed = closed.run_until_cancelled(waiting).await;
+    }
+}
+
+/// Owns slots until this process has no workers or drains, unless another version of the app is to have them.
+async fn own_slots(hub: &Arc<Hub>) {
+    let Ownership { slots, draining, is_assigned, .. } = &hub.ownership;
+    let unable = || draining.run_until_cancelled(until_unable(hub));
+    while hub.takes_offers() {
+        // Instances would not replay on the old version once the new one has run them.
+        if slots.is_on_standby() {
+            is_assigned.send_replace(true);
+            tokio::select! {
+                biased;
+                _ = unable() => return,
+                () = slots.until_needed() => {}
+            }
+        }
+        let stop = async {
+            tokio::select! {
+                biased;
+                _ = unable() => {}
+                () = slots.until_relieved() => {}
+            }
+        };
+        slots.run(stop, |slot| own(Arc::clone(hub), Arc::new(slot))).await;
+    }
+}
+
+/// Waits until this process has no workers, or lacks the key of the instances.
+async fn until_unable(hub: &Hub) {
+    tokio::select! {
+        biased;
+        () = until_workerless(hub) => {}
+        () = hub.vault.keys.until_locked_out() => {}
+    }
+}
+
+async fn until_workerless(hub: &Hub) {
+    let world = &**hub.world();
+    let mut changes = hub.ownership.worker_changes();
+    loop {
+        if hub.workers.count() > 0 {
+            drop(changes.changed().await);
+        } else if within(world, Deadline::after(world, WORKERLESS_GRACE), changes.changed())
+            .await
+            .is_err()
+        {
+            return;
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Offers: work that other processes may do in place of an instance's owner, whose workers lack the code for it or have no
+//! room for it.
+//!
+//! A process that takes an offer commits without the slot's fence. That is safe, since every commit depends on the
+//! instance's record.
+
+use crate::{hub::Hub, sync::locked, tables::OFFERS};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::Level;
+use outrigger_work::{Scan, until_done};
+use std::{sync::Arc, time::Duration};
+
+/// How often an open offer is tried again, since the processes that have not declined it may have left.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between two readings of the offers, for each offer, so that many cost a small share of the time.
+const PAUSE_PER_OFFER: Duration = Duration::from_micros(100);
+
+/// Wakes the instances whose offers have changed, and all that have offers when the workers have changed.
+pub(super) async fn follow_offers(hub: &Arc<Hub>) {
+    let world = &**hub.world();
+    let range = OFFERS.range(&(hub.app.clone(),));
+    let mut changes = hub.space.watch(range.clone());
+    let mut workers = hub.ownership.worker_changes();
+    let mut has_new_workers = true;
+    let mut retry = Deadline::after(world, RETRY_INTERVAL);
+    loop {
+        let read = || async {
+            let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+            Scan::new(&*snapshot, &OFFERS, range.clone()).rows().await
+        };
+        let rows = until_done(world, &hub.app, read).await;
+        let offered = rows.iter().map(|row| (row.key.1.clone(), row.revision)).collect();
+        let known = std::mem::replace(&mut *locked(&hub.ownership.offered), offered);
+        let is_due = retry.expired(world.mono());
+        for row in &rows {
+            let retries = has_new_workers || is_due && !row.value.is_stalled;
+            if retries || known.get(&row.key.1) != Some(&row.revision) {
+                hub.wake_in_turn(&row.key.1, retries).await;
+            }
+        }
+        if is_due {
+            retry = Deadline::after(world, RETRY_INTERVAL);
+        }
+        world.sleep(PAUSE_PER_OFFER * rows.len() as u32).await;
+        let changed = async {
+            tokio::select! {
+                biased;
+                _ = workers.changed() => true,
+                _ = changes.changed() => false,
+            }
+        };
+        has_new_workers = if rows.iter().all(|row| row.value.is_stalled) {
+            changed.await
+        } else {
+            within(world, retry, changed).await.unwrap_or(false)
+        };
+    }
+}

@@ -1,0 +1,278 @@
+//! The commits of a runner, and what follows them: waking the recipients of messages, and starting activities.
+//!
+//! Every commit depends on the record being as it was read, and an owner's commit on its fence.
+
+use super::{
+    attempt,
+    state::{Next, Runner, Unstored},
+};
+use crate::{
+    events::decoded,
+    extension::REPEATED,
+    hub::Signal,
+    record::Instance,
+    tables::{Batch, INBOX, Keys, put},
+    transaction::COMMIT_WITHIN,
+    turn::{Outgoing, propagated_history},
+    workers::Ticket,
+};
+use bytes::Bytes;
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{
+    Direction, StoreFault, TransactError, Tx, Write, accepted::continuing,
+    limits::TRANSACTION_AGE_MAX,
+};
+use outrigger_proto::workflows::history_event::EventType;
+use outrigger_work::Slot;
+use prost::Message as _;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// A change of one instance, with the messages that it sends.
+#[derive(Default)]
+pub(super) struct Commit {
+    /// The new record, if it changes.
+    pub(super) record: Option<Instance>,
+    pub(super) writes: Vec<Write>,
+    /// The messages of the inbox that are consumed.
+    pub(super) rows: Vec<Bytes>,
+    pub(super) outgoing: Vec<Outgoing>,
+    /// The activities to start afterwards: the index of each in the history, and its ticket.
+    pub(super) started: Vec<(usize, Ticket)>,
+    /// Whether only the owner may commit this.
+    pub(super) is_fenced: bool,
+    /// Whether the commit is valid whatever has happened to the record.
+    pub(super) is_blind: bool,
+    /// Whether the commit is valid only while the inbox has no unread message.
+    pub(super) has_read_inbox: bool,
+    /// A message that must still exist, and if given, with this revision.
+    pub(super) required: Option<(Bytes, Option<u64>)>,
+    /// Whether the inbox keeps a message that is not in memory.
+    pub(super) keeps_mark: bool,
+}
+
+/// Why a commit has not happened.
+enum Outdated {
+    /// The store is not as the runner has read it.
+    Changed,
+    /// The slot has another owner.
+    Fenced(Arc<Slot>),
+    Store(StoreFault),
+}
+
+impl From<StoreFault> for Outdated {
+    fn from(fault: StoreFault) -> Self {
+        Self::Store(fault)
+    }
+}
+
+impl Runner {
+    /// Deletes the mark of an idle instance if it is no longer needed.
+    pub(super) async fn tidy(&mut self) -> Result<Next, StoreFault> {
+        let is_needed = self.record().is_some_and(Instance::needs_owner) || !self.inbox.is_empty();
+        if self.inbox.is_marked && !is_needed {
+            self.commit(Commit::default()).await?;
+        }
+        Ok(if self.is_stale { Next::Again } else { Next::Wait })
+    }
+
+    /// Commits, and brings the state in memory up to date. Returns `false` if the store had changed meanwhile, which
+    /// the next step reads again.
+    pub(super) async fn commit(&mut self, mut commit: Commit) -> Result<bool, StoreFault> {
+        let is_needed = commit.record.as_ref().or(self.record()).is_some_and(Instance::needs_owner);
+        let to_itself = commit
+            .outgoing
+            .iter()
+            .any(|out| out.instance == self.keys.instance && out.app == self.keys.app);
+        let keeps_mark = is_needed || commit.keeps_mark || to_itself || !self.inbox.is_empty();
+        let (slots, woken) = self.complete(&mut commit, keeps_mark);
+        if commit.is_fenced && !slots.contains_key(&self.keys.slot) {
+            self.invalidate();
+            return Ok(false);
+        }
+        let deadline = Deadline::after(&**self.hub.world(), COMMIT_WITHIN);
+        let body = |tx| self.transact(tx, &commit, &slots, keeps_mark);
+        let committed = if self.is_starting_from_inbox() {
+            Box::pin(continuing(self.hub.space.transact(deadline, body))).await
+        } else {
+            self.hub.space.transact(deadline, body).await
+        };
+        let (has_unread, committed) = match committed.map_err(TransactError::into_error) {
+            Ok(committed) => committed,
+            Err(Outdated::Store(fault)) => {
+                if fault.is_uncertain() {
+                    self.wake_when_decided(woken);
+                }
+                return Err(fault);
+            }
+            Err(outdated) => {
+                if let Outdated::Fenced(slot) = outdated {
+                    slot.draining.cancel();
+                }
+                self.invalidate();
+                return Ok(false);
+            }
+        };
+        self.inbox.is_marked = keeps_mark || has_unread;
+        self.is_stale |= has_unread || self.inbox.has_backlog && !commit.rows.is_empty();
+        if let (Some(record), Some(loaded)) = (commit.record, &mut self.loaded) {
+            (loaded.indexed, loaded.is_needed) = (Some(record.indexed()), is_needed);
+            (loaded.record, self.revision) = (record, committed.revision);
+            self.creating.iter_mut().for_each(|creating| creating.unstored = None);
+        }
+        woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
+        self.dispatch(commit.started)?;
+        Ok(true)
+    }
+
+    /// Adds the writes that follow from the rest of `commit`. Returns the slots whose fences it carries, and their
+    /// instances that get messages. Those are woken from here, and the instances of other slots by a notice.
+    fn complete(
+        &self,
+        commit: &mut Commit,
+        keeps_mark: bool,
+    ) -> (BTreeMap<u32, Arc<Slot>>, Vec<String>) {
+        let keys = &self.keys;
+        let mut writes = Vec::new();
+        if let (Some(record), Some(loaded)) = (&commit.record, &self.loaded) {
+            if let Some(Unstored { cleanup, row }) =
+                self.creating.iter().flat_map(|it| it.unstored.clone()).next()
+            {
+                writes = cleanup;
+                if record.is_new && record.run == loaded.record.run {
+                    writes.extend(self.creation_writes(record));
+                }
+                commit.rows.extend(row.clone());
+                commit.required = row.map(|row| (row, None));
+            }
+            writes.push(put(keys.record.clone(), record));
+            if record.offer_state() != loaded.record.offer_state() {
+                writes.push(keys.offers_write(record.offers.len(), record.is_stalled));
+            }
+            writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
+            let before = (!self.is_unstored()).then_some(&loaded.record);
+            writes.extend(self.hub.documents.flows.writes(keys, before, record));
+            if record.needs_owner() && (!loaded.is_needed || record.lane() != loaded.record.lane())
+            {
+                writes.push(keys.mark_write_in(record.lane()));
+            }
+        }
+        writes.append(&mut commit.writes);
+        writes.extend(commit.rows.iter().map(|row| Write::Delete { key: row.clone() }));
+        let own = self.hub.ownership.slot(keys.slot);
+        let has_timers = commit.record.as_ref().is_some_and(|record| !record.timers.is_empty());
+        writes.extend((own.is_none() && (keeps_mark || has_timers)).then(|| keys.notice_write()));
+        let mut slots: BTreeMap<_, _> = own.into_iter().map(|slot| (slot.number, slot)).collect();
+        let mut woken = Vec::new();
+        for Outgoing { app, instance, mut message } in commit.outgoing.drain(..) {
+            if app != keys.app {
+                message.sender.clone_from(&keys.app);
+            }
+            let to = Keys::new(&app, &instance);
+            // The sender's lane is the best guess: most messages stay within a family of instances.
+            writes.extend(to.enqueue_writes_in(self.lane(), &message));
+            if let Some(slot) = self.hub.ownership.slot(to.slot).filter(|_| app == keys.app) {
+                slots.insert(to.slot, slot);
+                woken.push(instance);
+            } else {
+                writes.push(to.notice_write());
+            }
+        }
+        commit.writes = writes;
+        (slots, woken)
+    }
+
+    /// The writes that store the start event and the timers of a new instance, for a commit without its first turn.
+    fn creation_writes(&self, record: &Instance) -> Vec<Write> {
+        let start = self.loaded.iter().flat_map(|loaded| &loaded.events).flat_map(|it| &it.start);
+        let events = start.map(|event| event.encode_to_vec().into()).collect();
+        let timers = record.timers.iter().map(|timer| self.keys.timer_write(*timer));
+        timers.chain([put(self.keys.start(), &Batch { events })]).collect()
+    }
+
+    /// Checks the conditions of `commit`, and writes it. Returns whether the inbox was found to have unread messages.
+    async fn transact(
+        &self,
+        tx: Tx,
+        commit: &Commit,
+        slots: &BTreeMap<u32, Arc<Slot>>,
+        keeps_mark: bool,
+    ) -> Result<bool, TransactError<Outdated>> {
+        let changed = || Err(TransactError::Refused(Outdated::Changed));
+        let revision =
+            async |key| Ok::<_, TransactError<_>>(tx.get_raw(key).await?.map(|it| it.revision));
+        if !commit.is_blind && revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
+            return changed();
+        }
+        if let Some((row, expected)) = &commit.required
+            && revision(row).await?.is_none_or(|found| expected.is_some_and(|it| it != found))
+        {
+            return changed();
+        }
+        if let Some(receipt) = self.receipt().filter(|_| commit.record.is_some())
+            && !receipt.add_to(&tx).await?
+        {
+            return changed();
+        }
+        for slot in slots.values() {
+            if !slot.fence.holds(&tx).await? {
+                return Err(TransactError::Refused(Outdated::Fenced(Arc::clone(slot))));
+            }
+        }
+        let unmarks = self.inbox.is_marked && !keeps_mark;
+        let mut has_unread = false;
+        if unmarks || commit.has_read_inbox {
+            let unread = INBOX.range_after(&self.keys.pair(), self.inbox.seen);
+            has_unread = !tx.scan(&unread, 1, Direction::Forward).await?.entries.is_empty();
+        }
+        if has_unread && commit.has_read_inbox {
+            return changed();
+        }
+        commit.writes.iter().cloned().for_each(|write| tx.write(write));
+        if unmarks && !has_unread {
+            tx.write(Write::Delete { key: self.keys.mark() });
+        }
+        if commit
+            .writes
+            .iter()
+            .all(|it| matches!(it, Write::Delete { .. } | Write::DeleteRange { .. }))
+        {
+            tx.making_room();
+        }
+        Ok(has_unread)
+    }
+
+    /// Wakes this instance and `others` once a commit with an unknown outcome can no longer happen.
+    fn wake_when_decided(&self, mut others: Vec<String>) {
+        let hub = Arc::clone(&self.hub);
+        others.push(self.keys.instance.clone());
+        let waking = async move {
+            hub.world().sleep(TRANSACTION_AGE_MAX + Duration::from_secs(1)).await;
+            others.iter().for_each(|instance| hub.signal(instance, Signal::Wake));
+        };
+        drop(self.hub.world().spawn("workflow commit", Box::pin(waking)));
+    }
+
+    /// Hands claimed activities to workers. Each is given by the index of its event in the history.
+    fn dispatch(&self, started: Vec<(usize, Ticket)>) -> Result<(), StoreFault> {
+        let Some(loaded) = &self.loaded else { return Ok(()) };
+        let app = &self.keys.app;
+        let id = &self.keys.instance;
+        let record = &loaded.record;
+        let past = loaded.events.as_ref().map_or(&[][..], |events| &events.past);
+        for (at, ticket) in started {
+            let Some(event) = past.get(at).map(decoded).transpose()? else { continue };
+            let Some(EventType::TaskScheduled(task)) = event.event_type else { continue };
+            let history =
+                propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
+            let mut request = attempt::request((id, &record.run), event.event_id, task, history);
+            let mut interruptions = record.interruptions.get(&event.event_id).copied().unwrap_or(0);
+            // An extension decides by itself what follows an interruption.
+            if self.hub.extension().is_some() && interruptions > 0 {
+                interruptions = 0;
+                request.version = Some(REPEATED.to_owned());
+            }
+            attempt::start_activity(&self.hub, id, ticket, request, event.timestamp, interruptions);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,310 @@
+//! Searches and counts: reads the records that the index proposes, or else all in order, and keeps those that match.
+
+use super::{
+    join::{self, Position},
+    state::{self, summarize},
+};
+use crate::{
+    client::{Order, Page, parse_position, records},
+    error::WorkflowError,
+    hub::{Action, Subject},
+    index::Filter,
+    record::{Instance, Sealed, listed},
+    tables::Keys,
+    workflows::Workflows,
+};
+use outrigger_keyspace::{Direction, Level, Snapshot, StoreFault};
+use prost::Message as _;
+use std::{cmp::Ordering, time::Duration};
+
+/// The most instances on a page, and the size of their records after which it is full.
+const PAGE_ROWS_MAX: usize = 100_000;
+const PAGE_BYTES_MAX: usize = 32 << 20;
+/// The most records that are read from one snapshot.
+const BATCH_ROWS_MAX: usize = 1_024;
+/// How many batches are read for one page.
+const BATCHES_MAX: usize = 100;
+/// The index is ordered by time. For a listing by id, up to this many of its rows are sorted. If there are more, matches are frequent
+/// enough to read the records in order.
+const SORTED_MAX: usize = 5_000;
+/// How many rows of the index are counted in one snapshot.
+const COUNTED_ROWS: usize = 10_000;
+/// How long counting goes on.
+const COUNT_WITHIN: Duration = Duration::from_secs(20);
+
+/// A page of the instances that match a filter.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Matches {
+    /// The instances with their ids. There may be fewer than asked for, or none, although more follow.
+    pub instances: Vec<(String, Instance)>,
+    /// The position after which the search goes on; `None` on the last page.
+    pub next: Option<String>,
+}
+
+/// How many instances match a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Count {
+    /// Their number.
+    pub instances: u64,
+    /// `false` if counting has stopped after 20 seconds, so that there may be more.
+    pub is_complete: bool,
+}
+
+/// Instances in order, and the position up to which there are no others; `None` if that is the end.
+pub(super) type Part = (Vec<(String, Instance)>, Option<Position>);
+
+impl Order {
+    fn position_of(self, (id, instance): &(String, Instance)) -> Position {
+        (if self == Self::Id { 0 } else { instance.created_us }, id.clone())
+    }
+
+    fn compare(self, one: &Position, other: &Position) -> Ordering {
+        if self == Self::Newest { other.cmp(one) } else { one.cmp(other) }
+    }
+
+    /// The form that [`Order::position`] has.
+    fn format(self, (created_us, id): &Position) -> String {
+        if self == Self::Id { id.clone() } else { format!("{created_us}:{id}") }
+    }
+
+    fn parse(self, position: &str) -> Result<Position, WorkflowError> {
+        if self == Self::Id { Ok((0, position.to_owned())) } else { parse_position(position) }
+    }
+}
+
+impl Workflows {
+    /// Up to `limit` workflows and sagas that match `filter`, after the [position](Order::position) `after`. An order by time is
+    /// faster than that by id.
+    ///
+    /// # Errors
+    /// [`WorkflowError::Position`], [`WorkflowError::Denied`]; when the store cannot be read.
+    pub async fn search(
+        &self,
+        filter: &Filter,
+        order: Order,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Matches, WorkflowError> {
+        let after = after.filter(|it| !it.is_empty()).map(|it| order.parse(it)).transpose()?;
+        let limit = limit.clamp(1, PAGE_ROWS_MAX);
+        let mut instances = Vec::new();
+        let mut ends = Vec::new();
+        for engine in self.engines_in_use() {
+            engine.hub().access.authorize(Action::Get, Subject::All).await?;
+            // One more than the limit, to tell whether there are more.
+            let (found, end) =
+                Box::pin(engine.matching(filter, order, after.clone(), limit + 1)).await?;
+            instances.extend(found.into_iter().map(|it| (order.position_of(&it), it)));
+            ends.extend(end);
+        }
+        // Beyond the first end, the instances of one engine are unknown.
+        let mut next = ends.into_iter().min_by(|one, other| order.compare(one, other));
+        if let Some(end) = &next {
+            instances.retain(|(position, _)| order.compare(position, end).is_le());
+        }
+        instances.sort_by(|(one, _), (other, _)| order.compare(one, other));
+        if instances.len() > limit {
+            instances.truncate(limit);
+            next = instances.last().map(|(position, _)| position.clone());
+        }
+        Ok(Matches {
+            instances: instances.into_iter().map(|(_, instance)| instance).collect(),
+            next: next.map(|position| order.format(&position)),
+        })
+    }
+
+    /// Counts the workflows and sagas that match `filter`.
+    ///
+    /// # Errors
+    /// [`WorkflowError::Denied`]; when the store cannot be read.
+    pub async fn count(&self, filter: &Filter) -> Result<Count, WorkflowError> {
+        let mut count = Count { instances: 0, is_complete: true };
+        for engine in self.engines_in_use() {
+            engine.hub().access.authorize(Action::Get, Subject::All).await?;
+            let total = &mut count.instances;
+            count.is_complete &= if filter.is_decided_by_index() && engine.is_indexed().await? {
+                engine.count_rows(filter, total).await?
+            } else {
+                Box::pin(engine.visit(filter, |_, _| *total += 1)).await?
+            };
+        }
+        Ok(count)
+    }
+
+    pub(super) async fn is_indexed(&self) -> Result<bool, StoreFault> {
+        let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+        state::is_complete(&*snapshot, &self.hub().app).await
+    }
+
+    /// Adds the matches in the index to `total`. Returns `false` if there was no time for all.
+    async fn count_rows(&self, filter: &Filter, total: &mut u64) -> Result<bool, StoreFault> {
+        let began = self.hub().world().mono();
+        let mut after = None;
+        while self.hub().world().mono().since(began) < COUNT_WITHIN {
+            let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+            let from = (Direction::Forward, after.as_ref());
+            let found =
+                join::candidates(&*snapshot, (&self.hub().app, filter), from, COUNTED_ROWS).await?;
+            *total += found.positions.len() as u64;
+            after = found.next;
+            if after.is_none() {
+                return Ok(true);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(false)
+    }
+
+    /// Calls `visit` with each match in this engine. Returns `false` if there was no time for all.
+    pub(super) async fn visit(
+        &self,
+        filter: &Filter,
+        mut visit: impl FnMut(String, Instance),
+    ) -> Result<bool, WorkflowError> {
+        let began = self.hub().world().mono();
+        let order = if self.is_indexed().await? { Order::Newest } else { Order::Id };
+        let mut after = None;
+        while self.hub().world().mono().since(began) < COUNT_WITHIN {
+            let (found, end) = self.batch(filter, order, after.as_ref(), BATCH_ROWS_MAX).await?;
+            found.into_iter().for_each(|(id, instance)| visit(id, instance));
+            after = end;
+            if after.is_none() {
+                return Ok(true);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(false)
+    }
+
+    /// The next `wanted` matches in this engine, or some more. There are fewer if too many records had to be read for them.
+    async fn matching(
+        &self,
+        filter: &Filter,
+        order: Order,
+        mut after: Option<Position>,
+        wanted: usize,
+    ) -> Result<Part, WorkflowError> {
+        let mut instances = Vec::new();
+        let mut bytes = 0;
+        let mut rows = wanted.min(BATCH_ROWS_MAX);
+        for _ in 0..BATCHES_MAX {
+            let (found, end) = self.batch(filter, order, after.as_ref(), rows).await?;
+            bytes += found.iter().map(|(_, instance)| instance.encoded_len()).sum::<usize>();
+            instances.extend(found);
+            after = end;
+            if after.is_none() || instances.len() >= wanted || bytes >= PAGE_BYTES_MAX {
+                break;
+            }
+            rows = BATCH_ROWS_MAX.min(4 * rows);
+        }
+        Ok((instances, after))
+    }
+
+    /// Reads up to `rows` records that may match, and returns those that do.
+    pub(super) async fn batch(
+        &self,
+        filter: &Filter,
+        order: Order,
+        after: Option<&Position>,
+        rows: usize,
+    ) -> Result<Part, WorkflowError> {
+        let app = &self.hub().app;
+        let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+        let (mut instances, end) = match proposed(&*snapshot, (app, filter), (order, after), rows)
+            .await?
+        {
+            Some(join::Candidates { positions, next }) => {
+                let ids = Vec::from_iter(positions.into_iter().map(|(_, id)| id));
+                let (instances, is_cut) = records(&*snapshot, app, &ids).await?;
+                let end =
+                    if is_cut { instances.last().map(|it| order.position_of(it)) } else { next };
+                (instances, end)
+            }
+            None => {
+                drop(snapshot);
+                self.in_order(filter, order, after, rows).await?
+            }
+        };
+        for (id, instance) in &mut instances {
+            if filter.custom_status.is_some() || filter.error_text.is_some() {
+                Sealed::refuse(instance.sealed.as_deref())?;
+            }
+            let is_asked = filter.concerns_waits() || instance.failure.is_some();
+            if is_asked && instance.lacks_summary() {
+                let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+                summarize(&*snapshot, &Keys::new(app, id), instance).await?;
+            }
+        }
+        instances.retain(|(_, instance)| filter.matches(instance));
+        Ok((instances, end))
+    }
+
+    /// The next records in `order`, without the help of the terms.
+    async fn in_order(
+        &self,
+        filter: &Filter,
+        order: Order,
+        after: Option<&Position>,
+        rows: usize,
+    ) -> Result<Part, WorkflowError> {
+        let after = after.map(|position| order.format(position));
+        let status = if let [status] = filter.status[..] { Some(status) } else { None };
+        let (instances, has_more): Page =
+            self.list((order, after.as_deref()), rows, status).await?;
+        let is_past_times = |(created_us, _): &Position| match order {
+            Order::Id => false,
+            Order::Oldest => filter.until.is_some_and(|until| created_us / 1_000 >= until.0),
+            Order::Newest => filter.since.is_some_and(|since| created_us / 1_000 < since.0),
+        };
+        let last = instances.last().map(|it| order.position_of(it));
+        Ok((instances, last.filter(|last| has_more && !is_past_times(last))))
+    }
+}
+
+/// The next instances that the index proposes; `None` if it cannot help.
+async fn proposed(
+    snapshot: &dyn Snapshot,
+    (app, filter): (&str, &Filter),
+    (order, after): (Order, Option<&Position>),
+    rows: usize,
+) -> Result<Option<join::Candidates>, StoreFault> {
+    if !state::is_complete(snapshot, app).await? {
+        return Ok(None);
+    }
+    let direction = match order {
+        Order::Oldest => Direction::Forward,
+        Order::Newest => Direction::Backward,
+        Order::Id => return proposed_by_id(snapshot, (app, filter), after, rows).await,
+    };
+    join::candidates(snapshot, (app, filter), (direction, after), rows).await.map(Some)
+}
+
+async fn proposed_by_id(
+    snapshot: &dyn Snapshot,
+    (app, filter): (&str, &Filter),
+    after: Option<&Position>,
+    rows: usize,
+) -> Result<Option<join::Candidates>, StoreFault> {
+    // The records themselves, and the status index, are ordered by id.
+    let has_only_status = Filter { status: Vec::new(), ..filter.clone() }.is_empty();
+    if has_only_status
+        && filter.status.len() <= 1
+        && filter.status.iter().all(|it| listed(*it).is_some())
+    {
+        return Ok(None);
+    }
+    let all =
+        join::candidates(snapshot, (app, filter), (Direction::Forward, None), SORTED_MAX).await?;
+    if all.next.is_some() {
+        return Ok(None);
+    }
+    let mut positions = Vec::from_iter(all.positions.into_iter().map(|(_, id)| (0, id)));
+    positions.retain(|position| after.is_none_or(|after| position > after));
+    positions.sort_unstable();
+    let has_more = positions.len() > rows;
+    positions.truncate(rows);
+    let next = positions.last().filter(|_| has_more).cloned();
+    Ok(Some(join::Candidates { positions, next }))
+}

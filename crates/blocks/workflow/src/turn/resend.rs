@@ -1,0 +1,50 @@
+//! The requests that a retried instance sends again: for an activity of another app, or for the start of a child.
+
+use super::{
+    actions::remote,
+    result::{Turn, TurnContext},
+};
+use crate::{
+    events::{decoded, target_of},
+    record::Instance,
+};
+use outrigger_keyspace::StoreFault;
+use outrigger_proto::workflows::{self as pb, history_event::EventType};
+use std::collections::HashSet;
+
+/// The record without [unsent](crate::Repair::unsent) steps, and the requests for them.
+pub(crate) fn send_again(context: &TurnContext<'_>, record: Instance) -> Result<Turn, StoreFault> {
+    let mut turn = Turn { record, ..Turn::default() };
+    let unsent: HashSet<i32> =
+        turn.record.repair.get_or_insert_default().unsent.drain(..).collect();
+    for event in context.past {
+        let event = decoded(event)?;
+        if !unsent.contains(&event.event_id) {
+            continue;
+        }
+        let app = target_of(&event).map_or(context.app, String::as_str).to_owned();
+        match event.event_type {
+            Some(EventType::TaskScheduled(_)) => {
+                let request = remote(context, &turn, app, &event);
+                turn.outgoing.push(request);
+            }
+            Some(EventType::ChildWorkflowInstanceCreated(child)) => {
+                let action = pb::CreateChildWorkflowAction {
+                    instance_id: child.instance_id,
+                    name: child.name,
+                    version: child.version,
+                    input: child.input,
+                    history_propagation_scope: child.history_propagation_scope,
+                    retry_parent_instance_info: child.retry_parent_instance_info,
+                };
+                let router = event.router.unwrap_or_default();
+                turn.start_child(context, app, event.event_id, router, action);
+                // The history and the record have the step already.
+                turn.events.pop();
+                turn.record.children.pop();
+            }
+            _ => {}
+        }
+    }
+    Ok(turn)
+}

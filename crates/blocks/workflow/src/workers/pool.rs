@@ -1,0 +1,545 @@
+//! The pool of connected workers: assigns work items to them and matches their responses.
+//!
+//! A worker is a stream of work items to an app. An item counts against the worker's concurrency until the worker has
+//! responded or disconnected, whether or not anybody still waits for it.
+
+use super::{
+    budget::Memory,
+    class::{Class, Kind},
+    permits::Permits,
+    stream::WorkStream,
+    wire::{TurnRequest, Work, WorkItem},
+};
+use crate::sync::locked;
+use bytes::Bytes;
+use outrigger_kernel::World;
+use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
+use prost::Message as _;
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    pin::pin,
+    sync::{Arc, Mutex, Weak},
+};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+/// The default maximum number of turns and of activities that one worker has in flight.
+pub const WORKER_CONCURRENCY: [usize; 2] = [128, 1_024];
+/// The default message size limit of gRPC clients, in bytes. A worker that gets a larger message closes its stream.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// After this many streams were closed over an oversized work item, the item counts as too large.
+pub(crate) const REFUSALS_MAX: u32 = 2;
+/// The maximum number of instances for which a worker's cached history is tracked.
+const CACHED_MAX: usize = 10_000;
+/// Added to the number of an activity while one of an earlier run with the same number is in flight, so that workers
+/// that return no token cannot mix up their results.
+const NUMBER_OFFSET: i32 = 1 << 24;
+
+/// The workers of an app that are connected to this process.
+pub(crate) struct Workers {
+    state: Mutex<State>,
+    /// Notified when capacity may have become free, or the set of workers has changed.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    next: u64,
+    workers: Vec<Worker>,
+    in_flight: BTreeMap<u64, InFlight>,
+    /// The token of each item in flight, for workers that do not return it.
+    tokens: HashMap<Subject, u64>,
+    /// By kind: the limit for all workers together, the reservations, and those of them that have not been sent.
+    limits: [Option<usize>; 2],
+    reserved: [usize; 2],
+    unsent: [usize; 2],
+}
+
+/// What a response is about: an instance, and for an activity its number.
+type Subject = (String, Option<i32>);
+
+struct Worker {
+    number: u64,
+    items: mpsc::Sender<(WorkItem, Option<Memory>)>,
+    connection: Weak<()>,
+    keeps_history: bool,
+    returns_tokens: bool,
+    concurrency: [usize; 2],
+    in_flight: [usize; 2],
+    /// For each instance, the run id and the number of events that the worker has cached.
+    cached: HashMap<String, (String, usize)>,
+    /// The activities that the worker has reported as unknown.
+    lacks: HashSet<String>,
+}
+
+/// A work item that a worker has in flight.
+struct InFlight {
+    worker: u64,
+    subject: Subject,
+    run: String,
+    bytes: usize,
+    /// Whether it counts against the limit of the process without a reservation.
+    is_overdue: bool,
+    response: oneshot::Sender<Response>,
+    on_disconnect: Option<oneshot::Sender<Disconnect>>,
+}
+
+/// A worker's response to a work item.
+pub(crate) enum Response {
+    Turn(pb::WorkflowResponse),
+    Activity(pb::ActivityResponse),
+}
+
+/// Why the stream of a worker has ended, as far as one of its items is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disconnect {
+    /// The worker has stopped, or lost its connection.
+    Gone,
+    /// The item has this many bytes, apparently more than the worker accepts.
+    TooLarge(usize),
+    /// Another item was too large. The worker is probably still running this one.
+    OtherTooLarge,
+}
+
+/// A work item that has been sent. Its response is accepted after a disconnect too, until this is dropped.
+pub(crate) struct Sent {
+    workers: Arc<Workers>,
+    token: u64,
+    pub(crate) worker: u64,
+    /// The size of its message.
+    pub(crate) bytes: usize,
+    /// Alive while the worker may be finishing its work, although it has closed its stream.
+    pub(crate) connection: Weak<()>,
+    pub(crate) response: oneshot::Receiver<Response>,
+    pub(crate) disconnect: oneshot::Receiver<Disconnect>,
+}
+
+/// Room for one work item, within the limit of this process.
+pub(crate) struct Reservation {
+    workers: Arc<Workers>,
+    kind: Kind,
+    is_sent: bool,
+}
+
+/// The right to run one turn or activity: a worker has room for it, and all limits allow it.
+pub(crate) struct Ticket {
+    pub(crate) class: Class,
+    pub(crate) reservation: Reservation,
+    pub(crate) memory: Option<Memory>,
+    pub(super) _permits: Option<Permits>,
+}
+
+impl Ticket {
+    /// For a replay that [checks](crate::check) code. It does no work of the app, so only the room of the workers limits it.
+    pub(crate) fn for_replay(class: Class, reservation: Reservation) -> Self {
+        Self { class, reservation, memory: None, _permits: None }
+    }
+}
+
+/// A turn before it is tailored to a worker's history cache.
+#[derive(Clone, Debug)]
+pub(crate) struct Task {
+    pub(crate) request: TurnRequest,
+    /// The whole history. Only the part that the worker lacks is sent.
+    pub(crate) past: Vec<Bytes>,
+}
+
+/// The workers that may get a turn.
+#[derive(Clone, Copy)]
+pub(crate) enum Recipient<'a> {
+    Any { preferred: Option<u64>, except: &'a [u64] },
+    Only(u64),
+}
+
+impl Recipient<'_> {
+    const ANY: Self = Self::Any { preferred: None, except: &[] };
+
+    fn admits(self, worker: &Worker) -> bool {
+        match self {
+            Self::Any { except, .. } => !except.contains(&worker.number),
+            Self::Only(number) => worker.number == number,
+        }
+    }
+
+    fn prefers(self, worker: &Worker) -> bool {
+        matches!(self, Self::Any { preferred: Some(number), .. } if number == worker.number)
+    }
+}
+
+impl State {
+    fn worker(&mut self, number: u64) -> Option<&mut Worker> {
+        self.workers.iter_mut().find(|worker| worker.number == number)
+    }
+
+    /// The workers that may know this work. If none does, all may report that.
+    fn able(&self, class: &Class) -> impl Iterator<Item = &Worker> {
+        let knows =
+            |worker: &Worker| class.kind == Kind::Turn || !worker.lacks.contains(&class.name);
+        let is_known = self.workers.iter().any(knows);
+        self.workers.iter().filter(move |worker| !is_known || knows(worker))
+    }
+
+    /// The preferred recipient if it has room, otherwise the least loaded one that has.
+    fn choose(&self, class: &Class, recipient: Recipient<'_>) -> Option<u64> {
+        let is_open = |worker: &&Worker| worker.room(class.kind) > 0 && recipient.admits(worker);
+        let rank =
+            |worker: &&Worker| (!recipient.prefers(worker), worker.in_flight[class.kind as usize]);
+        self.able(class).filter(is_open).min_by_key(rank).map(|worker| worker.number)
+    }
+
+    fn in_flight_for(&self, subject: &Subject) -> Option<&InFlight> {
+        self.in_flight.get(self.tokens.get(subject)?)
+    }
+
+    fn forget(&mut self, token: u64) -> Option<InFlight> {
+        let item = self.in_flight.remove(&token)?;
+        if self.tokens.get(&item.subject) == Some(&token) {
+            self.tokens.remove(&item.subject);
+        }
+        let kind = if item.subject.1.is_some() { Kind::Activity } else { Kind::Turn };
+        self.reserved[kind as usize] -= usize::from(item.is_overdue);
+        if let Some(worker) = self.worker(item.worker) {
+            worker.in_flight[kind as usize] -= 1;
+        }
+        Some(item)
+    }
+}
+
+impl Workers {
+    pub(crate) fn new(world: &dyn World) -> Self {
+        // Tokens differ from those before a restart, whose responses may still arrive.
+        let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
+        Self { state, changed: Notify::new() }
+    }
+
+    /// The number of connected workers.
+    pub(crate) fn count(&self) -> usize {
+        locked(&self.state).workers.len()
+    }
+
+    /// Whether the worker with this number is connected.
+    pub(crate) fn is_connected(&self, worker: u64) -> bool {
+        locked(&self.state).worker(worker).is_some()
+    }
+
+    /// How many instances the workers have a turn or an activity of, and how many activities they have.
+    pub(crate) fn in_flight(&self) -> (usize, usize) {
+        let state = locked(&self.state);
+        let subjects = || state.in_flight.values().map(|item| &item.subject);
+        let instances: HashSet<_> = subjects().map(|(instance, _)| instance).collect();
+        (instances.len(), subjects().filter(|(_, activity)| activity.is_some()).count())
+    }
+
+    /// Whether room is reserved for an activity that has not been sent yet.
+    pub(crate) fn has_unsent_activities(&self) -> bool {
+        locked(&self.state).unsent[Kind::Activity as usize] > 0
+    }
+
+    /// How many activities have timed out and still occupy a worker, if they leave no room for another one.
+    pub(crate) fn blocked_by(&self) -> Option<usize> {
+        let state = locked(&self.state);
+        let kind = Kind::Activity as usize;
+        let overdue = state.in_flight.values().filter(|item| item.is_overdue).count();
+        let room: usize = state.workers.iter().map(|worker| worker.concurrency[kind]).sum();
+        (overdue > 0 && overdue >= room.min(state.limits[kind].unwrap_or(room))).then_some(overdue)
+    }
+
+    pub(crate) fn set_limits(&self, limits: [Option<usize>; 2]) {
+        locked(&self.state).limits = limits;
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until `check` returns something. It is called again whenever the workers or their load have changed.
+    pub(crate) async fn when<T>(&self, mut check: impl FnMut() -> Option<T>) -> T {
+        loop {
+            // Created before the check, so that no change in between is missed.
+            let changed = pin!(self.changed.notified());
+            if let Some(found) = check() {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    /// Reserves room for work of this class, if there is some.
+    pub(crate) fn try_reserve(self: &Arc<Self>, class: &Class) -> Option<Reservation> {
+        let mut state = locked(&self.state);
+        let kind = class.kind;
+        let room: usize = state.able(class).map(|worker| worker.room(kind)).sum();
+        let limit = state.limits[kind as usize].unwrap_or(usize::MAX);
+        if room <= state.unsent[kind as usize] || state.reserved[kind as usize] >= limit {
+            return None;
+        }
+        state.reserved[kind as usize] += 1;
+        state.unsent[kind as usize] += 1;
+        Some(Reservation { workers: Arc::clone(self), kind, is_sent: false })
+    }
+
+    /// Sends a turn to a worker. `None` if no `recipient` is connected.
+    pub(crate) async fn send_turn(
+        self: &Arc<Self>,
+        ticket: &mut Ticket,
+        task: &Task,
+        recipient: Recipient<'_>,
+    ) -> Option<Sent> {
+        let subject = (task.request.instance_id.clone(), None);
+        let send = || {
+            let mut state = locked(&self.state);
+            if !state.workers.iter().any(|worker| recipient.admits(worker)) {
+                return Some(None);
+            }
+            // Without a token, the response to an abandoned turn could be taken for the response to this one.
+            let earlier = state.in_flight_for(&subject).map(|item| item.worker);
+            if earlier.and_then(|number| state.worker(number)).is_some_and(|it| !it.returns_tokens)
+            {
+                return None;
+            }
+            let worker = state.choose(&ticket.class, recipient)?;
+            let work = state.worker(worker)?.turn(task);
+            let about = (subject.clone(), String::new());
+            self.send(&mut state, &mut ticket.reservation, worker, about, (work, None)).map(Some)
+        };
+        self.when(send).await
+    }
+
+    /// Sends an activity to a worker. `None` if the workers that had room for it have disconnected.
+    pub(crate) fn send_activity(
+        self: &Arc<Self>,
+        ticket: &mut Ticket,
+        mut request: pb::ActivityRequest,
+    ) -> Option<Sent> {
+        let mut state = locked(&self.state);
+        let instance = request.workflow_instance.clone().unwrap_or_default();
+        let run = instance.execution_id.unwrap_or_default();
+        let mut subject = (instance.instance_id, Some(request.task_id));
+        while state.in_flight_for(&subject).is_some_and(|earlier| earlier.run != run) {
+            request.task_id = request.task_id.wrapping_add(NUMBER_OFFSET);
+            subject.1 = Some(request.task_id);
+        }
+        let worker = state.choose(&ticket.class, Recipient::ANY)?;
+        let work = (Work::Activity(request), ticket.memory.take());
+        self.send(&mut state, &mut ticket.reservation, worker, (subject, run), work)
+    }
+
+    fn send(
+        self: &Arc<Self>,
+        state: &mut State,
+        reservation: &mut Reservation,
+        worker: u64,
+        (subject, run): (Subject, String),
+        (work, memory): (Work, Option<Memory>),
+    ) -> Option<Sent> {
+        let token = state.next;
+        let kind = reservation.kind as usize;
+        let item = WorkItem { work: Some(work), completion_token: format!("{token:x}") };
+        let bytes = item.encoded_len();
+        let chosen = state.worker(worker)?;
+        // The channel holds the worker's full concurrency, so sending fails only if it is closed.
+        chosen.items.try_send((item, memory)).ok()?;
+        chosen.in_flight[kind] += 1;
+        let connection = Weak::clone(&chosen.connection);
+        state.next += 1;
+        state.unsent[kind] -= usize::from(!std::mem::replace(&mut reservation.is_sent, true));
+        let (responder, response) = oneshot::channel();
+        let (on_disconnect, disconnect) = oneshot::channel();
+        state.tokens.insert(subject.clone(), token);
+        let on_disconnect = Some(on_disconnect);
+        let item = InFlight {
+            worker,
+            subject,
+            run,
+            bytes,
+            is_overdue: false,
+            response: responder,
+            on_disconnect,
+        };
+        state.in_flight.insert(token, item);
+        Some(Sent {
+            workers: Arc::clone(self),
+            token,
+            worker,
+            bytes,
+            connection,
+            response,
+            disconnect,
+        })
+    }
+
+    /// Accepts a worker's response. Returns `false` if nobody waits for it.
+    pub(crate) fn respond(&self, response: Response) -> bool {
+        let (subject, token) = match &response {
+            Response::Turn(it) => ((it.instance_id.clone(), None), &it.completion_token),
+            Response::Activity(it) => {
+                ((it.instance_id.clone(), Some(it.task_id)), &it.completion_token)
+            }
+        };
+        let mut state = locked(&self.state);
+        let returned = u64::from_str_radix(token, 16).ok();
+        let token = returned.or_else(|| state.tokens.get(&subject).copied());
+        let is_about =
+            |token: &u64| state.in_flight.get(token).is_some_and(|it| it.subject == subject);
+        let Some(item) = token.filter(is_about).and_then(|token| state.forget(token)) else {
+            return false;
+        };
+        if let Some(worker) = state.worker(item.worker) {
+            worker.returns_tokens = returned.is_some();
+            let is_end = |action: &pb::WorkflowAction| {
+                matches!(action.workflow_action_type, Some(WorkflowActionType::CompleteWorkflow(_)))
+            };
+            // A worker drops its cached history when the run ends.
+            if matches!(&response, Response::Turn(turn) if turn.actions.iter().any(is_end)) {
+                worker.cached.remove(&subject.0);
+            }
+        }
+        drop(state);
+        self.changed.notify_waiters();
+        item.response.send(response).is_ok()
+    }
+
+    /// Has the next turn of `instance` carry its whole history, whatever a worker has cached.
+    pub(crate) fn forget_history(&self, instance: &str) {
+        for worker in &mut locked(&self.state).workers {
+            worker.cached.remove(instance);
+        }
+    }
+
+    /// Records that `worker` does not know the activity `name`. Returns whether another one may.
+    pub(crate) fn lacks_activity(&self, worker: u64, name: &str) -> bool {
+        let mut state = locked(&self.state);
+        if let Some(worker) = state.worker(worker).filter(|it| it.lacks.len() < CACHED_MAX) {
+            worker.lacks.insert(name.to_owned());
+        }
+        state.workers.iter().any(|other| other.number != worker && !other.lacks.contains(name))
+    }
+
+    /// Connects a worker until the returned stream is dropped, which then calls `on_end`.
+    pub(crate) fn connect(
+        self: &Arc<Self>,
+        world: &Arc<dyn World>,
+        (capabilities, concurrency): (&[i32], [usize; 2]),
+        connection: Weak<()>,
+        on_end: impl FnOnce() + Send + 'static,
+    ) -> WorkStream {
+        let can = |wanted: pb::WorkerCapability| capabilities.contains(&wanted.into());
+        let (items, receiver) = mpsc::channel(concurrency.iter().sum());
+        let mut state = locked(&self.state);
+        let number = state.next;
+        state.next += 1;
+        state.workers.push(Worker {
+            number,
+            items,
+            connection,
+            keeps_history: can(pb::WorkerCapability::StatefulHistory),
+            returns_tokens: false,
+            concurrency,
+            in_flight: [0; 2],
+            cached: HashMap::new(),
+            lacks: HashSet::new(),
+        });
+        drop(state);
+        self.changed.notify_waiters();
+        let workers = Arc::clone(self);
+        let pinged = can(pb::WorkerCapability::HealthPing).then_some(world);
+        WorkStream::new(receiver, pinged, move || {
+            workers.disconnect(number);
+            on_end();
+        })
+    }
+
+    fn disconnect(&self, number: u64) {
+        let mut state = locked(&self.state);
+        state.workers.retain(|worker| worker.number != number);
+        let is_too_large =
+            |item: &InFlight| item.worker == number && item.bytes > MESSAGE_BYTES_MAX;
+        let has_too_large = state.in_flight.values().any(is_too_large);
+        let mut abandoned = Vec::new();
+        for (token, item) in state.in_flight.iter_mut().filter(|(_, item)| item.worker == number) {
+            let why = match has_too_large {
+                true if is_too_large(item) => Disconnect::TooLarge(item.bytes),
+                true => Disconnect::OtherTooLarge,
+                false => Disconnect::Gone,
+            };
+            if item.on_disconnect.take().is_none_or(|waiting| waiting.send(why).is_err()) {
+                abandoned.push(*token);
+            }
+        }
+        abandoned.into_iter().for_each(|token| drop(state.forget(token)));
+        drop(state);
+        self.changed.notify_waiters();
+    }
+}
+
+impl Worker {
+    fn room(&self, kind: Kind) -> usize {
+        self.concurrency[kind as usize].saturating_sub(self.in_flight[kind as usize])
+    }
+
+    /// The turn with the part of the history that this worker has not cached.
+    fn turn(&mut self, task: &Task) -> Work {
+        let mut request = task.request.clone();
+        let run = request.execution_id.clone().unwrap_or_default();
+        let cached = self.cached.get(&request.instance_id).filter(|(cached, _)| *cached == run);
+        // A replay check has less than the worker has cached. It is sent whole, and replaces the cache.
+        let cached = cached.map(|(_, events)| *events).filter(|events| *events <= task.past.len());
+        let cached = cached.unwrap_or(0);
+        request.past_events = task.past[cached..].to_vec();
+        if cached > 0 {
+            let event_count = i32::try_from(cached).unwrap_or(i32::MAX);
+            request.cached_history = Some(pb::CachedHistory { event_count });
+        }
+        if self.keeps_history {
+            if self.cached.len() >= CACHED_MAX {
+                self.cached.clear();
+            }
+            self.cached.insert(request.instance_id.clone(), (run, task.past.len()));
+        }
+        Work::Turn(request)
+    }
+}
+
+/// The error message for a work item that is too large for the workers.
+pub(crate) fn too_large(bytes: usize) -> String {
+    format!(
+        "it needs a message of {bytes} bytes, and workers end their stream when they get it: raise their maximum message size"
+    )
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut state = locked(&self.workers.state);
+        state.reserved[self.kind as usize] -= 1;
+        state.unsent[self.kind as usize] -= usize::from(!self.is_sent);
+        drop(state);
+        self.workers.changed.notify_waiters();
+    }
+}
+
+impl Sent {
+    /// Lets an activity that has timed out count against the limit of the process for as long as it occupies its worker.
+    pub(crate) fn set_overdue(&self) {
+        let state = &mut *locked(&self.workers.state);
+        if let Some(item) = state.in_flight.get_mut(&self.token) {
+            item.is_overdue = true;
+            state.reserved[Kind::Activity as usize] += 1;
+        }
+    }
+}
+
+impl Drop for Sent {
+    fn drop(&mut self) {
+        let mut state = locked(&self.workers.state);
+        self.disconnect.close();
+        if state.worker(self.worker).is_none() {
+            state.forget(self.token);
+            self.workers.changed.notify_waiters();
+        }
+    }
+}
+
+/// Waits for the response to a turn.
+pub(crate) async fn response_to(sent: &mut Sent) -> Result<pb::WorkflowResponse, Disconnect> {
+    tokio::select! {
+        biased;
+        Ok(Response::Turn(response)) = &mut sent.response => Ok(response),
+        disconnect = &mut sent.disconnect => Err(disconnect.unwrap_or(Disconnect::Gone)),
+    }
+}
