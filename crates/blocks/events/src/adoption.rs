@@ -4,7 +4,8 @@
 
 use crate::{
     envelope::Envelope,
-    later::{BATCH, COMMIT_WITHIN, Delayed},
+    later::{BATCH, Delayed},
+    limits::COMMIT_WITHIN,
     survey,
     tables::{LATER, Later, Message, OUTGOING},
 };

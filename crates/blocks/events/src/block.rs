@@ -1,10 +1,10 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{
-    api::protections::Protections,
     api::{
         self, Pullers, Subscriptions,
         problems::{self, Findings},
+        protections::Protections,
         readers::{Readers, Store},
     },
     command::Command,
@@ -70,7 +70,7 @@ impl Lifecycle for EventsBlock {
     fn use_components(&self, host: &Arc<Host>, components: &Components) {
         for component in components.of::<api::PubsubComponent>().values() {
             if let crate::AnyBroker::Embedded(broker) = &component.broker {
-                broker.shared.directory.get_or_init(|| Arc::clone(&host.directory));
+                broker.follow_rollouts(&host.directory);
             }
         }
     }

@@ -220,6 +220,13 @@ pub(crate) fn clipped(reason: &str) -> &str {
     &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]
 }
 
+impl Message {
+    /// Whether it is or was a dead letter, and so no longer expires.
+    pub(crate) fn was_given_up(&self) -> bool {
+        self.redriven || self.metadata.contains_key(CAUSE)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{CAUSE, Cause, NOTES_BYTES_MAX, Provenance, REASON, clipped, write};

@@ -1,10 +1,12 @@
 //! Topics that are kept for ever, as the log of another block that refers to their messages by stamp.
 
 use crate::{
-    Broker, Delivery, NewMessage, PublishError,
-    broker::Shared,
+    broker::Broker,
+    consumer::Delivery,
+    error::PublishError,
+    groups::parked::remove_parked,
+    message::NewMessage,
     publish::Prepared,
-    skip::remove_parked,
     tables::{
         ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped,
         unpack,
@@ -12,9 +14,9 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, logical, within};
-use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Space, Stamp, StoreFault, Write};
-use outrigger_work::{Scan, until_done};
-use std::{collections::BTreeSet, sync::Arc};
+use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Stamp, StoreFault, Write};
+use outrigger_work::Scan;
+use std::sync::Arc;
 
 /// How far a consumer group has come with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,12 +32,6 @@ pub enum Handling {
 }
 
 impl Broker {
-    /// The key space of its topics.
-    #[must_use]
-    pub fn space(&self) -> &Space {
-        &self.shared.space
-    }
-
     /// Like [`Broker::plan`], for messages that are neither delayed nor offloaded. With `marks`, the commit also has every runtime
     /// keep the topic for ever; the first commit must.
     ///
@@ -67,16 +63,7 @@ impl Broker {
     /// # Errors
     /// When the store cannot be read.
     pub async fn kept_topics(&self) -> Result<Vec<String>, StoreFault> {
-        Ok(self.shared.read_kept_topics().await?.into_iter().collect())
-    }
-
-    /// Whether `topic` is kept for ever, and so takes no other messages.
-    pub(crate) async fn is_kept(&self, topic: &str) -> Result<bool, StoreFault> {
-        let known = self.shared.kept_topics.load().as_ref().map(|all| all.contains(topic));
-        match known {
-            Some(is_kept) => Ok(is_kept),
-            None => Ok(Box::pin(self.shared.read_kept_topics()).await?.contains(topic)),
-        }
+        Ok(self.kept.read().await?.into_iter().collect())
     }
 
     /// The messages with these stamps.
@@ -190,26 +177,5 @@ impl Broker {
                 return Ok(handling);
             }
         }
-    }
-}
-
-impl Shared {
-    async fn read_kept_topics(&self) -> Result<BTreeSet<String>, StoreFault> {
-        let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let all = KEPT_TOPICS.range(&(self.name.to_string(),));
-        let rows = Scan::new(&*snapshot, &KEPT_TOPICS, all).rows().await?;
-        Ok(rows.into_iter().map(|row| row.key.1).collect())
-    }
-}
-
-/// Keeps the names of the kept topics in memory, so that a publish need not read them.
-pub(crate) async fn follow(shared: Arc<Shared>) {
-    let mut changes = shared.space.watch(KEPT_TOPICS.range(&(shared.name.to_string(),)));
-    loop {
-        let all =
-            until_done(&**shared.space.world(), "topics of streams", || shared.read_kept_topics())
-                .await;
-        shared.kept_topics.store(Some(Arc::new(all)));
-        changes.changed().await;
     }
 }

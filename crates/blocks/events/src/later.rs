@@ -8,24 +8,19 @@
 //! first waits until the due messages have gone ([`Delayed::catch_up`]).
 
 use crate::{
-    broker::Shared,
-    claim_check::referrers,
+    limits::COMMIT_WITHIN,
     message::NewMessage,
-    publish,
-    tables::{LATER, Later, Message, OUTGOING, TopicKeys, outgoing_of_key},
+    tables::{LATER, Later, Message, OUTGOING, outgoing_of_key},
+    writes::referrers,
 };
 use futures_util::future::try_join_all;
-use outrigger_kernel::{Deadline, Wall, logical, sandbox::sleep_until_due, within};
+use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx, Write,
     accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, TimeUnit, Timers, planted::Bug, until_done};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::watch;
 
 /// The messages that are moved, or published, at once.
@@ -41,7 +36,6 @@ const ADOPTED_AFTER: Duration = Duration::from_secs(2);
 /// How often such messages are looked for.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Wall = Wall(u64::MAX);
-pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Counts the delay of the messages that were published after `latest` from now. One whose metadata `has_date` keeps that.
 pub(crate) async fn repair_times(
@@ -61,7 +55,7 @@ pub(crate) async fn repair_times(
         let value = Later { message: message.encode_record(), ..later }.encode_record();
         let moved =
             [Write::Put { key: LATER.key(&(broker, due.0, stamp)), value, expires_at: None }];
-        let referrers = crate::claim_check::referrers(&moved);
+        let referrers = referrers(&moved);
         tx.delete(&LATER, key);
         moved.into_iter().chain(referrers).for_each(|write| tx.write(write));
     };
@@ -327,34 +321,4 @@ impl Delayed {
 /// Whether `message` is stored as a delayed one at `now`. `is_behind` says that due messages still wait.
 pub(crate) fn is_delayed(message: &NewMessage, now: Wall, is_behind: bool) -> bool {
     message.not_before.is_some_and(|due| due > now || is_behind && !message.key.is_empty())
-}
-
-/// Moves due messages into the topics of an embedded broker until it is stopped.
-pub(crate) async fn run(shared: Arc<Shared>) {
-    shared.delayed.run(|batch| append(&shared, batch)).await;
-}
-
-/// The writes that append due messages to their topics.
-fn append(shared: &Shared, batch: Vec<(String, Message)>) -> Vec<Write> {
-    let world = &**shared.space.world();
-    let now = logical::stamp(world, world.wall());
-    let mut topics = BTreeMap::new();
-    let mut writes = Vec::new();
-    for (topic, mut message) in batch.into_iter().filter(|(topic, _)| shared.keeps(topic)) {
-        // The retention of a topic without groups counts from this time.
-        message.published_at_ms = now.wall().0;
-        message.published_count = u32::from(now.counter());
-        let keys = || (TopicKeys::new(&shared.name, &topic), 0);
-        let (keys, count) = topics.entry(topic.clone()).or_insert_with(keys);
-        *count += 1;
-        writes.push(publish::append(keys, message.encode_record()));
-        if message.urgent {
-            writes.push(publish::urgent(keys, 1));
-        }
-    }
-    writes.extend(referrers(&writes));
-    for (keys, count) in topics.values() {
-        writes.extend([publish::count(keys, *count), publish::exists(keys)]);
-    }
-    writes
 }

@@ -9,51 +9,35 @@
 //!            take <-- due <--load--  ... pause over ...  <-----------+
 //! ```
 //!
-//! Messages with a key pass a [lane](crate::lanes) before they wait: one at a time, in the order of the log.
+//! Messages with a key pass a [lane](lanes) before they wait: one at a time, in the order of the log.
 //!
 //! This file handles a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
 //! `spill.rs` those that wait behind them, and `urgent.rs` those that overtake a backlog. `changes.rs` queues the writes of all
-//! three. `ack_set.rs` holds which messages are settled.
+//! three, and `committed.rs` follows up their commit. `ack_set.rs` holds which messages are settled.
 
 mod ack_set;
 mod changes;
+mod committed;
+pub(crate) mod lanes;
 mod parking;
+mod pending;
 mod spill;
 mod urgent;
 
+pub(crate) use pending::Pending;
+
 use crate::{
-    consumers::ReadyMessages,
-    lanes::{Key, Lanes, Turn},
+    delivery::ReadyMessages,
     tables::{Cursor, GroupKeys, Members, Span, is_urgent, key_of, pack},
 };
 use ack_set::AckSet;
 use bytes::Bytes;
 use changes::Changes;
+use lanes::{Lanes, Turn};
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Record, Stamp, Write};
 use parking::Parked;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// A message in memory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pending {
-    pub(crate) stamp: Stamp,
-    /// Its number in the log; `None` for a parked message, which is settled in the log.
-    pub(crate) ordinal: Option<u64>,
-    /// How many attempts failed so far.
-    pub(crate) failed: u32,
-    /// Its size when it was first deferred, if it ever was. Kept because the note of its first failure makes a message
-    /// grow.
-    pub(crate) deferred: Option<usize>,
-    /// When it came into memory.
-    pub(crate) since: Mono,
-    /// Its ordering key.
-    pub(crate) key: Option<Key>,
-    /// Whether it is delivered before other messages.
-    pub(crate) urgent: bool,
-    /// As stored.
-    pub(crate) value: Bytes,
-}
 
 /// The writes of one commit.
 #[derive(Debug, Default)]

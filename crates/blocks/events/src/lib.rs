@@ -9,21 +9,43 @@
 //!   verdicts --> one commit for all that came meanwhile: cursor, failed messages, dead letters
 //! ```
 //!
-//! | file | what |
+//! ## Where to look
+//!
+//! A module imports only from its own section, without circles, and from the sections below it.
+//!
+//! | for apps and operators | |
 //! |---|---|
-//! | `publish.rs`, `identity.rs` | appending to a topic; what identifies an event |
-//! | `later.rs` | when a delayed event is published |
-//! | `relay/` | who publishes a stored event to an external broker, and what happens if the broker refuses it |
-//! | `groups.rs` | where the group of a trigger begins, and when a `{uuid}` group ends |
-//! | `dispatch/` | reading a topic for one group; `inheritance.rs` has what a renamed group keeps |
-//! | `member/` | when a group passes to another process |
-//! | `delivery/fate.rs` | whether an event is retried or becomes a dead letter, for every broker and receiver |
-//! | `ledger/parking.rs`, `ledger/spill.rs` | how a failed event waits for its next attempt; why a failing key blocks no other key |
-//! | `external/driver/` | how the events of an external broker are read and settled |
-//! | `sweep.rs` | how retention removes old events |
+//! | `block.rs`, `command/` | the block's description and lifecycle; its commands |
+//! | `api/` | routes and methods; `operation.rs` turns a request into messages |
+//! | `api/deliver/` | calling the app, and what its response means; `in_process.rs` serves pull, triggers and saga replies |
+//! | `pull.rs` | a consumer that asks for its messages |
+//!
+//! | other systems' brokers | |
+//! |---|---|
+//! | `outbox/` | the events that a state transaction has left for another broker |
+//! | `external/` | [`AnyBroker`]; `driver/` reads and settles the events of an external broker |
+//! | `relay/` | publishing a stored event there, and what happens if the broker refuses it |
+//!
+//! | the embedded broker | |
+//! |---|---|
+//! | `admin/`, `kept.rs` | dead letters, replay, pausing and skipping; topics that hold streams |
+//! | `broker.rs` | [`Broker`], which builds the parts below |
+//! | `publish.rs`, `later.rs` | appending to a topic; when a delayed event is published |
+//! | `member/` | consumers in other processes, and when a group passes to one of those |
+//! | `subscribe.rs`, `dispatchers.rs` | starting the dispatcher of a group; those that run |
+//! | `dispatch/` | reading a topic for one group, and committing the verdicts |
+//! | `ledger/` | a group's unsettled messages: how a failed one waits, and why a failing key blocks no other |
+//! | `groups/` | whose a group is, and when a `{uuid}` group ends |
+//! | `sweep.rs`, `retention.rs` | how old events are removed |
 //! | `claim_check/` | how large payloads travel by reference |
-//! | `api/deliver/` | calling the app; `in_process.rs` serves pull, triggers and saga replies |
-//! | `api/upcast.rs` | how an event of an older schema version is converted |
+//! | `stats.rs`, `survey.rs` | how far groups are behind |
+//!
+//! | for every broker | |
+//! |---|---|
+//! | `delivery/` | **the rules of delivery**: which consumer is next, and whether an event is retried or becomes a dead letter |
+//! | `consumer.rs`, `connector.rs`, `peers.rs` | the traits that others implement |
+//! | `message.rs`, `subscription.rs`, `identity.rs` | what is published; the options of a subscription; what identifies an event |
+//! | `tables.rs`, `writes.rs` | what is stored under which key; the writes that append to a topic |
 //!
 //! ## Guarantees
 //!
@@ -81,6 +103,7 @@
 //! kept per key.
 #![forbid(unsafe_code)]
 
+mod admin;
 mod adoption;
 pub mod api;
 mod block;
@@ -88,35 +111,38 @@ mod broker;
 mod claim_check;
 pub mod command;
 mod compaction;
-mod consumers;
+mod connector;
+mod consumer;
+mod counters;
 pub mod dead_letter;
-mod dead_letters;
 mod delivery;
 mod dispatch;
+mod dispatchers;
 pub mod envelope;
 mod error;
 mod external;
 mod groups;
-mod history;
 mod identity;
 mod kept;
-mod lanes;
+mod kept_topics;
 mod later;
 mod ledger;
 pub mod limits;
+mod log_scope;
 mod member;
 mod message;
 mod metrics;
-mod notice;
-mod once;
+mod names;
+mod outbox;
 mod ownership;
+mod peers;
 mod publish;
 mod pull;
 mod relay;
-mod replay;
 mod retention;
 pub mod routes;
-mod skip;
+mod running;
+mod settings;
 mod stats;
 mod subscribe;
 mod subscription;
@@ -125,37 +151,43 @@ mod sweep;
 mod tables;
 mod text_search;
 mod topic_log;
+mod writes;
 
+pub use admin::{
+    dead_letters::{
+        DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter,
+        Moved,
+    },
+    history::StoredMessage,
+    replay::{GroupError, Place, Replayed},
+};
 pub use adoption::DelayedEvents;
 pub use block::EventsBlock;
-pub use broker::{Broker, BrokerSettings, KeepHandled};
+pub use broker::{Broker, serve_member};
 pub use claim_check::{
-    BlobError, BlobStore, ClaimCheck,
+    BlobError, BlobStore, ClaimCheck, TopicGrants,
     collector::{all_blobs, stored_blobs},
-    granted::TopicGrants,
 };
-pub use consumers::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
-pub use dead_letters::{
-    DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
-};
+pub use connector::{DeleteGroupError, ExternalBroker, Reader, Receipt, Received, Redelivery};
+pub use consumer::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
+pub use counters::DispatchStats;
+pub use delivery::SubscriptionHandle;
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
-pub use external::{
-    AnyBroker, DeleteGroupError, External, ExternalBroker, ForgetError, Reader, Receipt, Received,
-    Redelivery, Streak,
-};
-pub use history::StoredMessage;
+pub use external::{AnyBroker, External, ForgetError, StoredIn};
 pub use identity::EventIdentity;
 pub use kept::Handling;
-pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once, REPEATS};
+pub use names::{REPLY_GROUP, TAIL_GROUP};
+pub use outbox::{Cipher, CipherError, OutboxQueues, Relay};
+pub use outrigger_work::Streak;
 pub use ownership::ownership_of_topic;
+pub use peers::{Connection, Peers};
 pub use pull::{Pulled, Puller};
-pub use relay::{Cipher, CipherError, OutboxQueues, Relay, StoredIn, forward};
-pub use replay::{GroupError, Place, Replayed};
-pub use stats::{DispatchStats, GroupStats, TopicStats};
-pub use subscription::{
-    Batch, Left, REPLY_GROUP, SubscribeOptions, SubscriptionHandle, TAIL_GROUP,
-};
+pub use relay::forward;
+pub use retention::KeepHandled;
+pub use settings::BrokerSettings;
+pub use stats::{GroupStats, TopicStats};
+pub use subscription::{Batch, Left, SubscribeOptions};
 pub use survey::{find_unread_topic, find_waiting_group, is_broker_used};
 pub use tables::{id as message_id, parse_id as parse_message_id};
 pub use topic_log::TopicLog;

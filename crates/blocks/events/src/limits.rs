@@ -1,6 +1,7 @@
 //! Size and count limits of this crate. Exceeding one is an error that names it and changes nothing.
 
 use outrigger_keyspace::limits::{TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
+use std::time::Duration;
 
 /// Longest name of a topic, a group or a broker, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;
@@ -23,3 +24,6 @@ pub const REASON_BYTES_MAX: usize = 1024;
 pub const HELD_MAX: usize = 20_000;
 /// Most urgent messages of one group that may be taken from the log ahead of the read position.
 pub const OVERTAKING_MAX: usize = 1_000;
+
+/// The timeout of one transaction, including its retries after conflicts.
+pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);

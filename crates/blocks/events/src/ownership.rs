@@ -2,7 +2,7 @@
 
 use crate::{
     api::problems::COPIES,
-    relay::OUTBOX,
+    outbox::OUTBOX,
     tables::{
         BLOBS, GROUPS, LATER, MESSAGES, OF_GROUPS, PARKED, REFERRERS, RETENTIONS, TEMPORARY_GROUPS,
     },

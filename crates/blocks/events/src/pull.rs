@@ -111,7 +111,7 @@ impl Puller {
     /// Receives up to `max_messages` messages, each leased for `lease`. Waits for the first until `due`.
     ///
     /// # Errors
-    /// When the group cannot be subscribed to, or nothing came while the store is away.
+    /// When the group cannot be subscribed to, or nothing came while the store is unreachable.
     pub async fn receive(
         self: &Arc<Self>,
         max_messages: usize,
@@ -144,7 +144,7 @@ impl Puller {
         }
         if let (AnyBroker::Embedded(broker), []) = (&self.broker, &receiving.received[..]) {
             // An empty result would say that the topic has nothing.
-            broker.shared.space.check_outage().map_err(StoreError::from)?;
+            broker.space().check_outage().map_err(StoreError::from)?;
         }
         let receipt = |number| format!("{:016x}{number:x}", self.id);
         let pulled = |(number, delivery)| Pulled { receipt: receipt(number), delivery };

@@ -3,21 +3,31 @@
 //! Every process sweeps every topic, but each app has its own component file. So the apps' settings are stored, and a message stays
 //! as long as one of them keeps it.
 
-use crate::{
-    KeepHandled,
-    sweep::millis,
-    tables::{DeadLetterLimit, RETENTIONS, Retention},
-};
+use crate::tables::{DeadLetterLimit, RETENTIONS, Retention, millis};
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_work::{Scan, once::remember};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 /// How long the settings of an app apply after it has last run.
 const KEPT: Duration = Duration::from_secs(30 * 86_400);
+
+/// Retention of messages that every group has handled. By default none are kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeepHandled {
+    /// How long they are kept after their publish.
+    pub time: Duration,
+    /// They are deleted earlier while the topic has more messages than this.
+    pub messages: Option<u64>,
+    /// They are deleted earlier while they take more bytes than this.
+    pub bytes: Option<u64>,
+    /// Compacted topics: the newest message of each key stays beyond these limits, until a tombstone
+    /// [removes](crate::NewMessage::removes) it.
+    pub newest_of: BTreeSet<String>,
+}
 
 /// The settings of the apps of this process.
 #[derive(Default)]

@@ -209,7 +209,8 @@ impl Registered {
             let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(DELAYED_MAX);
             while let Some(Row { key: (_, due_ms, _), value, .. }) = delayed.next().await? {
                 if value.topic == self.topic {
-                    (lag.events, lag.due) = (lag.events + 1, lag.due + 1);
+                    lag.events += 1;
+                    lag.due += 1;
                     lag.waiting_since = lag.waiting_since.into_iter().chain([Wall(due_ms)]).min();
                 }
             }

@@ -10,14 +10,16 @@
 //! messages, or their deletion was committed before it registered.
 
 use crate::{
-    TAIL_GROUP,
-    broker::Shared,
     compaction,
     dead_letter::Notes,
     error::StoreError,
+    limits::COMMIT_WITHIN,
+    names::TAIL_GROUP,
+    retention::{KeepHandled, Retentions},
+    settings::BrokerSettings,
     tables::{
         CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
-        TopicKeys, Trim, full_size, stamp_of,
+        TopicKeys, Trim, full_size, millis, stamp_of,
     },
 };
 use bytes::Bytes;
@@ -27,11 +29,10 @@ use outrigger_keyspace::{
 };
 use outrigger_work::until_done;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::sync::watch;
 
 /// Most messages deleted in one commit.
 const DELETE_BATCH: usize = 1_000;
-/// The timeout of one transaction, including its retries after conflicts.
-pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// All topics are swept every tenth of the retention time, within these bounds.
 const ROUND: Duration = Duration::from_secs(60 * 60);
 const ROUND_MIN: Duration = Duration::from_secs(1);
@@ -40,115 +41,156 @@ const ROUND_MIN: Duration = Duration::from_secs(1);
 const TOPICS_AT_ONCE: usize = 500;
 const PAUSE_FACTOR: u32 = 9;
 
-/// Runs the sweeper until it is stopped.
-pub(crate) async fn run(shared: Arc<Shared>) {
-    let world = Arc::clone(shared.space.world());
-    if world.sandbox().is_some() {
-        // A test asks for the events that were published, also after they have been handled.
-        return;
+/// The sweeper of one broker.
+pub(crate) struct Sweeper {
+    space: Space,
+    broker: Arc<str>,
+    settings: BrokerSettings,
+    /// The topics for which a sweep was requested. They are taken within `sweep_pause`.
+    requested: watch::Sender<BTreeSet<Arc<str>>>,
+    retentions: Retentions,
+}
+
+impl Sweeper {
+    pub(crate) fn new(space: Space, broker: Arc<str>, settings: BrokerSettings) -> Self {
+        Self {
+            space,
+            broker,
+            settings,
+            requested: watch::Sender::default(),
+            retentions: Retentions::default(),
+        }
     }
-    let settings = &shared.settings;
-    let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
-    // The first round comes soon after the start, to finish deletions that a crash interrupted.
-    let mut next_round = world.sleep(settings.sweep_pause);
-    // Requests from before this line signal nothing; the first round takes them.
-    let mut requested = shared.to_sweep.subscribe();
-    let mut left = None;
-    let mut rest = world.sleep(Duration::ZERO);
-    loop {
-        let mut is_round = false;
-        tokio::select! {
-            biased;
-            () = &mut next_round => {
-                (next_round, is_round) = (world.sleep(round), true);
-                left = Some(TOPICS.range(&(shared.name.to_string(),)));
+
+    /// Asks for a sweep of `topic`, of which more messages may have become needless.
+    pub(crate) fn request(&self, topic: Arc<str>) {
+        self.requested.send_if_modified(|topics| topics.insert(topic));
+    }
+
+    /// Sets what `app` wants to keep of the handled messages. A change wakes the sweeper, which stores it.
+    pub(crate) fn keep_handled(&self, app: &str, kept: KeepHandled) {
+        let is_new = self.retentions.set(app, kept);
+        self.requested.send_if_modified(|_| is_new);
+    }
+
+    /// The same for the dead letters of its `group`.
+    pub(crate) fn keep_dead_letters(&self, app: &str, group: &str, time: Option<Duration>) {
+        let is_new = self.retentions.set_for_dead_letters(app, group, time);
+        self.requested.send_if_modified(|_| is_new);
+    }
+
+    pub(crate) fn is_compacted(&self, topic: &str) -> bool {
+        self.retentions.is_compacted(topic)
+    }
+
+    /// Runs the sweeper until it is stopped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let world = Arc::clone(self.space.world());
+        if world.sandbox().is_some() {
+            // A test asks for the events that were published, also after they have been handled.
+            return;
+        }
+        let settings = &self.settings;
+        let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
+        // The first round comes soon after the start, to finish deletions that a crash interrupted.
+        let mut next_round = world.sleep(settings.sweep_pause);
+        // Requests from before this line signal nothing; the first round takes them.
+        let mut requested = self.requested.subscribe();
+        let mut left = None;
+        let mut rest = world.sleep(Duration::ZERO);
+        loop {
+            let mut is_round = false;
+            tokio::select! {
+                biased;
+                () = &mut next_round => {
+                    next_round = world.sleep(round);
+                    is_round = true;
+                    left = Some(TOPICS.range(&(self.broker.to_string(),)));
+                }
+                Ok(()) = requested.changed() => world.sleep(settings.sweep_pause).await,
+                () = &mut rest, if left.is_some() => {}
             }
-            Ok(()) = requested.changed() => world.sleep(settings.sweep_pause).await,
-            () = &mut rest, if left.is_some() => {}
+            let mut topics = BTreeSet::new();
+            requested.mark_unchanged();
+            let exchange = || self.retentions.exchange(&self.space, &self.broker, is_round);
+            let retentions = until_done(&*world, "retention", exchange).await;
+            self.requested.send_if_modified(|requested| {
+                topics = std::mem::take(requested);
+                false
+            });
+            for topic in topics {
+                self.sweep(&topic, &retentions).await;
+            }
+            if let Some(range) = left.take() {
+                let begun = world.mono();
+                left = self.next_topics(range, &retentions).await;
+                rest = world.sleep(world.mono().since(begun) * PAUSE_FACTOR);
+            }
         }
-        let mut topics = BTreeSet::new();
-        requested.mark_unchanged();
-        let exchange = || shared.retentions.exchange(&shared.space, &shared.name, is_round);
-        let retentions = until_done(&*world, "retention", exchange).await;
-        shared.to_sweep.send_if_modified(|requested| {
-            topics = std::mem::take(requested);
-            false
-        });
+    }
+
+    /// Sweeps the first topics of `range`, and returns the rest of the range.
+    async fn next_topics(&self, range: KeyRange, retentions: &[Retention]) -> Option<KeyRange> {
+        let page = async {
+            let snapshot = self.space.snapshot(Level::Local).await?;
+            let page = snapshot.scan(&range, TOPICS_AT_ONCE, Direction::Forward).await?;
+            let name = |entry: &Entry| Ok(TOPICS.decode_key(&entry.key)?.1);
+            let topics =
+                page.entries.iter().map(name).collect::<Result<Vec<String>, StoreError>>()?;
+            let last = page.entries.last().filter(|_| page.more);
+            Ok::<_, StoreError>((topics, last.map(|last| range.after(&last.key))))
+        };
+        let (topics, left) = match page.await {
+            Ok(page) => page,
+            Err(error) => {
+                tracing::warn!(broker = %self.broker, %error, "topics could not be listed");
+                return None;
+            }
+        };
         for topic in topics {
-            sweep(&shared, &topic, &retentions).await;
+            self.sweep(&topic, retentions).await;
         }
-        if let Some(range) = left.take() {
-            let begun = world.mono();
-            left = next_topics(&shared, range, &retentions).await;
-            rest = world.sleep(world.mono().since(begun) * PAUSE_FACTOR);
+        left
+    }
+
+    /// Deletes the messages at the front of `topic` that are no longer needed.
+    async fn sweep(&self, topic: &str, retentions: &[Retention]) {
+        if let Err(error) = self.delete_batches(topic, retentions).await {
+            tracing::warn!(broker = %self.broker, %topic, %error, "old messages could not be deleted");
         }
     }
-}
 
-/// Sweeps the first topics of `range`, and returns the rest of the range.
-async fn next_topics(
-    shared: &Shared,
-    range: KeyRange,
-    retentions: &[Retention],
-) -> Option<KeyRange> {
-    let page = async {
-        let snapshot = shared.space.snapshot(Level::Local).await?;
-        let page = snapshot.scan(&range, TOPICS_AT_ONCE, Direction::Forward).await?;
-        let name = |entry: &Entry| Ok(TOPICS.decode_key(&entry.key)?.1);
-        let topics = page.entries.iter().map(name).collect::<Result<Vec<String>, StoreError>>()?;
-        let last = page.entries.last().filter(|_| page.more);
-        Ok::<_, StoreError>((topics, last.map(|last| range.after(&last.key))))
-    };
-    let (topics, left) = match page.await {
-        Ok(page) => page,
-        Err(error) => {
-            tracing::warn!(broker = %shared.name, %error, "topics could not be listed");
-            return None;
-        }
-    };
-    for topic in topics {
-        sweep(shared, &topic, retentions).await;
-    }
-    left
-}
-
-/// Deletes the messages at the front of `topic` that are no longer needed.
-async fn sweep(shared: &Shared, topic: &str, retentions: &[Retention]) {
-    if let Err(error) = delete_batches(shared, topic, retentions).await {
-        tracing::warn!(broker = %shared.name, %topic, %error, "old messages could not be deleted");
-    }
-}
-
-async fn delete_batches(
-    shared: &Shared,
-    topic: &str,
-    retentions: &[Retention],
-) -> Result<(), StoreError> {
-    let space = &shared.space;
-    let keys = TopicKeys::new(&shared.name, topic);
-    let names = (shared.name.to_string(), topic.to_owned());
-    let now = space.world().wall().0;
-    let before = |kept_ms| Wall(now.saturating_sub(kept_ms));
-    let limits = |one: &Retention| Limits {
-        cutoff: before(one.time_ms),
-        messages: one.messages.unwrap_or(u64::MAX),
-        bytes: one.bytes,
-    };
-    let dead_letters = retentions.iter().filter_map(|one| one.dead_letters.as_ref());
-    let kept = Retained {
-        dead_letters: dead_letters.map(|it| (it.group.clone(), before(it.time_ms))).collect(),
-        has_copies: shared.settings.copies_of.is_some(),
-        awaits_subscribers: shared.settings.keeps_without_subscribers,
-        without_groups: before(millis(shared.settings.retention)),
-        handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
-        newest: retentions.iter().any(|one| one.compacts(topic)),
-    };
-    loop {
-        let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-        let delete_batch = |tx| delete_batch(space, tx, &keys, &names, &kept);
-        let (more, _) = space.transact(deadline, delete_batch).await?;
-        if !more {
-            return Ok(());
+    async fn delete_batches(
+        &self,
+        topic: &str,
+        retentions: &[Retention],
+    ) -> Result<(), StoreError> {
+        let space = &self.space;
+        let keys = TopicKeys::new(&self.broker, topic);
+        let names = (self.broker.to_string(), topic.to_owned());
+        let now = space.world().wall().0;
+        let before = |kept_ms| Wall(now.saturating_sub(kept_ms));
+        let limits = |one: &Retention| Limits {
+            cutoff: before(one.time_ms),
+            messages: one.messages.unwrap_or(u64::MAX),
+            bytes: one.bytes,
+        };
+        let dead_letters = retentions.iter().filter_map(|one| one.dead_letters.as_ref());
+        let kept = Retained {
+            dead_letters: dead_letters.map(|it| (it.group.clone(), before(it.time_ms))).collect(),
+            has_copies: self.settings.copies_of.is_some(),
+            awaits_subscribers: self.settings.keeps_without_subscribers,
+            without_groups: before(millis(self.settings.retention)),
+            handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
+            newest: retentions.iter().any(|one| one.compacts(topic)),
+        };
+        loop {
+            let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
+            let delete_batch = |tx| delete_batch(space, tx, &keys, &names, &kept);
+            let (more, _) = space.transact(deadline, delete_batch).await?;
+            if !more {
+                return Ok(());
+            }
         }
     }
 }
@@ -195,10 +237,6 @@ struct Limits {
     messages: u64,
     /// Most bytes of handled messages.
     bytes: Option<u64>,
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Deletes one batch of messages that no group needs and that are not `kept`. Returns whether there may be more.
@@ -380,7 +418,8 @@ async fn delete_front(
     if trim.weighed_to.is_some_and(|to| Stamp::from(to) > last) {
         trim.weight = trim.weight.saturating_sub(leaving.iter().map(size).sum());
     } else {
-        (trim.weighed_to, trim.weight) = (None, 0);
+        trim.weighed_to = None;
+        trim.weight = 0;
     }
     if kept.newest {
         writes.extend(compaction::keep_newest(snapshot, keys, names, leaving, trim).await?);

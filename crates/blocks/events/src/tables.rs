@@ -23,11 +23,11 @@
 //! | `0x0211` | broker, app | [`Retention`]: what the app wants topics to keep; expires |
 //! | `0x0212` | broker, topic, partition, group | [`Members`]: the processes that subscribe at the group's dispatcher |
 //! | `0x0213` | broker, topic | [`Topic`]: none of its messages is deleted; see `kept.rs` |
-//! | `0x0214` | broker, group | [`TemporaryGroup`]: the group ends with a process; see `groups.rs` |
+//! | `0x0214` | broker, group | [`TemporaryGroup`]: the group ends with a process; see `groups/temporary.rs` |
 //! | `0x0215` | broker, topic, partition, group | [`Claim`]: the one that the last replay has deleted |
 //! | `0x0216` | broker, topic | [`Protection`] |
 //! | `0x0217` | external broker, topic | nothing: its app has subscribed there; see `relay/gate.rs` |
-//! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
+//! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `groups/notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
 //!
@@ -42,7 +42,7 @@ use bytes::Bytes;
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
 use prost::encoding;
-use std::{collections::BTreeMap, sync::LazyLock};
+use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
 pub(crate) const TOPICS: Table<(String, String), Topic> = Table::new(0x0200);
 pub(crate) const MESSAGES: Table<(String, String, u32, Stamp), Message> = Table::new(0x0201);
@@ -460,11 +460,6 @@ impl Message {
         }
     }
 
-    /// Whether it is or was a dead letter, and so no longer expires.
-    pub(crate) fn was_given_up(&self) -> bool {
-        self.redriven || self.metadata.contains_key(crate::dead_letter::CAUSE)
-    }
-
     /// When it was published.
     pub(crate) fn stamp(&self) -> HybridStamp {
         let first = HybridStamp::first_of(Wall(self.published_at_ms)).to_bits();
@@ -757,3 +752,8 @@ impl From<StoredStamp> for Stamp {
 
 #[cfg(test)]
 mod tests;
+
+/// A duration as the records store it.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

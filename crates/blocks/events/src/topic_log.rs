@@ -1,8 +1,8 @@
 //! [`TopicLog`]: appends to a topic as the store sees them, so that it can repeat them in another namespace.
 
 use crate::{
-    publish,
     tables::{LATER, MESSAGES, Message, PARKED, TopicKeys, blob_in_row, is_urgent},
+    writes,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Record, StoreFault, Write};
@@ -123,11 +123,11 @@ impl TopicLog {
     #[must_use]
     pub fn copies(&self, messages: &[Bytes]) -> Vec<Write> {
         let mut writes =
-            vec![publish::exists(&self.keys), publish::count(&self.keys, messages.len())];
+            vec![writes::exists(&self.keys), writes::count(&self.keys, messages.len())];
         for stored in messages {
-            writes.push(publish::append(&self.keys, stored.clone()));
+            writes.push(writes::append(&self.keys, stored.clone()));
             if is_urgent(stored) {
-                writes.push(publish::urgent(&self.keys, 1));
+                writes.push(writes::urgent(&self.keys, 1));
             }
         }
         writes

@@ -1,12 +1,12 @@
 //! HTTP routes for publishing events, singly and in bulk.
 
 use super::{
+    codes,
     metadata::metadata_of,
     operation::{NotPublished, Topic},
 };
 use crate::{
     NewMessage,
-    api::codes,
     envelope::{EnvelopeError, Form},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -189,8 +189,17 @@ fn events<'a>(
     Ok((entries.iter().map(id).collect(), events))
 }
 
+/// Why the event of an entry does not fit this content type, as the end of a sentence.
+#[derive(Debug, thiserror::Error)]
+enum PayloadError {
+    #[error("is not a string, as {0} asks for")]
+    NotAString(String),
+    #[error("is not base64, as {0} asks for")]
+    NotBase64(String),
+}
+
 /// Decodes an entry's event according to its content type.
-fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), String> {
+fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), PayloadError> {
     let json = Bytes::copy_from_slice(event.as_bytes());
     let text = serde_json::from_str::<String>(event);
     let Some(content_type) = content_type.filter(|given| !given.is_empty()) else {
@@ -203,11 +212,10 @@ fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), S
     if form == Form::Json {
         return Ok((json, content_type.to_owned()));
     }
-    let text = text.map_err(|_| format!("is not a string, as {content_type} asks for"))?;
+    let text = text.map_err(|_| PayloadError::NotAString(content_type.to_owned()))?;
     if form == Form::Base64 {
-        let bytes = STANDARD
-            .decode(text)
-            .map_err(|_| format!("is not base64, as {content_type} asks for"))?;
+        let bytes =
+            STANDARD.decode(text).map_err(|_| PayloadError::NotBase64(content_type.to_owned()))?;
         return Ok((bytes.into(), content_type.to_owned()));
     }
     Ok((text.into(), content_type.to_owned()))

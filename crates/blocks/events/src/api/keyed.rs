@@ -13,7 +13,7 @@ use outrigger_server::{
 impl Topic<'_> {
     fn space(&self) -> Option<&Space> {
         match &self.component.broker {
-            AnyBroker::Embedded(broker) => Some(&broker.shared.space),
+            AnyBroker::Embedded(broker) => Some(broker.space()),
             AnyBroker::External(_) => None,
         }
     }

@@ -5,7 +5,7 @@ use crate::{
     AnyBroker,
     adoption::{Former, Heir},
     later::{BATCH, Delayed},
-    relay::OUTBOX,
+    outbox::OUTBOX,
     survey,
     tables::{LATER, Later, OUTGOING},
 };
@@ -42,7 +42,7 @@ impl AnyBroker {
     /// `None` if it has no store for delayed events.
     pub(super) fn delayed(&self) -> Option<&Delayed> {
         match self {
-            Self::Embedded(broker) => Some(&broker.shared.delayed),
+            Self::Embedded(broker) => Some(&broker.publisher.delayed),
             Self::External(_) => self.outgoing().map(|outgoing| &outgoing.delayed),
         }
     }

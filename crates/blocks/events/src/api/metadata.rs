@@ -10,21 +10,40 @@ use std::{collections::BTreeMap, time::Duration};
 /// The longest delay.
 const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
+/// Why the metadata of a published event is refused.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum MetadataError {
+    #[error("rawPayload is true or false, not {0:?}")]
+    RawPayload(String),
+    /// What is wrong with the time to live.
+    #[error("{0}")]
+    Lifetime(String),
+    #[error("deliverAt is a time such as 2026-01-31T08:00:00Z, not {0:?}")]
+    DeliverAt(String),
+    #[error("deliverAfter is a duration such as 90s or 1h30m, not {0:?}")]
+    DeliverAfter(String),
+    #[error("give deliverAt or deliverAfter, not both")]
+    TwoDelays,
+    #[error("an event can be delayed for a year at most")]
+    DelayTooLong,
+}
+
 /// Whether the payload is published without an envelope.
-pub(super) fn is_raw(metadata: &BTreeMap<String, String>) -> Result<bool, String> {
+pub(super) fn is_raw(metadata: &BTreeMap<String, String>) -> Result<bool, MetadataError> {
     match find_entry(metadata, names::RAW_PAYLOAD) {
         None | Some("") => Ok(false),
         Some("true" | "True" | "TRUE" | "t" | "T" | "1") => Ok(true),
         Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Ok(false),
-        Some(other) => Err(format!("rawPayload is true or false, not {other:?}")),
+        Some(other) => Err(MetadataError::RawPayload(other.to_owned())),
     }
 }
 
 pub(super) fn expiry(
     metadata: &BTreeMap<String, String>,
     now: Wall,
-) -> Result<Option<Wall>, String> {
-    let lifetime = find_entry(metadata, names::TTL_IN_SECONDS).map(clock::lifetime).transpose()?;
+) -> Result<Option<Wall>, MetadataError> {
+    let lifetime = find_entry(metadata, names::TTL_IN_SECONDS).map(clock::lifetime).transpose();
+    let lifetime = lifetime.map_err(MetadataError::Lifetime)?;
     Ok(lifetime.flatten().map(|lifetime| now.plus(lifetime)))
 }
 
@@ -46,20 +65,21 @@ pub(super) fn is_urgent(metadata: &BTreeMap<String, String>) -> bool {
 pub(super) fn delivery_time(
     metadata: &BTreeMap<String, String>,
     now: Wall,
-) -> Result<Option<Wall>, String> {
+) -> Result<Option<Wall>, MetadataError> {
     let given = |name| find_entry(metadata, name).filter(|text| !text.is_empty());
     let time = match (given(names::DELIVER_AT), given(names::DELIVER_AFTER)) {
         (None, None) => return Ok(None),
-        (Some(at), None) => clock::instant(at).ok_or_else(|| {
-            format!("deliverAt is a time such as 2026-01-31T08:00:00Z, not {at:?}")
-        })?,
-        (None, Some(after)) => now.plus(spellings::duration(after.trim()).map_err(|_| {
-            format!("deliverAfter is a duration such as 90s or 1h30m, not {after:?}")
-        })?),
-        (Some(_), Some(_)) => return Err("give deliverAt or deliverAfter, not both".to_owned()),
+        (Some(at), None) => {
+            clock::instant(at).ok_or_else(|| MetadataError::DeliverAt(at.to_owned()))?
+        }
+        (None, Some(after)) => now.plus(
+            spellings::duration(after.trim())
+                .map_err(|_| MetadataError::DeliverAfter(after.to_owned()))?,
+        ),
+        (Some(_), Some(_)) => return Err(MetadataError::TwoDelays),
     };
     if time.since(now) > DELAY_MAX {
-        return Err("an event can be delayed for a year at most".to_owned());
+        return Err(MetadataError::DelayTooLong);
     }
     Ok(Some(time))
 }

@@ -2,6 +2,7 @@
 
 pub mod asyncapi;
 pub(crate) mod codes;
+mod component;
 mod correlation;
 pub mod dead_letters;
 mod deliver;
@@ -22,17 +23,18 @@ pub mod pull;
 pub(crate) mod queues;
 pub(crate) mod readers;
 mod reserved;
+mod reserved_readers;
 mod schema_check;
 pub(crate) mod subscriber_wait;
 pub mod topics;
 mod upcast;
 
+pub use component::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use deliver::attach;
 pub use deliver::{DeliveryTarget, HandledBy, Subscriptions, in_process, retry_policy};
 pub use event_types::EventTypes;
 pub use leftovers::adopts_embedded_broker;
 pub(crate) use operation::has_date;
-pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use operation::{Topic, key_of};
 pub use problems::overdue;
 pub(crate) use pull::Pullers;

@@ -1,17 +1,18 @@
 //! Publishing shared by HTTP and gRPC: checks topic scopes and schema, builds the CloudEvents envelope, and appends in one
 //! commit.
 
-use super::EventTypes;
+use super::{
+    EventTypes, codes,
+    component::PubsubComponent,
+    correlation,
+    metadata::{
+        MetadataError, delivery_time, expiry, find_entry, is_empty, is_raw, is_urgent, key,
+        lifetime, metadata_of,
+    },
+    schema_check,
+};
 use crate::{
     AnyBroker, NewMessage, Once, PublishError, Relay,
-    api::{
-        codes, correlation,
-        metadata::{
-            delivery_time, expiry, find_entry, is_empty, is_raw, is_urgent, key, lifetime,
-            metadata_of,
-        },
-        schema_check,
-    },
     envelope::{self, Envelope, EnvelopeError, Origin},
     message::PUBLISHER,
     metrics,
@@ -20,23 +21,23 @@ use bytes::Bytes;
 use http::StatusCode;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
 use outrigger_keyspace::{Space, Write};
-use outrigger_resilience::{Class, Policy};
-use outrigger_resources::{TopicScopes, json::without_bom};
+use outrigger_resilience::Class;
+use outrigger_resources::json::without_bom;
 use outrigger_schemas::{Checker, Mismatch};
 use outrigger_server::{
-    Component, Host,
+    Host,
     errors::{Effect, Entry, Fault},
     fresh_id,
     http::json::why_unread,
     names,
     observation::{EdgeKind, Observation, Outcome},
-    policies::{ComponentPolicy, OpenAttempts, given_up},
+    policies::{OpenAttempts, given_up},
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
 use serde_json::value::RawValue;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
@@ -53,56 +54,6 @@ const WAS_DATED: &str = "outrigger-dated";
 pub(crate) fn has_date(metadata: &BTreeMap<String, String>) -> bool {
     metadata.contains_key(WAS_DATED)
         || find_entry(metadata, names::DELIVER_AT).is_some_and(|it| !it.is_empty())
-}
-
-/// The capabilities of every pub/sub component.
-pub const CAPABILITIES: &[&str] = &["MESSAGE_TTL", "BULK_PUBSUB"];
-
-/// A pub/sub component: a broker and its settings.
-pub struct PubsubComponent {
-    /// The component's name.
-    pub name: Arc<str>,
-    /// The broker.
-    pub broker: AnyBroker,
-    /// Which apps may publish and subscribe to which topics.
-    pub scopes: TopicScopes,
-    /// The topics that hold event streams, and take no other events.
-    pub streams: BTreeSet<String>,
-    /// The consumer group: `consumerID`, or the app's id.
-    pub consumer_group: String,
-    /// The storage name of the app.
-    pub app: String,
-    /// `components.<name>.outbound`.
-    pub outbound: ComponentPolicy,
-    /// `components.<name>.inbound`. If it has no retry policy, a failed event gets a few quick retries before it is
-    /// dead-lettered, or unlimited retries if there is no dead-letter topic.
-    pub inbound: Policy,
-    /// The names of the resiliency resources that the policies may come from, for metrics.
-    pub policies: Vec<String>,
-    /// The in-flight limit of each subscription; 0 for the default.
-    pub max_in_flight: u32,
-    /// How long the id of an event is remembered.
-    pub deduplication_window: Duration,
-}
-
-impl Component for PubsubComponent {
-    fn keep(&mut self, old: &Self) {
-        self.outbound = self.outbound.with_state_of(&old.outbound);
-    }
-
-    fn shares_connections(&self, old: &Self) -> bool {
-        self.broker.is(&old.broker)
-    }
-
-    fn outbound(&self) -> Option<&ComponentPolicy> {
-        Some(&self.outbound)
-    }
-}
-
-impl fmt::Debug for PubsubComponent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PubsubComponent({})", self.name)
-    }
 }
 
 /// A topic that the app may publish to.
@@ -223,7 +174,7 @@ impl<'a> Topic<'a> {
     /// Refuses a topic to whose streams an app has appended, although this app's component does not list it.
     async fn check_kind(&self) -> Result<(), Fault> {
         let AnyBroker::Embedded(broker) = &self.component.broker else { return Ok(()) };
-        match broker.is_kept(&self.name).await {
+        match broker.kept.contains(&self.name).await {
             Ok(true) if !self.component.streams.contains(&self.name) => {
                 Err(self.of_other_kind(false))
             }
@@ -403,13 +354,14 @@ impl<'a> Topic<'a> {
             let is_old = |text: &str| subject.upcasts() && text.parse() != Ok(subject.version());
             let envelope = schema_check::envelope_of(&event);
             let envelope = envelope.as_ref();
-            let declared =
-                match find_entry(&event.metadata, names::SCHEMA_VERSION) {
-                    Some(declared) => Some(declared.to_owned()),
-                    None => schema_check::recorded_version(envelope, &self.name, is_old).map_err(
-                        |why| self.fault(&codes::PUBSUB_SCHEMA, why).with("topic", &self.name),
-                    )?,
-                };
+            let declared = match find_entry(&event.metadata, names::SCHEMA_VERSION) {
+                Some(declared) => Some(declared.to_owned()),
+                None => {
+                    schema_check::recorded_version(envelope, &self.name, is_old).map_err(|why| {
+                        self.fault(&codes::PUBSUB_SCHEMA, why.to_string()).with("topic", &self.name)
+                    })?
+                }
+            };
             let checked = schema_check::check(&subject, &event.data, envelope, declared.as_deref());
             version = match checked {
                 // The broker's connector encodes it. Like a serializer's output, it is not upcast.
@@ -553,7 +505,7 @@ impl<'a> Topic<'a> {
         trace: &Trace,
         refused: fn(&Self, &EnvelopeError) -> Fault,
     ) -> Result<NewMessage, Fault> {
-        let invalid_metadata = |why: String| {
+        let invalid_metadata = |why: MetadataError| {
             let message = format!("could not read the metadata: {why}");
             self.fault(&codes::PUBSUB_METADATA, message)
         };
@@ -617,7 +569,7 @@ impl<'a> Topic<'a> {
         metadata: &BTreeMap<String, String>,
         event: Option<&Envelope>,
         now: Wall,
-    ) -> Result<NewMessage, String> {
+    ) -> Result<NewMessage, MetadataError> {
         // An event may carry its own time to live.
         let ttl = event.and_then(lifetime).map(|ttl| now.plus(ttl));
         let id = if self.component.broker.has_id_property() {
@@ -661,7 +613,7 @@ impl<'a> Topic<'a> {
                 attempts.begin();
                 let result = match (&component.broker, receipt.get()) {
                     (AnyBroker::Embedded(broker), receipt @ Some(_)) => {
-                        Box::pin(broker.publish_with(name, open, receipt, due)).await.map(drop)
+                        Box::pin(broker.publisher.publish(name, open, receipt, due)).await.map(drop)
                     }
                     (broker, _) => broker.publish(name, open, due).await,
                 };

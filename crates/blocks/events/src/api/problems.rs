@@ -3,7 +3,7 @@
 use super::readers::Readers;
 use crate::{
     TAIL_GROUP,
-    relay::OUTBOX,
+    outbox::OUTBOX,
     survey::{self, DeadLetters, Lag, Registered},
     tables::{Attempts, RELAY_QUEUES},
 };

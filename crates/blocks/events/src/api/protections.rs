@@ -47,43 +47,6 @@ pub(super) struct StoresProtections(pub(super) bool);
 impl Component for StoresProtections {}
 
 impl PubsubComponent {
-    /// Whether its scopes and the topic's stored protection let the app `app_id` publish.
-    #[must_use]
-    pub fn can_publish(&self, app_id: &str, topic: &str) -> bool {
-        self.scopes.can_publish(app_id, topic)
-            && self
-                .with_protection(topic, |it| it.publishers.iter().any(|id| id == app_id))
-                .unwrap_or(true)
-    }
-
-    /// The same for subscribing.
-    #[must_use]
-    pub fn can_subscribe(&self, app_id: &str, topic: &str) -> bool {
-        self.scopes.can_subscribe(app_id, topic)
-            && self
-                .with_protection(topic, |it| it.subscribers.iter().any(|id| id == app_id))
-                .unwrap_or(true)
-    }
-
-    /// Waits until a stored protection no longer lets the app `app_id` subscribe to `topic`.
-    pub async fn until_forbidden(&self, app_id: &str, topic: &str) {
-        let AnyBroker::Embedded(broker) = &self.broker else { return std::future::pending().await };
-        let mut changes = broker.shared.protections.subscribe();
-        while self.can_subscribe(app_id, topic) && changes.changed().await.is_ok() {}
-    }
-
-    /// The end of a refusal's message, which names the owner if that is another app.
-    pub(super) fn protected_by(&self, topic: &str) -> String {
-        let owner =
-            self.with_protection(topic, |it| it.owner.clone()).filter(|owner| *owner != self.app);
-        owner.map(|owner| format!(": the component of {owner} protects it")).unwrap_or_default()
-    }
-
-    fn with_protection<T>(&self, topic: &str, read: impl FnOnce(&Protection) -> T) -> Option<T> {
-        let AnyBroker::Embedded(broker) = &self.broker else { return None };
-        broker.shared.protections.borrow().get(topic).map(read)
-    }
-
     /// What its file says about `topic`, if that protects the topic and lets the app `app_id` use it.
     fn declared_protection(&self, app_id: &str, topic: &str) -> Option<Protection> {
         let scopes = &self.scopes;
@@ -186,7 +149,7 @@ async fn exchange(
             stored = read(broker).await?;
         }
     }
-    broker.shared.protections.send_replace(stored);
+    broker.protections.send_replace(stored);
     Ok(())
 }
 

@@ -1,12 +1,13 @@
 //! HTTP routes for pull consumers: receive events under a lease, then settle them or extend the lease.
 
 use super::{
+    codes,
+    component::PubsubComponent,
     deliver::{HandledBy, in_process, retry_policy, standby::Standby},
     messages::pull::{ExtendBody, ReceiptOutcome, ReceiveBody, ReceivedEvents, SettleBody},
-    operation::PubsubComponent,
     topics::subscribable,
 };
-use crate::{AnyBroker, Pulled, Puller, SubscribeError, SubscribeOptions, Verdict, api::codes};
+use crate::{AnyBroker, Pulled, Puller, SubscribeError, SubscribeOptions, Verdict};
 use futures_util::future::join_all;
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::{Deadline, within};

@@ -66,7 +66,7 @@ impl Readers {
                 broker.is_in(space) && name.is_none_or(|name| name == broker.name())
             };
             if !spaces.iter().any(has) {
-                spaces.push((&broker.shared.space, Some(broker.name())));
+                spaces.push((broker.space(), Some(broker.name())));
             }
         }
         spaces
@@ -107,7 +107,7 @@ impl Readers {
     pub(crate) fn may_have_consumer(&self, one: &Registered) -> bool {
         let Registered { broker, topic, group, claim, .. } = one;
         let brokers = self.local.iter().filter(|(own, ..)| own.name() == broker);
-        let mut counters = brokers.filter_map(|(own, ..)| own.shared.counters(topic, group));
+        let mut counters = brokers.filter_map(|(own, ..)| own.dispatchers.counters(topic, group));
         counters.any(|counters| counters.read().consumers > 0)
             || self.elsewhere.contains(&claim.owner)
     }

@@ -36,6 +36,13 @@ pub(crate) fn check(
     subject.check(&payload, declared)
 }
 
+/// An event names a schema version without its topic.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the event has the attribute {SCHEMA_VERSION} but not the topic that it refers to: remove the attribute, or declare the payload's version with the metadata {SCHEMA_VERSION}"
+)]
+pub(crate) struct AmbiguousVersion;
+
 /// The version that `envelope` declares for a publish to `topic`. A version that came from another topic
 /// says nothing about this one's schemas. Without the attribute `topic` its origin is unknown, which is an error if
 /// `is_ambiguous` says that the version makes a difference.
@@ -43,7 +50,7 @@ pub(crate) fn recorded_version(
     envelope: Option<&Envelope>,
     topic: &str,
     is_ambiguous: impl FnOnce(&str) -> bool,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, AmbiguousVersion> {
     let Some(event) = envelope else { return Ok(None) };
     // A number or a string, depending on the publisher.
     let version = event.raw(SCHEMA_VERSION).map(|json| json.trim_matches('"'));
@@ -52,9 +59,7 @@ pub(crate) fn recorded_version(
     };
     match event.text("topic").filter(|origin| !origin.is_empty()) {
         Some(origin) => Ok((origin == topic).then(|| version.to_owned())),
-        None if is_ambiguous(version) => Err(format!(
-            "the event has the attribute {SCHEMA_VERSION} but not the topic that it refers to: remove the attribute, or declare the payload's version with the metadata {SCHEMA_VERSION}"
-        )),
+        None if is_ambiguous(version) => Err(AmbiguousVersion),
         None => Ok(None),
     }
 }

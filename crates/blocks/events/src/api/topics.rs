@@ -2,16 +2,18 @@
 //! delete a group.
 
 use super::{
+    codes,
+    component::PubsubComponent,
     messages::topics::{
         ConsumerGroupPause, ConsumerGroupPosition, DeleteGroupQuery, PauseBody, ReplayBody,
         TopicDetails, TopicList, TopicSummary,
     },
-    operation::{PubsubComponent, find},
+    operation::find,
     readers::Readers,
 };
 use crate::{
-    AnyBroker, Broker, DeleteGroupError, GroupError, Place, StoreError, TAIL_GROUP, api::codes,
-    survey, tables::Attempts,
+    AnyBroker, Broker, DeleteGroupError, GroupError, Place, StoreError, TAIL_GROUP, survey,
+    tables::Attempts,
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Level, StoreFault};
@@ -311,7 +313,7 @@ async fn delete_embedded_group(
 ) -> Result<(), Fault> {
     let readers = Readers::of(host);
     let reading = async {
-        let snapshot = broker.shared.space.snapshot(Level::Linearizable).await?;
+        let snapshot = broker.space().snapshot(Level::Linearizable).await?;
         survey::groups(&*snapshot, Some(broker.name())).await
     };
     let groups = reading.await.map_err(|fault| unreadable(&fault.into()))?;

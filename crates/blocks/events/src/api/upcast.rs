@@ -71,7 +71,8 @@ fn convert(subject: &Subject, delivery: &mut Delivery) -> Result<(), Mismatch> {
         if let Ok(from) = version.parse()
             && let Some(payload) = subject.upcast(&delivery.data, from)?
         {
-            (delivery.data, *version) = (payload.into(), newest);
+            delivery.data = payload.into();
+            *version = newest;
         }
     } else if let Ok(mut event) = Envelope::parse(&delivery.data)
         && let Some(from) = event.text(SCHEMA_VERSION).and_then(|text| text.parse().ok())

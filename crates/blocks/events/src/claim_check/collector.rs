@@ -3,9 +3,8 @@
 //! A message is only copied while it is stored, so a blob without references in one snapshot never gets another. Every step can
 //! be repeated, by any process.
 
-use super::{CONCURRENCY, store};
+use super::blobs::{CONCURRENCY, ClaimChecks};
 use crate::{
-    broker::Shared,
     error::StoreError,
     tables::{BLOBS, REFERRERS, Referrer, Upload, blob_in_row, stamped},
 };
@@ -26,25 +25,28 @@ const PAGE: usize = 200;
 const PAUSE_FACTOR: u32 = 20;
 
 /// Collects until it is stopped. While there are no blobs, nothing runs.
-pub(crate) async fn run(shared: Arc<Shared>) {
-    let all = BLOBS.range(&(shared.name.to_string(),));
-    let mut changes = shared.space.watch(all.clone());
+pub(crate) async fn run(claim_checks: Arc<ClaimChecks>) {
+    let all = BLOBS.range(&(claim_checks.broker.to_string(),));
+    let mut changes = claim_checks.space.watch(all.clone());
     loop {
-        shared.space.world().sleep(INTERVAL).await;
-        match pass(&shared, all.clone()).await {
+        claim_checks.space.world().sleep(INTERVAL).await;
+        match pass(&claim_checks, all.clone()).await {
             Ok(true) => {}
             Ok(false) => drop(changes.changed().await),
             Err(error) => {
-                tracing::warn!(broker = %shared.name, %error, "claim check payloads could not be deleted");
+                tracing::warn!(broker = %claim_checks.broker, %error, "claim check payloads could not be deleted");
             }
         }
     }
 }
 
 /// Deletes the unreferenced blobs of `range`. Returns whether there were any blobs.
-async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Error + Send + Sync>> {
-    let space = &shared.space;
-    let world = shared.space.world();
+async fn pass(
+    claim_checks: &ClaimChecks,
+    mut range: KeyRange,
+) -> Result<bool, Box<dyn Error + Send + Sync>> {
+    let space = &claim_checks.space;
+    let world = claim_checks.space.world();
     let mut any = false;
     loop {
         let begun = world.mono();
@@ -53,8 +55,9 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
         let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
         let Some(last) = page.entries.last() else { return Ok(any) };
         // Leave the work to a process that has the blob store configured.
-        let Ok(store) = store(shared) else { return Ok(true) };
-        (range, any) = (range.after(&last.key), true);
+        let Ok(store) = claim_checks.store() else { return Ok(true) };
+        range = range.after(&last.key);
+        any = true;
         let mut names = Vec::new();
         let mut marks = Vec::new();
         let mut deletes = Vec::new();

@@ -2,47 +2,21 @@
 //!
 //! The store copies their messages to the receiver, who can neither read the sender's blobs nor keep them from being deleted.
 
-use super::BlobError;
+use super::blobs::{BlobError, ClaimChecks};
 use crate::{
-    Broker,
-    broker::Shared,
     dead_letter::without_expiration,
     tables::{Blob, Message, blob_in_row},
     topic_log::appended_topic,
 };
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Deadline, within};
-use outrigger_keyspace::{Record, StoreFault, Write};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{Record, Write};
 use outrigger_work::until_done;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::time::Duration;
 
 /// How long a download may take, plus a second for each [`SLOW_BYTES_PER_SECOND`]. The group's acknowledgements wait meanwhile.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW_BYTES_PER_SECOND: u64 = 1 << 20;
-
-/// Knows which topics other namespaces receive.
-pub trait TopicGrants: Send + Sync + 'static {
-    /// The granted topics of `broker`.
-    fn topics_of<'a>(
-        &'a self,
-        broker: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeSet<String>, StoreFault>>;
-}
-
-impl Broker {
-    /// Exempts the topics of `grants` from the claim check.
-    pub fn set_grants(&self, grants: Arc<dyn TopicGrants>) {
-        self.shared.claim_checks().grants = Some(grants);
-    }
-}
-
-pub(crate) async fn granted_topics(shared: &Shared) -> Result<BTreeSet<String>, StoreFault> {
-    let grants = shared.claim_checks().grants.clone();
-    match grants {
-        Some(grants) => grants.topics_of(&shared.name).await,
-        None => Ok(BTreeSet::new()),
-    }
-}
 
 /// A stored message that is appended to `topic`, and whose payload is in `blob`.
 struct Offloaded<'a> {
@@ -58,10 +32,11 @@ impl<'a> Offloaded<'a> {
         Some(Self { topic: appended_topic(prefix, value)?, blob, stored: value })
     }
 
-    async fn inline(self, shared: &Shared) -> Result<(), BlobError> {
-        let world = &**shared.space.world();
+    async fn inline(self, claim_checks: &ClaimChecks) -> Result<(), BlobError> {
+        let world = &**claim_checks.space.world();
         let time = DOWNLOAD_TIMEOUT + Duration::from_secs(self.blob.bytes / SLOW_BYTES_PER_SECOND);
-        let download = within(world, Deadline::after(world, time), self.blob.download(shared));
+        let download =
+            within(world, Deadline::after(world, time), claim_checks.download(&self.blob));
         let data = download.await.map_err(|late| BlobError::Unavailable(late.to_string()))??;
         let message = Message::decode_record(self.stored.clone())
             .map_err(|_| BlobError::Lost(self.blob.name))?;
@@ -75,16 +50,17 @@ impl<'a> Offloaded<'a> {
 ///
 /// A letter whose download fails keeps its claim check, and the store counts its copy as missed. To wait for the blob store would
 /// hold up all verdicts of the group.
-pub(crate) async fn inline_dead_letters(shared: &Shared, writes: &mut [Write]) {
+pub(crate) async fn inline_dead_letters(claim_checks: &ClaimChecks, writes: &mut [Write]) {
     let mut letters = Vec::from_iter(writes.iter_mut().filter_map(Offloaded::of));
     if letters.is_empty() {
         return;
     }
     let granted =
-        until_done(&**shared.space.world(), "dead letters", || granted_topics(shared)).await;
+        until_done(&**claim_checks.space.world(), "dead letters", || claim_checks.granted_topics())
+            .await;
     letters.retain(|it| granted.contains(&it.topic));
     for letter in letters {
-        let Err(error) = letter.inline(shared).await else { continue };
+        let Err(error) = letter.inline(claim_checks).await else { continue };
         tracing::warn!(%error, "a dead letter is stored, but not copied to other namespaces");
         if matches!(error, BlobError::Unavailable(_)) {
             return;

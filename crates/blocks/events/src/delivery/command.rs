@@ -1,7 +1,7 @@
 //! What subscriptions and deliveries tell the task of their source.
 
-use super::Outcome;
-use crate::{consumers::Subscriber, error::SubscribeError, subscription::Left};
+use super::{Outcome, subscriber::Subscriber};
+use crate::{error::SubscribeError, subscription::Left};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 

@@ -7,103 +7,51 @@
 //!   other broker (external)   --+  retry or dead letter (fate.rs)   +-- trigger, saga reply
 //! ```
 //!
-//! A [`Source`] hands out messages in the order that it can keep, and stores what has become of them. A [`Consumer`] answers with
+//! A [`Source`] hands out messages in the order that it can keep, and stores what has become of them. A [`Consumer`](crate::Consumer) answers with
 //! verdicts. The task of a source asks the machine for [the next delivery](Machine::next_delivery), gives that to its [`Runner`], and
-//! [reports its outcome](Machine::finish). The steps that look inside an event are in `api/deliver`.
+//! [reports its outcome](Machine::finish).
+//!
+//! | a rule about | belongs in |
+//! |---|---|
+//! | whether a message is retried, when, and when it is given up | `fate.rs` |
+//! | which consumer gets it, and how large a batch is | `consumers.rs` |
+//! | whether it is delivered at all, as after its expiry | `Machine::open` in this file |
+//! | messages that may have crashed their consumer | `suspects.rs` |
+//! | the timeout of a delivery, and panics | `runner.rs` |
+//! | the content of an event, or the meaning of the app's response | `api/deliver/` |
+//!
+//! A rule that a subscription can configure gets a field in [`SubscribeOptions`](crate::SubscribeOptions). `member/wire.rs` carries
+//! those to a dispatcher in another process.
 
 mod command;
+mod consumers;
 mod fate;
+mod handle;
+mod outcome;
 mod runner;
+mod source;
+mod subscriber;
 mod suspects;
 
 pub(crate) use command::{Command, CommandSender, commands};
+pub(crate) use consumers::{BULK_BYTES_MAX, Consumers, NextMessage, ReadyMessages};
 pub(crate) use fate::{CRASHES_MAX, History, Retry};
-pub(crate) use runner::{Outcome, Runner, outcome_of};
+pub(crate) use handle::SETTLING_MAX;
+pub use handle::SubscriptionHandle;
+pub(crate) use outcome::Outcome;
+pub(crate) use runner::{Runner, outcome_of};
+pub(crate) use source::{Source, SourceMessage, Undeliverable};
+pub(crate) use subscriber::Subscriber;
 
-use crate::{
-    consumers::{Consumer, Consumers, Delivery, ReadyMessages, Subscriber},
-    dead_letter::Cause,
-};
+use crate::{consumer::Delivery, dead_letter::Cause};
 use fate::{Fate, Fates};
-use outrigger_kernel::{Deadline, Mono, Wall, World};
-use std::{collections::BTreeMap, hash::Hash, sync::Arc};
+use outrigger_kernel::{Deadline, Mono, World};
+use runner::Started;
+use std::{collections::BTreeMap, sync::Arc};
 use suspects::Suspects;
 
 /// Why an event that has expired was not delivered.
 pub(crate) const EXPIRED: &str = "its time to live ran out";
-
-/// A message as its source keeps it.
-pub(crate) trait SourceMessage {
-    /// Tells it from the other messages of its source, at every attempt.
-    type Id: Eq + Hash;
-
-    fn id(&self) -> Self::Id;
-
-    fn history(&self) -> History<'_>;
-
-    /// The size with which it counts while it is in flight.
-    fn bytes(&self) -> usize;
-}
-
-/// Where the messages of one consumer group come from. Each message that is taken comes back through `settle`, `put_back` or
-/// `give_up`.
-pub(crate) trait Source {
-    type Message: SourceMessage;
-
-    fn ready(&self) -> ReadyMessages;
-
-    /// Takes the next message for the group. `previous` is the last one of the same batch, whose successors may join it.
-    fn take(&mut self, previous: Option<&Self::Message>) -> Option<Self::Message>;
-
-    /// Decodes `message` for a consumer.
-    fn open(
-        &mut self,
-        message: &Self::Message,
-        deadline: Deadline,
-    ) -> Result<Delivery, Undeliverable>;
-
-    /// Whether this time has certainly come.
-    fn is_past(&self, time: Wall) -> bool;
-
-    /// Records that `message` was handled.
-    fn settle(&mut self, message: Self::Message);
-
-    /// Requeues messages of one delivery, in their order. For those without a [`Retry`], the attempt does not count.
-    fn put_back(&mut self, messages: Vec<(Self::Message, Option<Retry>)>);
-
-    /// Makes `message` a dead letter of `subscriber`, or drops it if that has no dead-letter topic.
-    fn give_up(
-        &mut self,
-        subscriber: &Subscriber,
-        message: Self::Message,
-        cause: Cause,
-        reason: &str,
-    );
-
-    /// The number of the last verdict. A consumer has left once its last verdict is stored.
-    fn verdict_count(&self) -> u64;
-
-    /// Whether its topic holds event streams.
-    fn holds_streams(&self) -> bool {
-        false
-    }
-}
-
-/// Why no consumer can be given a message.
-pub(crate) struct Undeliverable {
-    pub(crate) cause: Cause,
-    pub(crate) reason: String,
-}
-
-/// A delivery that is in flight for the machine, and has yet to be run.
-pub(crate) struct Started {
-    pub(crate) number: u64,
-    pub(crate) subscriber: Arc<Subscriber>,
-    /// That of the subscriber, unless the source puts a step before it.
-    pub(crate) consumer: Arc<dyn Consumer>,
-    pub(crate) batch: Vec<Delivery>,
-    pub(crate) deadline: Deadline,
-}
 
 /// What [`Machine::next_delivery`] has come to.
 pub(crate) enum Next {

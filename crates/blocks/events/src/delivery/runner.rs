@@ -1,7 +1,11 @@
 //! Runs deliveries: each calls its consumer within a time limit, and ends with exactly one [`Outcome`].
 
-use super::{Command, CommandSender, Started};
-use crate::consumers::{Consumer, Delivery, Verdict};
+use super::{
+    command::{Command, CommandSender},
+    outcome::Outcome,
+    subscriber::Subscriber,
+};
+use crate::consumer::{Consumer, Delivery};
 use futures_util::{
     FutureExt, StreamExt,
     future::{AbortHandle, abortable},
@@ -17,28 +21,14 @@ use tokio::task::coop;
 /// The deadline of a delivery without a timeout.
 const NEVER: Deadline = Deadline(Mono(u64::MAX));
 
-/// How a delivery ended.
-pub(crate) enum Outcome {
-    /// The consumer returned verdicts.
-    Verdicts(Vec<Verdict>),
-    /// The consumer panicked or timed out; all messages are retried.
-    Failed(String),
-    /// The dispatcher cancelled the delivery, so it does not count as an attempt.
-    Cancelled,
-}
-
-impl Outcome {
-    /// A verdict for each of `count` messages.
-    pub(crate) fn verdicts(self, count: usize) -> Vec<Verdict> {
-        match self {
-            Self::Verdicts(mut verdicts) => {
-                verdicts.resize_with(count, || Verdict::retry("the consumer gave no verdict"));
-                verdicts
-            }
-            Self::Failed(reason) => vec![Verdict::retry(reason); count],
-            Self::Cancelled => vec![Verdict::Release; count],
-        }
-    }
+/// A delivery that is in flight for the machine, and has yet to be run.
+pub(crate) struct Started {
+    pub(crate) number: u64,
+    pub(crate) subscriber: Arc<Subscriber>,
+    /// That of the subscriber, unless the source puts a step before it.
+    pub(crate) consumer: Arc<dyn Consumer>,
+    pub(crate) batch: Vec<Delivery>,
+    pub(crate) deadline: Deadline,
 }
 
 /// The running deliveries of one source. Dropping it cancels them.

@@ -5,13 +5,11 @@
 //! Then it reads as far as the last offered message, and counts as in flight each one that it could deliver now. The others
 //! are settled, in flight elsewhere, or behind an earlier message of their key that has to be repeated; those are cancelled.
 
-use super::{Dispatcher, loading::LOAD_MAX};
 use crate::{
-    consumers::{Subscriber, Verdict},
-    delivery::Outcome,
-    ledger::Pending,
-    limits::IN_FLIGHT_MAX,
-    member::Peers,
+    consumer::Offer,
+    delivery::{Consumers, Machine, Outcome, Runner, Subscriber},
+    ledger::{Ledger, Pending},
+    peers::Peers,
     tables::Members,
 };
 use futures_util::{FutureExt, StreamExt, future::select, stream::FuturesUnordered};
@@ -21,36 +19,9 @@ use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 /// How long a dispatcher waits for a member that has lost its connection, to this dispatcher or the last.
 pub(crate) const REJOIN_WITHIN: Duration = Duration::from_secs(4);
-/// Most messages read at once in the search for offered ones.
-const PAGE: usize = 1_024;
 
-/// The deliveries that a consumer brings from its last dispatcher: running, or ended but perhaps not committed.
-#[derive(Clone, Debug)]
-pub(crate) struct Offer {
-    /// When the group was registered or last replayed, according to that dispatcher.
-    pub(crate) reads_since: Wall,
-    /// Each message and the number of its attempt.
-    pub(crate) attempts: Vec<(Stamp, u32)>,
-}
-
-/// A consumer whose deliveries outlive its dispatcher.
-pub(crate) trait Survivor: Send + Sync + 'static {
-    /// A random number, which stays the same from one connection or dispatcher to the next.
-    fn id(&self) -> u64;
-
-    /// Its process, unless that is this one.
-    fn process(&self) -> Option<&str>;
-
-    /// `None` at its first dispatcher. With an offer it joins paused, since it has yet to repeat its last commands.
-    fn offer(&self) -> Option<Offer>;
-
-    /// Returns the verdicts to come on the messages `stamps`, and cancels its other deliveries. Each dispatcher calls this
-    /// once, before its first delivery.
-    fn adopt(&self, reads_since: Wall, stamps: Vec<Stamp>) -> Vec<BoxFuture<'static, Verdict>>;
-
-    /// Says that the deliveries of these messages are over: they are requeued, or their verdicts are committed.
-    fn forget(&self, stamps: Vec<Stamp>);
-}
+/// For each offered message and the number of its attempt: the index of the offer.
+pub(super) type Offered = BTreeMap<(Stamp, u32), usize>;
 
 /// The members that a dispatcher waits for, and the offers that it has not answered.
 pub(super) struct Adoption {
@@ -98,7 +69,7 @@ impl Adoption {
         }
     }
 
-    fn stop_awaiting(&mut self, process: &str) {
+    pub(super) fn stop_awaiting(&mut self, process: &str) {
         if let Some(index) = self.awaited.iter().position(|one| one == process) {
             self.awaited.remove(index);
         }
@@ -106,109 +77,86 @@ impl Adoption {
             self.waits.clear();
         }
     }
-}
 
-impl Dispatcher {
-    /// Takes the offer of a consumer that has just joined.
-    pub(super) fn take_offer(&mut self, subscriber: &Arc<Subscriber>) {
-        let Some(survivor) = &subscriber.survivor else { return };
-        if let Some(process) = survivor.process().or(self.start.shared.own()) {
-            self.adoption.stop_awaiting(process);
-        }
-        // It may be back before the end of its last connection has been noticed here.
-        for earlier in self.machine.consumers.earlier_of(subscriber) {
-            self.machine.consumers.leave(&earlier, None, self.ledger.verdict_count());
-            self.take_back(|one| Arc::ptr_eq(one, &earlier));
-        }
-        let offer = survivor.offer();
-        self.machine.consumers.pause(subscriber, offer.is_some());
-        match offer.filter(|it| it.reads_since == self.pass.reads_since && !it.attempts.is_empty())
-        {
-            Some(offer) => {
-                // So that it does not leave before the answer.
-                self.machine.consumers.handed(subscriber, offer.attempts.len());
-                self.adoption.offers.push((Arc::clone(subscriber), offer));
-            }
-            None => drop(survivor.adopt(self.pass.reads_since, Vec::new())),
-        }
+    /// Keeps the offer of a consumer that has just joined, to answer it later.
+    pub(super) fn keep_offer(
+        &mut self,
+        consumers: &mut Consumers,
+        subscriber: &Arc<Subscriber>,
+        offer: Offer,
+    ) {
+        // So that it does not leave before the answer.
+        consumers.handed(subscriber, offer.attempts.len());
+        self.offers.push((Arc::clone(subscriber), offer));
     }
 
     /// Drops the offers of consumers whose deliveries are cancelled.
-    pub(super) fn drop_offers(&mut self, of: impl Fn(&Arc<Subscriber>) -> bool) {
-        for (subscriber, offer) in self.adoption.offers.extract_if(.., |(one, _)| of(one)) {
+    pub(super) fn drop_offers(
+        &mut self,
+        ledger: &Ledger,
+        consumers: &mut Consumers,
+        of: impl Fn(&Arc<Subscriber>) -> bool,
+    ) {
+        for (subscriber, offer) in self.offers.extract_if(.., |(one, _)| of(one)) {
             let count = offer.attempts.len();
-            self.machine.consumers.returned(&subscriber, count, count, self.ledger.verdict_count());
+            consumers.returned(&subscriber, count, count, ledger.verdict_count());
         }
     }
 
     /// Queues the list of members for the next commit, if it has changed.
-    pub(super) fn store_members(&mut self) {
-        let Adoption { stored, awaited, .. } = &mut self.adoption;
-        let now = || self.machine.consumers.processes().chain(awaited.iter().map(String::as_str));
+    pub(super) fn store_members(&mut self, ledger: &mut Ledger, consumers: &Consumers) {
+        let Self { stored, awaited, .. } = self;
+        let now = || consumers.processes().chain(awaited.iter().map(String::as_str));
         if !now().eq(&stored.processes) {
             stored.processes = now().map(str::to_owned).collect();
-            self.ledger.set_members(stored);
+            ledger.set_members(stored);
         }
     }
 
-    /// Once the members are back: reads the offered messages, and when they are read, answers the offers.
-    pub(super) fn continue_adoption(&mut self) {
-        if self.adoption.offers.is_empty() || !self.adoption.awaited.is_empty() {
-            return;
-        }
-        let is_reading = self.reading.is_some() || self.loading.is_some();
-        let is_overtaking = self.searching.is_some() || self.ledger.is_overtaking();
-        let is_taking_back = self.runner.is_cancelling();
-        if is_reading || is_overtaking || is_taking_back || self.retry_read_at.is_some() {
-            return;
-        }
+    /// Whether there are offers, and all members are back.
+    pub(super) fn has_all_offers(&self) -> bool {
+        !self.offers.is_empty() && self.awaited.is_empty()
+    }
+
+    pub(super) fn offered(&self) -> Offered {
         let mut offered = BTreeMap::new();
-        for (index, (_, offer)) in self.adoption.offers.iter().enumerate() {
+        for (index, (_, offer)) in self.offers.iter().enumerate() {
             offered.extend(offer.attempts.iter().map(|attempt| (*attempt, index)));
         }
-        let parked = self
-            .ledger
-            .take_parked(LOAD_MAX, |stamp, attempt| offered.contains_key(&(stamp, attempt)));
-        let is_unread =
-            offered.last_key_value().is_some_and(|(last, _)| last.0 > self.ledger.unread().0);
-        // The last dispatcher had no more than this in flight.
-        let (messages, bytes) = self.ledger.read_ahead();
-        let has_room = messages < IN_FLIGHT_MAX
-            && bytes <= self.start.shared.settings.in_flight_bytes
-            && self.ledger.held() < self.held_max();
-        if !parked.is_empty() {
-            self.load(parked);
-        } else if is_unread && has_room && !self.caught_up {
-            self.read(PAGE);
-        } else {
-            self.answer_offers(&offered);
-        }
+        offered
     }
 
-    /// `offered` has the index of the offer for each attempt.
-    fn answer_offers(&mut self, offered: &BTreeMap<(Stamp, u32), usize>) {
-        let offers = std::mem::take(&mut self.adoption.offers);
+    /// Counts as in flight each `offered` message that could be delivered now, and tells the consumers which those are.
+    pub(super) fn answer_offers(
+        &mut self,
+        ledger: &mut Ledger,
+        machine: &mut Machine<Pending>,
+        runner: &mut Runner,
+        reads_since: Wall,
+        offered: &Offered,
+    ) {
+        let offers = std::mem::take(&mut self.offers);
         let mut adopted: Vec<Vec<Pending>> = vec![Vec::new(); offers.len()];
         let mut others = Vec::new();
         let mut previous = None;
         // After an adopted message, the next one of its key may have been delivered too.
-        while let Some(message) = self.ledger.take(previous.as_ref()) {
+        while let Some(message) = ledger.take(previous.as_ref()) {
             let index = offered.get(&(message.stamp, message.failed.saturating_add(1)));
             previous = index.map(|_| message.clone());
             index.map_or(&mut others, |index| &mut adopted[*index]).push(message);
         }
-        self.ledger.put_back(others);
+        ledger.put_back(others);
         for ((subscriber, offer), messages) in offers.into_iter().zip(adopted) {
             let Some(survivor) = &subscriber.survivor else { continue };
             let stamps = messages.iter().map(|message| message.stamp).collect();
-            let verdicts = survivor.adopt(self.pass.reads_since, stamps);
+            let verdicts = survivor.adopt(reads_since, stamps);
             for (message, verdict) in messages.into_iter().zip(verdicts) {
                 let outcome = verdict.map(|verdict| Outcome::Verdicts(vec![verdict]));
-                let number = self.machine.begin(Arc::clone(&subscriber), vec![message]);
-                self.runner.spawn(number, outcome);
+                let number = machine.begin(Arc::clone(&subscriber), vec![message]);
+                runner.spawn(number, outcome);
             }
             let count = offer.attempts.len();
-            self.machine.consumers.returned(&subscriber, count, 0, self.ledger.verdict_count());
+            machine.consumers.returned(&subscriber, count, 0, ledger.verdict_count());
         }
     }
 }

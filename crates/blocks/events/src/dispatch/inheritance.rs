@@ -4,14 +4,17 @@
 //! later messages of the key would be handled without it. So the new group copies them before its first delivery. It takes nothing
 //! away, since the old group may still run, or return with a rollback.
 
-use super::{Claimed, Saved, Start, save};
+use super::{
+    assignment::Assignment,
+    commits::{Saved, save},
+};
 use crate::{
-    claim_check::referrers,
     dead_letter::FIRST_FAILURE,
     error::StoreError,
-    groups::last_claim,
+    groups::claim::{Claimed, last_claim},
     ledger::Plan,
-    tables::{ATTEMPTS, Attempts, Cursor, GROUPS, GroupKeys, Message, TopicKeys, stamped},
+    tables::{ATTEMPTS, Attempts, Cursor, GROUPS, GroupKeys, Message, stamped},
+    writes::referrers,
 };
 use outrigger_keyspace::{CommitError, KeyRange, Level, Record, Stamp, Write};
 use outrigger_work::{Limit, Scan};
@@ -24,9 +27,9 @@ const COMMIT_BYTES: u64 = 1 << 20;
 
 /// A new group.
 pub(super) struct Heir<'a> {
-    pub(super) start: &'a Start,
-    pub(super) topic_keys: &'a TopicKeys,
-    pub(super) keys: &'a GroupKeys,
+    pub(super) assignment: &'a Assignment,
+    /// The app whose component names it.
+    pub(super) app: &'a str,
     pub(super) claimed: &'a Claimed,
     pub(super) cursor: &'a Cursor,
 }
@@ -52,20 +55,26 @@ impl Heir<'_> {
             }
         }
         let value = Cursor { inherits: false, ..self.cursor.clone() }.encode_record();
-        let writes = vec![Write::Put { key: self.keys.cursor.clone(), value, expires_at: None }];
+        let writes = vec![Write::Put {
+            key: self.assignment.group_keys.cursor.clone(),
+            value,
+            expires_at: None,
+        }];
         self.commit(Plan { writes, makes_room: true, ..Plan::default() }).await
     }
 
     /// The other groups of the topic that the app's component has named.
     async fn former_groups(&self) -> Result<Vec<GroupKeys>, StoreError> {
-        let Start { shared, topic, group, app, .. } = self.start;
-        let snapshot = shared.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
+        let Assignment { context, topic, group, .. } = self.assignment;
+        let snapshot = context.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
         let mut former = Vec::new();
-        for row in Scan::new(&*snapshot, &GROUPS, self.topic_keys.groups.clone()).rows().await? {
+        for row in
+            Scan::new(&*snapshot, &GROUPS, self.assignment.topic_keys.groups.clone()).rows().await?
+        {
             let (.., name) = row.key;
-            let keys = GroupKeys::new(&shared.name, topic, &name);
+            let keys = GroupKeys::new(&context.broker, topic, &name);
             let claim = last_claim(&*snapshot, &keys).await?;
-            if *name != **group && claim.is_some_and(|it| it.app == *app && !it.is_auxiliary) {
+            if *name != **group && claim.is_some_and(|it| it.app == self.app && !it.is_auxiliary) {
                 former.push(keys);
             }
         }
@@ -79,7 +88,7 @@ impl Heir<'_> {
         rest: &mut KeyRange,
     ) -> Result<Option<Vec<Write>>, StoreError> {
         let snapshot =
-            self.start.shared.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
+            self.assignment.space().snapshot(Level::AtLeast(self.claimed.revision)).await?;
         let mut rows = Scan::new(&*snapshot, &ATTEMPTS, rest.clone()).limit(PAGE).rows().await?;
         let mut bytes = 0;
         rows.retain(|row| {
@@ -91,7 +100,7 @@ impl Heir<'_> {
         *rest = rest.after(&last.stored_key);
         let keys = |prefix| Vec::from_iter(rows.iter().map(|row| stamped(prefix, row.key.4)));
         let parked = snapshot.get_many(&keys(&former.parked)).await?;
-        let in_log = snapshot.get_many(&keys(&self.topic_keys.messages)).await?;
+        let in_log = snapshot.get_many(&keys(&self.assignment.topic_keys.messages)).await?;
         let mut writes = Vec::new();
         for ((row, parked), in_log) in rows.into_iter().zip(parked).zip(in_log) {
             let (.., stamp) = row.key;
@@ -112,13 +121,17 @@ impl Heir<'_> {
                     ..Attempts::default()
                 },
             };
-            writes.extend(self.keys.park(stamp, &attempts, message.encode_record()));
+            writes.extend(self.assignment.group_keys.park(
+                stamp,
+                &attempts,
+                message.encode_record(),
+            ));
         }
         Ok(Some(writes))
     }
 
     async fn commit(&self, plan: Plan) -> Result<u64, StoreError> {
-        match save(self.start.shared.space.clone(), self.claimed.clone(), plan, Arc::default())
+        match save(self.assignment.space().clone(), self.claimed.clone(), plan, Arc::default())
             .await
         {
             Saved::At(revision) => Ok(revision),

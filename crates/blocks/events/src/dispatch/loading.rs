@@ -1,8 +1,14 @@
 //! Reloads messages for redelivery: failed ones whose backoff is over, and those whose key is unblocked.
 //! Also reads those that are to be spilled.
 
-use super::{COMMIT_INTERVAL, Dispatcher, Loaded, READ_PAUSE};
-use crate::{error::StoreError, tables::stamped};
+use super::{
+    assignment::Assignment,
+    commits::COMMIT_INTERVAL,
+    reads::{READ_PAUSE, Reads},
+};
+use crate::{
+    delivery::Consumers, error::StoreError, ledger::Ledger, running::Running, tables::stamped,
+};
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Level, Space, Stamp};
@@ -12,83 +18,136 @@ pub(super) const LOAD_MAX: usize = 256;
 /// After a load of fewer messages, the next load waits for [`COMMIT_INTERVAL`] to form a larger batch.
 const SMALL_LOAD: usize = 32;
 
-impl Dispatcher {
-    fn may_load(&self) -> bool {
-        let (messages, bytes) = self.ledger.due();
-        self.loading.is_none()
+/// The messages that were asked for, and the value of each.
+type Loaded = (Vec<Stamp>, Result<Vec<Option<Bytes>>, StoreError>);
+
+pub(super) struct Loader {
+    pub(super) loading: Running<Loaded>,
+    /// The read of the messages that are being spilled.
+    pub(super) spilling: Running<Loaded>,
+    /// The earliest time of the next batched load.
+    next_at: Mono,
+}
+
+impl Loader {
+    pub(super) fn new() -> Self {
+        Self { loading: None, spilling: None, next_at: Mono(0) }
+    }
+
+    pub(super) fn is_loading(&self) -> bool {
+        self.loading.is_some()
+    }
+
+    /// When to load the next messages; `None` if there are none, or no load may start.
+    pub(super) fn next_due(
+        &self,
+        assignment: &Assignment,
+        ledger: &Ledger,
+        consumers: &Consumers,
+    ) -> Option<Mono> {
+        let due = ledger.next_due()?;
+        let (messages, bytes) = ledger.due();
+        let may_load = self.loading.is_none()
             && messages < LOAD_MAX
-            && bytes < self.start.shared.settings.window_bytes
-            && self.machine.consumers.any_active()
-    }
-
-    /// When to load the next messages, the first of which is due at `due`; `None` while no load may start.
-    pub(super) fn load_time(&self, due: Mono) -> Option<Mono> {
+            && bytes < assignment.settings().window_bytes
+            && consumers.any_active();
+        if !may_load {
+            return None;
+        }
         // `Mono(0)` marks messages whose key was unblocked: they are loaded at once.
-        self.may_load().then(|| if due == Mono(0) { due } else { due.max(self.next_load_at) })
+        Some(if due == Mono(0) { due } else { due.max(self.next_at) })
     }
 
-    pub(super) fn start_load(&mut self, due: Mono) {
-        let now = self.now();
-        if self.load_time(due).is_none_or(|at| at > now) {
+    /// Starts loading the messages that are due.
+    pub(super) fn load_due(
+        &mut self,
+        assignment: &Assignment,
+        reads: &Reads,
+        ledger: &mut Ledger,
+        consumers: &Consumers,
+    ) {
+        let Some(due) = self.next_due(assignment, ledger, consumers) else { return };
+        let now = assignment.now();
+        if due > now {
             return;
         }
-        let room = self.start.shared.settings.window_bytes - self.ledger.due().1;
-        let stamps = self.ledger.take_due(now, LOAD_MAX, room);
+        let room = assignment.settings().window_bytes - ledger.due().1;
+        let stamps = ledger.take_due(now, LOAD_MAX, room);
         if !stamps.is_empty() {
-            self.next_load_at =
-                if stamps.len() < SMALL_LOAD { now.plus(COMMIT_INTERVAL) } else { now };
-            self.load(stamps);
+            self.next_at = if stamps.len() < SMALL_LOAD { now.plus(COMMIT_INTERVAL) } else { now };
+            self.load(assignment, reads, ledger, stamps);
         }
     }
 
-    pub(super) fn load(&mut self, stamps: Vec<Stamp>) {
+    pub(super) fn load(
+        &mut self,
+        assignment: &Assignment,
+        reads: &Reads,
+        ledger: &Ledger,
+        stamps: Vec<Stamp>,
+    ) {
         let key = |&stamp| {
-            let is_in_log = self.ledger.is_in_log(stamp);
-            let keys = (&self.topic_keys.messages, &self.group_keys.parked);
-            stamped(if is_in_log { keys.0 } else { keys.1 }, stamp)
+            let Assignment { topic_keys, group_keys, .. } = assignment;
+            let prefix =
+                if ledger.is_in_log(stamp) { &topic_keys.messages } else { &group_keys.parked };
+            stamped(prefix, stamp)
         };
         let keys = stamps.iter().map(key).collect();
-        let space = self.start.shared.space.clone();
-        self.loading = Some(Box::pin(load(space, keys, stamps, self.seen)));
+        let space = assignment.space().clone();
+        self.loading = Some(Box::pin(load(space, keys, stamps, reads.seen())));
     }
 
-    pub(super) fn start_spill(&mut self) {
-        let must_wait =
-            self.full_until.is_some() || self.retry_read_at.is_some() || self.adoption.is_pending();
-        if must_wait || !self.machine.consumers.any_active() {
-            return;
-        }
-        let stamps = self.ledger.begin_spill(self.held_max(), self.overfull);
+    /// Starts reading the messages that the ledger wants to spill. `is_overfull` says that they keep the group from reading on.
+    pub(super) fn start_spill(
+        &mut self,
+        assignment: &Assignment,
+        reads: &Reads,
+        ledger: &mut Ledger,
+        is_overfull: bool,
+    ) {
+        let stamps = ledger.begin_spill(assignment.held_max(), is_overfull);
         if !stamps.is_empty() {
-            let keys =
-                stamps.iter().map(|stamp| stamped(&self.topic_keys.messages, *stamp)).collect();
-            self.spilling =
-                Some(Box::pin(load(self.start.shared.space.clone(), keys, stamps, self.seen)));
+            let log = &assignment.topic_keys.messages;
+            let keys = stamps.iter().map(|stamp| stamped(log, *stamp)).collect();
+            let space = assignment.space().clone();
+            self.spilling = Some(Box::pin(load(space, keys, stamps, reads.seen())));
         }
     }
+}
 
-    pub(super) fn on_read_for_spill(&mut self, values: Result<Vec<Option<Bytes>>, StoreError>) {
-        if let Err(error) = &values {
-            tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
-            self.retry_read_at = Some(self.now().plus(READ_PAUSE));
-        }
-        self.ledger.spill(values.unwrap_or_default());
+/// Gives the ledger the messages that were read to be spilled.
+pub(super) fn on_read_for_spill(
+    assignment: &Assignment,
+    reads: &mut Reads,
+    ledger: &mut Ledger,
+    (_, values): Loaded,
+) {
+    if let Err(error) = &values {
+        tracing::warn!(topic = %assignment.topic, %error, "messages could not be read");
+        reads.back_off(assignment.now());
     }
+    ledger.spill(values.unwrap_or_default());
+}
 
-    pub(super) fn on_loaded(&mut self, (stamps, values): Loaded) {
-        let now = self.now();
-        match values {
-            Ok(values) => {
-                for (&stamp, value) in stamps.iter().zip(values) {
-                    self.ledger.load(stamp, value, now);
-                }
+/// Gives the ledger the messages that were read to be delivered.
+pub(super) fn on_loaded(
+    assignment: &Assignment,
+    reads: &mut Reads,
+    ledger: &mut Ledger,
+    (stamps, values): Loaded,
+) {
+    let now = assignment.now();
+    match values {
+        Ok(values) => {
+            for (&stamp, value) in stamps.iter().zip(values) {
+                ledger.load(stamp, value, now);
             }
-            Err(error) => {
-                tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
-                self.retry_read_at = Some(now.plus(READ_PAUSE));
-                for &stamp in &stamps {
-                    self.ledger.due_again(stamp, now.plus(READ_PAUSE));
-                }
+        }
+        Err(error) => {
+            tracing::warn!(topic = %assignment.topic, %error, "messages could not be read");
+            reads.back_off(now);
+            for &stamp in &stamps {
+                ledger.due_again(stamp, now.plus(READ_PAUSE));
             }
         }
     }

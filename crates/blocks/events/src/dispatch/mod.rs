@@ -14,13 +14,17 @@
 //! On each wake-up it starts all work that is possible (a commit, a page read, a load, deliveries) and then waits.
 //! Without messages it has no work and no timer: an idle group costs no processor time.
 //!
+//! This file has the loop, and the conditions that involve several parts. Each part has its own state, and works on the
+//! [ledger](crate::ledger). A message that is acknowledged at its first attempt passes only these:
+//!
 //! | file | what |
 //! |---|---|
-//! | `mod.rs` | the loop: reading the log ahead, and committing verdicts |
-//! | `deliveries.rs` | commands; driving the [delivery machine](crate::delivery) |
+//! | `read_ahead.rs` | reading the log |
+//! | `deliveries.rs` | driving the [delivery machine](crate::delivery) |
 //! | `source.rs` | from stored messages to deliveries, and from their fates to changes of the ledger |
+//! | `commits.rs` | committing those changes |
 //!
-//! A message that is acknowledged at its first attempt passes only these three files. The others run when needed:
+//! The others run when needed:
 //!
 //! | file | when |
 //! |---|---|
@@ -33,148 +37,134 @@
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
 //! | `notices.rs` | an administrative operation changed the group |
 
-pub(crate) mod adoption;
+mod adoption;
+mod assignment;
+mod commits;
 mod deliveries;
 mod inheritance;
 mod lease;
 mod loading;
 mod notices;
+mod read_ahead;
+mod reads;
 mod slow;
 mod source;
 mod start;
 mod timer;
 mod urgent;
 
-pub(crate) use start::{Claimed, Start, run};
+pub(crate) use adoption::REJOIN_WITHIN;
+pub(crate) use assignment::{Assignment, DispatchContext};
 
 use crate::{
-    claim_check::{granted::inline_dead_letters, referrers},
-    delivery::{Command, Machine, Runner},
-    error::StoreError,
-    ledger::{Ledger, Pending, Plan},
-    limits::{HELD_MAX, IN_FLIGHT_MAX, WINDOW_MAX},
-    notice::Notices,
-    tables::{GroupKeys, TopicKeys, key_of, stamp_of},
+    delivery::{Command, CommandSender, Outcome},
+    error::SubscribeError,
+    groups::claim::{Claimed, Held},
+    ledger::Ledger,
+    limits::IN_FLIGHT_MAX,
+    running::finished,
 };
-use adoption::Adoption;
-use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, sandbox::schedule_time};
-use outrigger_keyspace::{
-    CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
-    accepted::continuing,
-};
-use outrigger_work::Pauses;
-use std::{
-    future::pending,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use commits::{Commits, Saved};
+use deliveries::Deliveries;
+use lease::Lease;
+use loading::{LOAD_MAX, Loader, on_loaded, on_read_for_spill};
+use notices::NoticeReader;
+use outrigger_keyspace::Watch;
+use read_ahead::ReadAhead;
+use reads::Reads;
+use slow::SlowDeliveries;
+use start::{Opened, open};
+use std::sync::{Arc, atomic::Ordering};
+use timer::Timer;
 use tokio::sync::{mpsc, oneshot};
-use urgent::UrgentPage;
+use urgent::UrgentSearch;
 
-/// Most uncommitted verdicts; beyond, no new deliveries start.
-const UNSAVED_MAX: u64 = 16_384;
-/// Verdicts that arrive within this time of the last commit are batched: a commit for each would cost as much as a
-/// publish.
-const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
-/// With this many uncommitted verdicts, a commit starts without waiting.
-const COMMIT_VERDICTS: u64 = 256;
-/// Most changes of one commit.
-const CHANGES_MAX: usize = 2_000;
-/// How long to wait before writing to a full store again.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
-/// How long to wait after a failed read.
-const READ_PAUSE: Duration = Duration::from_millis(500);
-/// The timeout of a transaction, including its retries after conflicts.
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// The backoff after a failed commit. Shorter than a challenge leaves for its answer, so
-/// that a group is not lost just after the store has returned.
-const SAVE_PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
+/// Most messages read at once in the search for those that consumers offer.
+const ADOPTION_PAGE: usize = 1_024;
 
-type Loaded = (Vec<Stamp>, Result<Vec<Option<Bytes>>, StoreError>);
-pub(crate) type Running<T> = Option<BoxFuture<'static, T>>;
+/// What a dispatcher needs to start, besides its [`Assignment`].
+pub(crate) struct Start {
+    /// For delivery tasks to report their end.
+    pub(crate) commands: CommandSender,
+    pub(crate) inbox: mpsc::UnboundedReceiver<Command>,
+    /// The claim of another process that may be taken over.
+    pub(crate) over: Option<Held>,
+    /// The app of the first consumer.
+    pub(crate) app: String,
+}
+
+/// Runs the dispatcher until it has no consumers. However it ends, even by a panic, its queue closes, which wakes all
+/// tasks that wait for a reply.
+pub(crate) async fn run(assignment: Assignment, mut start: Start) {
+    // Before the first read, so that nothing published after it goes unnoticed.
+    let watch = assignment.space().watch(assignment.topic_keys.all());
+    // Boxed: this future is larger than the dispatcher, and the task would keep that memory for its lifetime.
+    match Box::pin(open(&assignment, &start.app, start.over.as_ref())).await {
+        Ok(opened) => Dispatcher::new(assignment, start, watch, opened).run().await,
+        Err(error) => {
+            start.inbox.close();
+            while let Some(command) = start.inbox.recv().await {
+                if let Command::Join { reply, .. } = command {
+                    // The subscriber may have given up.
+                    drop(reply.send(Err(SubscribeError::Store(error.clone()))));
+                }
+            }
+        }
+    }
+}
 
 struct Dispatcher {
-    start: Start,
+    assignment: Assignment,
     inbox: mpsc::UnboundedReceiver<Command>,
-    topic_keys: TopicKeys,
-    group_keys: GroupKeys,
     claimed: Claimed,
-    /// When the last request was sent that found the claim unchanged, and whether that is recent enough.
-    confirmed_at: Option<Mono>,
-    has_lease: bool,
-    /// Whether a change of the notices, which may be the challenge of another process, awaits its answer.
-    is_challenged: bool,
-    confirming: Running<lease::Confirmed>,
+    lease: Lease,
     ledger: Ledger,
-    machine: Machine<Pending>,
-    runner: Runner,
-    adoption: Adoption,
-    /// Whether the topic is known to hold streams. It is before the first of their messages is delivered.
-    holds_streams: bool,
-    watch: Watch,
-    /// Signals changes that others made to the group.
-    notices: Watch,
-    /// Whether all notices signalled so far were read.
-    notices_read: bool,
-    reading_notices: Running<Result<Notices, StoreError>>,
-    /// The number of the last change caused by a notice.
-    notices_applied_to: u64,
-    /// Signals new urgent messages.
-    urgent: Watch,
-    /// Whether all urgent index entries signalled so far were read, and the last that was.
-    searched: bool,
-    searched_to: Stamp,
-    searching: Running<Result<UrgentPage, StoreError>>,
-    /// Reads have to see at least this revision.
-    seen: u64,
-    /// Whether the log was read to its end since the last signal of `watch`.
-    caught_up: bool,
-    reading: Running<Result<Page, StoreError>>,
-    loading: Running<Loaded>,
-    /// The read of the messages that are being spilled.
-    spilling: Running<Loaded>,
-    slow: slow::SlowDeliveries,
-    saving: Running<Saved>,
-    /// The earliest times of the next batched commit and the next batched load.
-    next_commit_at: Mono,
-    next_load_at: Mono,
-    /// The floor and the last verdict that the running commit saves.
-    saving_up_to: (Stamp, u64),
-    saving_since: Mono,
-    saved: u64,
-    /// The floor for which a sweep was last requested.
-    swept: Stamp,
-    failing: Arc<AtomicBool>,
-    /// Whether the group is paused.
-    paused: bool,
-    /// Whether a notice has been signalled and not read. It may be that of a pause.
-    may_be_paused: bool,
-    /// Where the group last began to read.
-    pass: source::Pass,
-    /// Whether reading is suspended because too many messages failed or wait for their key.
-    overfull: bool,
-    /// While the store is full: when to retry writes that need space.
-    full_until: Option<Mono>,
-    /// How many changes go into a commit: one, after several were too large together.
-    changes_max: usize,
-    /// After a failed read: when to try again.
-    retry_read_at: Option<Mono>,
-    timer: timer::Timer,
+    deliveries: Deliveries,
+    reads: Reads,
+    read_ahead: ReadAhead,
+    notices: NoticeReader,
+    urgent: UrgentSearch,
+    loader: Loader,
+    slow: SlowDeliveries,
+    commits: Commits,
+    timer: Timer,
     /// Dropped with the dispatcher, which answers [`Command::Close`].
     closing: Vec<oneshot::Sender<()>>,
+    /// Whether its claim is gone.
     superseded: bool,
 }
 
 impl Dispatcher {
+    fn new(assignment: Assignment, start: Start, watch: Watch, opened: Opened) -> Self {
+        let notices = NoticeReader::new(&assignment, opened.registered.paused);
+        let urgent = UrgentSearch::new(&assignment, opened.cursor.floor.into());
+        let now = assignment.now();
+        let deliveries =
+            Deliveries::new(&assignment, start.commands, opened.members, opened.registered.into());
+        Self {
+            assignment,
+            inbox: start.inbox,
+            claimed: opened.claimed,
+            lease: Lease::new(now),
+            ledger: opened.ledger,
+            deliveries,
+            reads: Reads::new(opened.seen),
+            read_ahead: ReadAhead::new(watch, opened.holds_streams),
+            notices,
+            urgent,
+            loader: Loader::new(),
+            slow: SlowDeliveries::default(),
+            commits: Commits::new(now),
+            timer: Timer::default(),
+            closing: Vec::new(),
+            superseded: false,
+        }
+    }
+
     async fn run(mut self) {
         loop {
-            if self.claimed.is_void_at(self.seen) {
-                let topic = &self.start.topic;
-                let group = &self.start.group;
+            if self.claimed.is_void_at(self.reads.seen()) {
+                let Assignment { topic, group, .. } = &self.assignment;
                 tracing::warn!(%topic, %group, "the store may have lost commits, so this group is read again");
                 return;
             }
@@ -184,8 +174,7 @@ impl Dispatcher {
             self.start_work();
             self.report();
             if self.superseded {
-                let topic = &self.start.topic;
-                let group = &self.start.group;
+                let Assignment { topic, group, .. } = &self.assignment;
                 tracing::info!(%topic, %group, "another dispatcher took this group over, or it was replayed or forgotten");
                 return;
             }
@@ -193,387 +182,269 @@ impl Dispatcher {
                 return;
             }
             self.set_timer();
+            let assignment = &self.assignment;
+            let reads = &mut self.reads;
+            let ledger = &mut self.ledger;
             // Running work has priority: it always ends, whereas commands may never stop, and are drained before every
             // wait anyway.
             tokio::select! {
                 biased;
-                saved = finished(&mut self.saving) => self.on_saved(saved),
-                confirmed = finished(&mut self.confirming) => self.on_confirmed(confirmed),
+                saved = finished(&mut self.commits.saving) => self.on_saved(saved),
+                confirmed = finished(&mut self.lease.confirming) => match confirmed {
+                    Some((at, true)) => self.lease.confirm(at),
+                    Some((_, false)) => self.superseded = true,
+                    None => {}
+                },
                 // Before pages, which may have messages that were published after a pause.
-                revision = self.notices.changed(), if self.notices_read => {
-                    self.seen = self.seen.max(revision);
-                    self.notices_read = false;
-                    self.is_challenged = true;
-                    self.may_be_paused = true;
+                revision = self.notices.watch.changed(), if self.notices.is_caught_up() => {
+                    reads.see(revision);
+                    self.notices.on_signal();
+                    self.lease.challenge();
                 }
-                page = finished(&mut self.reading) => self.on_page(page),
-                loaded = finished(&mut self.loading) => self.on_loaded(loaded),
-                (_, values) = finished(&mut self.spilling) => self.on_read_for_spill(values),
-                notices = finished(&mut self.reading_notices) => self.on_notices(notices),
-                found = finished(&mut self.searching) => self.on_found(found),
-                () = self.adoption.until_member_is_lost() => {}
-                ended = self.runner.ordered_outcomes() => {
+                page = finished(&mut self.read_ahead.reading) => {
+                    self.read_ahead.on_page(assignment, reads, ledger, page);
+                }
+                loaded = finished(&mut self.loader.loading) => {
+                    on_loaded(assignment, reads, ledger, loaded);
+                }
+                loaded = finished(&mut self.loader.spilling) => {
+                    on_read_for_spill(assignment, reads, ledger, loaded);
+                }
+                notices = finished(&mut self.notices.reading) => {
+                    self.superseded |= self.notices.on_read(assignment, reads, ledger, notices);
+                }
+                found = finished(&mut self.urgent.searching) => {
+                    self.urgent.on_found(assignment, reads, ledger, found);
+                }
+                () = self.deliveries.adoption.until_member_is_lost() => {}
+                ended = self.deliveries.runner.ordered_outcomes() => {
                     ended.into_iter().for_each(|(number, outcome)| self.finish(number, outcome));
                 }
                 Some(command) = self.inbox.recv() => self.handle_command(command),
-                revision = self.watch.changed(), if self.caught_up => {
-                    self.seen = self.seen.max(revision);
-                    self.caught_up = false;
+                revision = self.read_ahead.watch.changed(), if self.read_ahead.is_caught_up() => {
+                    reads.see(revision);
+                    self.read_ahead.on_signal();
                 }
-                revision = self.urgent.changed(), if self.searched => {
-                    self.seen = self.seen.max(revision);
-                    self.searched = false;
+                revision = self.urgent.watch.changed(), if self.urgent.is_caught_up() => {
+                    reads.see(revision);
+                    self.urgent.on_signal();
                 }
                 () = self.timer.elapsed() => {}
             }
         }
     }
 
+    fn handle_command(&mut self, command: Command) {
+        let Self { assignment, ledger, deliveries, .. } = self;
+        let consumers = &mut deliveries.machine.consumers;
+        match command {
+            Command::Join { subscriber, reply } => {
+                let answer = if self.closing.is_empty() {
+                    deliveries.join(assignment, ledger, &subscriber);
+                    Ok(())
+                } else {
+                    Err(SubscribeError::Closed)
+                };
+                // A subscriber that stopped waiting leaves when its handle is dropped.
+                drop(reply.send(answer));
+            }
+            Command::Pause { subscriber, paused } => consumers.pause(&subscriber, paused),
+            // The command only wakes the loop, which reads the new limit.
+            Command::SetInFlightLimit { .. } => {}
+            Command::Leave { subscriber, reply } => {
+                consumers.leave(&subscriber, reply, ledger.verdict_count());
+            }
+            Command::TakeBack { subscriber } => {
+                deliveries.take_back(ledger, |one| Arc::ptr_eq(one, &subscriber));
+            }
+            Command::Close { done } => {
+                self.closing.push(done);
+                consumers.leave_all(ledger.verdict_count());
+            }
+            Command::TakeBackAll => {
+                consumers.pass_on_leaving();
+                deliveries.take_back(ledger, |one| one.process().is_none());
+            }
+            Command::Ended { delivery, outcome } => self.finish(delivery, outcome),
+        }
+    }
+
     /// Starts all work that is possible now.
     fn start_work(&mut self) {
-        self.retry_read_at = self.retry_read_at.filter(|at| *at > self.now());
-        if !self.notices_read {
-            self.start_reading_notices();
-        }
+        self.reads.end_backoff(|| self.assignment.now());
+        self.notices.start(&self.assignment, &self.reads, &self.claimed, self.commits.saved());
         self.continue_adoption();
-        if let Some(due) = self.ledger.next_due() {
-            self.start_load(due);
-        }
-        self.answer_challenge();
+        self.loader.load_due(
+            &self.assignment,
+            &self.reads,
+            &mut self.ledger,
+            self.deliveries.consumers(),
+        );
         self.check_lease();
         self.start_deliveries();
-        self.start_page();
-        self.check_slow_deliveries();
-        self.start_spill();
-        let is_behind = self.reading.is_none() && !self.caught_up;
-        if is_behind && !self.searched {
-            self.start_search();
-        }
-        self.machine.consumers.remove_left(self.saved);
-        self.store_members();
-        self.start_save();
+        self.read_on();
+        self.search_urgent();
+
+        let Self { assignment, claimed, ledger, commits, .. } = self;
+        let Deliveries { machine, adoption, .. } = &mut self.deliveries;
+        machine.consumers.remove_left(commits.saved());
+        adoption.store_members(ledger, &machine.consumers);
+        commits.start(assignment, claimed, ledger, &machine.consumers);
     }
 
-    /// Whether no consumer needs this dispatcher, and all is committed. If so, the command queue is closed.
-    fn is_done(&mut self) -> bool {
-        let is_closed = !self.closing.is_empty() && !self.machine.consumers.any_awaited();
-        (is_closed || self.machine.consumers.len() == 0 && self.machine.messages_in_flight() == 0)
-            && self.saving.is_none()
-            && !self.ledger.is_dirty(true)
-            && self.start.shared.close_if_empty(&mut self.inbox)
-    }
-
-    fn now(&self) -> Mono {
-        schedule_time(&**self.start.shared.space.world())
-    }
-
-    /// Whether new deliveries must wait: the group is paused or changes its dispatcher, the claim is unconfirmed, commits
-    /// fail or lag, or an in-flight limit is reached.
-    fn is_blocked(&self) -> bool {
-        let settings = &self.start.shared.settings;
-        let (changes, bytes) = self.ledger.backlog();
-        let messages_out = self.machine.messages_in_flight();
-        self.paused
-            || self.may_be_paused
-            || self.adoption.is_pending()
-            || !self.closing.is_empty()
-            || !self.has_lease
-            || self.failing.load(Ordering::Relaxed)
-            || changes > settings.window_messages
-            || bytes > settings.window_bytes
-            || messages_out >= IN_FLIGHT_MAX
-            || (messages_out > 0 && self.machine.bytes_in_flight() >= settings.in_flight_bytes)
-            || self.ledger.verdict_count() - self.saved > UNSAVED_MAX
-    }
-
-    // Reading the log ahead.
-
-    fn start_page(&mut self) {
-        let settings = &self.start.shared.settings;
-        let (mut messages, bytes) = self.ledger.read_ahead();
-        if !self.machine.consumers.any_open() {
-            // Reading past messages that wait for their key is useful only if a consumer has credit.
-            messages += self.ledger.held();
-        }
-        let batch = self.machine.consumers.largest_batch();
-        let window = settings.window_messages.clamp(batch * 2, WINDOW_MAX);
-        let wanted = self.reading.is_none()
-            && self.searching.is_none()
-            && !self.ledger.is_overtaking()
-            && !self.caught_up
-            && self.retry_read_at.is_none()
-            && self.machine.consumers.any_active()
-            && messages <= (window / 2).max(batch)
-            && bytes <= settings.window_bytes;
-        if wanted && !self.has_too_many_waiting() {
-            self.read(window.saturating_sub(messages));
-        }
-    }
-
-    /// Starts reading up to this many further `messages`.
-    fn read(&mut self, messages: usize) {
-        // Set before the read, so that the watch signals messages published during it.
-        self.caught_up = true;
-        let (after, before) = self.ledger.unread();
-        let range = self.topic_keys.between(after, before);
-        let space = self.start.shared.space.clone();
-        let held_room = self.held_max().saturating_sub(self.ledger.held());
-        let room = messages.min(held_room).max(1);
-        let mark = (!self.holds_streams).then(|| self.topic_keys.kept.clone());
-        self.reading = Some(Box::pin(read_page(space, range, room, self.seen, mark)));
-    }
-
-    fn held_max(&self) -> usize {
-        self.start.shared.settings.held_max.clamp(1, HELD_MAX)
-    }
-
-    /// Whether so many messages failed or wait for their key that no new ones are read. Logs when that begins.
-    fn has_too_many_waiting(&mut self) -> bool {
-        let failed = self.ledger.parked();
-        let max = self.start.shared.settings.parked_max;
-        let held = self.ledger.held();
-        let held_max = self.held_max();
-        // Hysteresis: resume at half the limit, or each finished message would cause a read.
-        let too_many = if self.overfull { held > held_max / 2 } else { held >= held_max };
-        let before = std::mem::replace(&mut self.overfull, failed >= max || too_many);
-        if self.overfull && !before {
-            let topic = &self.start.topic;
-            let group = &self.start.group;
-            if too_many {
-                tracing::debug!(%topic, %group, held, "new messages wait until those behind their keys are handled or spilled");
-            } else {
-                tracing::warn!(%topic, %group, failed, "new messages are held back: too many failed messages await a retry");
-            }
-        }
-        self.overfull
-    }
-
-    fn on_page(&mut self, page: Result<Page, StoreError>) {
-        let now = self.now();
-        match page {
-            Ok(Page { messages, more, is_marked }) => {
-                self.holds_streams |= is_marked;
-                self.caught_up &= !self.ledger.read(messages, more, now);
-            }
-            Err(error) => {
-                tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
-                self.caught_up = false;
-                self.retry_read_at = Some(now.plus(READ_PAUSE));
-            }
-        }
-    }
-
-    // Committing verdicts.
-
-    fn start_save(&mut self) {
-        let now = self.now();
-        self.full_until = self.full_until.filter(|at| *at > now);
-        let room = self.full_until.is_none();
-        let batching = now < self.next_commit_at && !self.should_commit_now();
-        if self.saving.is_some() || !self.ledger.is_dirty(room) || batching {
+    /// Once the members are back: reads the messages that they offer, and when those are read, answers the offers.
+    fn continue_adoption(&mut self) {
+        let Self { assignment, reads, ledger, deliveries, read_ahead, loader, .. } = self;
+        if !deliveries.adoption.has_all_offers() {
             return;
         }
-        self.next_commit_at = now.plus(COMMIT_INTERVAL);
-        let mut plan = self.ledger.plan(room, self.changes_max);
-        (self.saving_up_to, self.saving_since) = ((plan.floor, plan.covers), now);
-        let shared = Arc::clone(&self.start.shared);
-        let claimed = self.claimed.clone();
-        let failing = Arc::clone(&self.failing);
-        self.saving = Some(Box::pin(async move {
-            if !plan.makes_room {
-                Box::pin(inline_dead_letters(&shared, &mut plan.writes)).await;
-            }
-            save(shared.space.clone(), claimed, plan, failing).await
-        }));
+        let is_reading = read_ahead.is_reading() || loader.is_loading();
+        let is_overtaking = self.urgent.is_searching() || ledger.is_overtaking();
+        let is_taking_back = deliveries.runner.is_cancelling();
+        if is_reading || is_overtaking || is_taking_back || reads.is_backing_off() {
+            return;
+        }
+        let offered = deliveries.adoption.offered();
+        let parked =
+            ledger.take_parked(LOAD_MAX, |stamp, attempt| offered.contains_key(&(stamp, attempt)));
+        let is_unread =
+            offered.last_key_value().is_some_and(|(last, _)| last.0 > ledger.unread().0);
+        // The last dispatcher had no more than this in flight.
+        let (messages, bytes) = ledger.read_ahead();
+        let has_room = messages < IN_FLIGHT_MAX
+            && bytes <= assignment.settings().in_flight_bytes
+            && ledger.held() < assignment.held_max();
+        if !parked.is_empty() {
+            loader.load(assignment, reads, ledger, parked);
+        } else if is_unread && has_room && !read_ahead.is_caught_up() {
+            read_ahead.read(assignment, reads, ledger, ADOPTION_PAGE);
+        } else {
+            deliveries.adopt(ledger, &offered);
+        }
     }
 
-    /// Whether the next commit should start without waiting for more verdicts.
-    fn should_commit_now(&self) -> bool {
-        let unsaved = self.ledger.verdict_count() - self.saved;
-        unsaved >= COMMIT_VERDICTS
-            || self.ledger.is_awaited()
-            || self.machine.consumers.any_leaving()
+    fn check_lease(&mut self) {
+        self.lease.answer_challenge(&mut self.ledger, || self.deliveries.are_possible());
+        let has_work = self.ledger.ready().messages > 0
+            || !self.read_ahead.is_caught_up()
+            || self.read_ahead.is_reading();
+        self.lease.check(&self.assignment, &self.claimed, has_work);
+    }
+
+    /// Starts deliveries of ready messages to the consumers that have credit.
+    fn start_deliveries(&mut self) {
+        let now = self.assignment.now();
+        let holds_streams = self.read_ahead.holds_streams();
+        while !self.is_blocked() {
+            let next =
+                self.deliveries.start_next(&self.assignment, &mut self.ledger, holds_streams, now);
+            if next.is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Reads further messages of the log, and spills those that are in the way of that.
+    fn read_on(&mut self) {
+        let Self { assignment, reads, ledger, deliveries, read_ahead, .. } = self;
+        if !self.urgent.is_searching() {
+            read_ahead.fill_window(assignment, reads, ledger, deliveries.consumers());
+        }
+        // Spilling copies messages, for which a full store has no room.
+        let has_room = !self.commits.is_store_full();
+        let is_overfull = read_ahead.is_overfull();
+        self.slow.check(assignment, ledger, &deliveries.machine, is_overfull && has_room);
+        let must_wait = !has_room || reads.is_backing_off() || deliveries.adoption.is_pending();
+        if !must_wait && deliveries.consumers().any_active() {
+            self.loader.start_spill(assignment, reads, ledger, is_overfull);
+        }
+    }
+
+    /// Looks for urgent messages in the backlog, if there is one and they could be delivered.
+    fn search_urgent(&mut self) {
+        let is_behind = !self.read_ahead.is_reading() && !self.read_ahead.is_caught_up();
+        if is_behind
+            && !self.urgent.is_caught_up()
+            && self.deliveries.consumers().any_active()
+            && !self.is_blocked()
+            && !self.commits.is_store_full()
+        {
+            self.urgent.start(&self.assignment, &self.reads, &self.ledger);
+        }
+    }
+
+    fn finish(&mut self, number: u64, outcome: Outcome) {
+        let holds_streams = self.read_ahead.holds_streams();
+        self.deliveries.finish(&self.assignment, &mut self.ledger, holds_streams, number, outcome);
     }
 
     fn on_saved(&mut self, saved: Saved) {
         match saved {
             Saved::At(revision) => {
-                let (floor, covers) = self.saving_up_to;
-                self.seen = self.seen.max(revision);
-                self.saved = covers;
-                self.on_confirmed(Some((self.saving_since, true)));
-                self.changes_max = CHANGES_MAX;
-                self.ledger.saved();
-                if floor > self.swept {
-                    self.swept = floor;
-                    let Start { shared, topic, .. } = &self.start;
-                    shared.to_sweep.send_if_modified(|topics| topics.insert(Arc::clone(topic)));
-                }
+                self.reads.see(revision);
+                // The claim was a condition of the commit.
+                self.lease.confirm(self.commits.started_at());
             }
             Saved::Superseded => self.superseded = true,
-            Saved::NoRoom => {
-                let topic = &self.start.topic;
-                let group = &self.start.group;
-                tracing::warn!(%topic, %group, "the store is full: failed messages are kept in memory only");
-                self.refused(true);
-                self.full_until = Some(self.now().plus(FULL_PAUSE));
-            }
-            Saved::TooLarge => {
-                self.refused(false);
-                self.changes_max = 1;
-            }
+            Saved::NoRoom | Saved::TooLarge => {}
         }
-        self.machine.consumers.committed(self.saved);
-        self.finish_postponed();
+        self.commits.on_saved(&self.assignment, &mut self.ledger, saved);
+        self.deliveries.machine.consumers.committed(self.commits.saved());
+        for (number, outcome) in self.deliveries.take_postponed() {
+            self.finish(number, outcome);
+        }
     }
 
-    /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
-    /// them.
-    fn refused(&mut self, all: bool) {
-        self.ledger.refused(all);
-        if !self.ledger.is_dirty(true) {
-            self.saved = self.ledger.verdict_count();
-        }
+    /// Whether no consumer needs this dispatcher, and all is committed. If so, the command queue is closed.
+    fn is_done(&mut self) -> bool {
+        let machine = &self.deliveries.machine;
+        let is_closed = !self.closing.is_empty() && !machine.consumers.any_awaited();
+        let is_unused = machine.consumers.len() == 0 && machine.messages_in_flight() == 0;
+        (is_closed || is_unused)
+            && self.commits.are_done(&self.ledger)
+            && self.assignment.context.dispatchers.close_if_empty(&mut self.inbox)
+    }
+
+    /// Whether new deliveries must wait: the group is paused or changes its dispatcher, the claim is unconfirmed, commits
+    /// fail or lag, or an in-flight limit is reached.
+    fn is_blocked(&self) -> bool {
+        let settings = self.assignment.settings();
+        let machine = &self.deliveries.machine;
+        let (changes, bytes) = self.ledger.backlog();
+        let messages_out = machine.messages_in_flight();
+        self.notices.holds_deliveries()
+            || self.deliveries.adoption.is_pending()
+            || !self.closing.is_empty()
+            || !self.lease.is_held()
+            || self.commits.are_behind(&self.ledger)
+            || changes > settings.window_messages
+            || bytes > settings.window_bytes
+            || messages_out >= IN_FLIGHT_MAX
+            || (messages_out > 0 && machine.bytes_in_flight() >= settings.in_flight_bytes)
+    }
+
+    /// Sets the timer to the earliest time at which waiting work can start.
+    fn set_timer(&mut self) {
+        let machine = &self.deliveries.machine;
+        let batch = if self.is_blocked() { None } else { machine.next_due(self.ledger.ready()) };
+        let commit = self.commits.next_due(&self.ledger);
+        let load = self.loader.next_due(&self.assignment, &self.ledger, &machine.consumers);
+        let times = [load, batch, self.reads.retry_at(), commit, self.slow.next_due()];
+        let next = times.into_iter().flatten().min();
+        // A load that only waits for its turn is no retry in the future.
+        let retry_at = load.filter(|at| Some(*at) == self.ledger.next_due());
+        let is_busy = machine.messages_in_flight() > 0 || batch.is_some();
+        self.timer.set(&**self.assignment.space().world(), next, retry_at, is_busy);
     }
 
     fn report(&self) {
-        let counters = &self.start.counters;
-        counters.consumers.store(self.machine.consumers.len(), Ordering::Relaxed);
+        let counters = &self.assignment.counters;
+        counters.consumers.store(self.deliveries.machine.consumers.len(), Ordering::Relaxed);
         counters.waiting.store(self.ledger.in_memory(), Ordering::Relaxed);
-        counters.in_flight.store(self.machine.messages_in_flight(), Ordering::Relaxed);
+        counters.in_flight.store(self.deliveries.machine.messages_in_flight(), Ordering::Relaxed);
         let loaded = self.ledger.parked_without_failure();
         counters.parked.store(self.ledger.parked() - loaded, Ordering::Relaxed);
         counters.spilled.store(self.ledger.spilled() + loaded, Ordering::Relaxed);
         counters.settled.store(self.ledger.settled_count, Ordering::Relaxed);
-    }
-}
-
-/// Messages that were read from the log.
-struct Page {
-    messages: Vec<(Stamp, Bytes)>,
-    more: bool,
-    /// Whether the topic was found to hold streams.
-    is_marked: bool,
-}
-
-/// Reads up to `limit` messages of `range`. If they may be of streams, it also looks for the topic's `mark`, which the first
-/// append writes.
-async fn read_page(
-    space: Space,
-    range: KeyRange,
-    limit: usize,
-    revision: u64,
-    mark: Option<Bytes>,
-) -> Result<Page, StoreError> {
-    let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
-    let page = snapshot.scan(&range, limit, Direction::Forward).await?;
-    let message = |entry: outrigger_keyspace::Entry| Ok((stamp_of(&entry.key)?, entry.value.bytes));
-    let messages = page.entries.into_iter().map(message).collect::<Result<Vec<_>, StoreError>>()?;
-    let is_marked = match mark {
-        Some(mark) if messages.iter().any(|(_, value)| key_of(value).is_some()) => {
-            snapshot.get(&mark).await?.is_some()
-        }
-        _ => false,
-    };
-    Ok(Page { messages, more: page.more, is_marked })
-}
-
-/// How a commit ended.
-#[derive(Clone, Copy, Debug)]
-enum Saved {
-    /// Durable, at this revision.
-    At(u64),
-    /// The group was claimed by another dispatcher, or deleted.
-    Superseded,
-    /// The store is full; nothing was changed.
-    NoRoom,
-    /// The commit exceeds a limit of the key space; nothing was changed.
-    TooLarge,
-}
-
-/// Commits `plan`, fenced by the claim. Retries for as long as the store is unavailable, since later commits build on
-/// this one; `failing` is set meanwhile.
-async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBool>) -> Saved {
-    let mut pauses = SAVE_PAUSES;
-    loop {
-        let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-        let error =
-            match continuing(space.transact(deadline, |tx| write_as_holder(tx, &claimed, &plan)))
-                .await
-            {
-                Ok(((), committed)) => {
-                    failing.store(false, Ordering::Relaxed);
-                    return Saved::At(committed.revision);
-                }
-                Err(TransactError::Refused(NotHolder)) => return Saved::Superseded,
-                Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
-                    return Saved::NoRoom;
-                }
-                Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
-                    tracing::error!(%error, "verdicts exceed a limit of the store");
-                    return Saved::TooLarge;
-                }
-                Err(error) => error,
-            };
-        if !failing.swap(true, Ordering::Relaxed) {
-            tracing::warn!(%error, "verdicts could not be committed; trying again");
-        }
-        pauses.wait(&**space.world()).await;
-    }
-}
-
-/// Whether the same commit would fail again.
-fn exceeds_limit(error: &CommitError) -> bool {
-    matches!(
-        error,
-        CommitError::TransactionTooLarge { .. }
-            | CommitError::ValueTooLarge { .. }
-            | CommitError::KeyTooLong { .. }
-            | CommitError::TooManyStamped { .. }
-    )
-}
-
-/// Another dispatcher holds the claim.
-#[derive(Debug, thiserror::Error)]
-#[error("another dispatcher holds the claim")]
-struct NotHolder;
-
-async fn write_as_holder(
-    tx: Tx,
-    claimed: &Claimed,
-    plan: &Plan,
-) -> Result<(), TransactError<NotHolder>> {
-    let claim = tx.get_raw(&claimed.key).await?;
-    if claim.is_none_or(|claim| claim.revision != claimed.revision)
-        || claimed.is_void_at(tx.read_revision())
-    {
-        return Err(TransactError::Refused(NotHolder));
-    }
-    if plan.makes_room {
-        tx.making_room();
-    }
-    // No flush: a verdict lost in a power failure only causes a redelivery, and publishers do not wait behind it for
-    // the disk.
-    tx.relaxed();
-    plan.writes.iter().for_each(|write| tx.write(write.clone()));
-    // Only a plan that needs space has copies of messages, which may refer to blobs.
-    if !plan.makes_room {
-        referrers(&plan.writes).into_iter().for_each(|write| tx.write(write));
-    }
-    Ok(())
-}
-
-/// Awaits the future in `slot` and empties the slot; pending forever if it is empty.
-pub(crate) async fn finished<T>(slot: &mut Running<T>) -> T {
-    let Some(work) = slot else { return pending().await };
-    let output = work.await;
-    *slot = None;
-    output
-}
-
-pub(crate) async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
-    match timer {
-        Some((_, sleep)) => sleep.await,
-        None => pending().await,
     }
 }

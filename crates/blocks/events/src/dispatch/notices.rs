@@ -1,56 +1,117 @@
-//! Reads and applies a dispatcher's notices: changes to its group that others have committed. See [`crate::notice`].
+//! Reads and applies a dispatcher's notices: changes to its group that others have committed. See [`crate::groups::notice`].
 
-use super::{Dispatcher, READ_PAUSE};
+use super::{assignment::Assignment, reads::Reads};
 use crate::{
     error::StoreError,
-    notice::{self, Notices},
+    groups::{
+        claim::Claimed,
+        notice::{self, Notices},
+    },
+    ledger::Ledger,
+    running::Running,
     tables::Attempts,
 };
 use outrigger_kernel::Wall;
+use outrigger_keyspace::{KeyRange, Watch};
 use std::time::Duration;
 
-impl Dispatcher {
-    pub(super) fn start_reading_notices(&mut self) {
-        // Notices are there until the commit that deletes them: read before it, they would be applied twice.
-        let wanted = self.reading_notices.is_none() && self.saved >= self.notices_applied_to;
-        if !wanted || self.retry_read_at.is_some() {
-            return;
+pub(super) struct NoticeReader {
+    /// Signals changes that others made to the group.
+    pub(super) watch: Watch,
+    pub(super) reading: Running<Result<Notices, StoreError>>,
+    /// Whether all notices signalled so far were read.
+    is_caught_up: bool,
+    /// The number of the last change caused by a notice.
+    applied_to: u64,
+    /// Whether the group is paused.
+    is_paused: bool,
+    /// Whether a notice has been signalled and not read. It may be that of a pause.
+    may_be_paused: bool,
+}
+
+impl NoticeReader {
+    pub(super) fn new(assignment: &Assignment, is_paused: bool) -> Self {
+        Self {
+            watch: assignment
+                .space()
+                .watch(KeyRange::prefix(assignment.group_keys.notices.clone())),
+            reading: None,
+            is_caught_up: false,
+            applied_to: 0,
+            is_paused,
+            may_be_paused: false,
         }
-        self.notices_read = true;
-        let space = self.start.shared.space.clone();
-        let group = self.group_keys.clone();
-        let reading_notices = notice::read(space, group, self.claimed.clone(), self.seen);
-        self.reading_notices = Some(Box::pin(reading_notices));
     }
 
-    pub(super) fn on_notices(&mut self, notices: Result<Notices, StoreError>) {
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// Whether the group is paused, or may be.
+    pub(super) fn holds_deliveries(&self) -> bool {
+        self.is_paused || self.may_be_paused
+    }
+
+    pub(super) fn on_signal(&mut self) {
+        self.is_caught_up = false;
+        self.may_be_paused = true;
+    }
+
+    /// Starts reading the notices that were signalled. `saved` is the number of the last committed change.
+    pub(super) fn start(
+        &mut self,
+        assignment: &Assignment,
+        reads: &Reads,
+        claimed: &Claimed,
+        saved: u64,
+    ) {
+        // Notices are there until the commit that deletes them: read before it, they would be applied twice.
+        let wanted = !self.is_caught_up && self.reading.is_none() && saved >= self.applied_to;
+        if !wanted || reads.is_backing_off() {
+            return;
+        }
+        self.is_caught_up = true;
+        let space = assignment.space().clone();
+        let group = assignment.group_keys.clone();
+        self.reading = Some(Box::pin(notice::read(space, group, claimed.clone(), reads.seen())));
+    }
+
+    /// Applies what was read. Returns whether the claim is gone.
+    pub(super) fn on_read(
+        &mut self,
+        assignment: &Assignment,
+        reads: &mut Reads,
+        ledger: &mut Ledger,
+        notices: Result<Notices, StoreError>,
+    ) -> bool {
         let Notices { superseded, paused, entries, more } = match notices {
             Ok(notices) => notices,
             Err(error) => {
-                tracing::warn!(topic = %self.start.topic, %error, "notices could not be read");
-                self.notices_read = false;
-                self.retry_read_at = Some(self.now().plus(READ_PAUSE));
-                return;
+                tracing::warn!(topic = %assignment.topic, %error, "notices could not be read");
+                self.is_caught_up = false;
+                reads.back_off(assignment.now());
+                return false;
             }
         };
-        self.superseded |= superseded;
-        self.paused = paused.unwrap_or(self.paused);
+        self.is_paused = paused.unwrap_or(self.is_paused);
         // Unless another signal has come during this read.
-        self.may_be_paused &= !self.notices_read;
-        let world = self.start.shared.space.world();
-        let mono = self.now();
-        let wall = world.wall();
+        self.may_be_paused &= !self.is_caught_up;
+        let mono = assignment.now();
+        let wall = assignment.space().world().wall();
         let any = !entries.is_empty();
-        for (key, message) in entries.into_iter().filter(|_| !superseded) {
-            let due = |attempts: &Attempts| mono.plus(remaining_backoff(attempts, wall));
-            let message =
-                message.map(|(stamp, attempts)| (stamp, attempts.clone(), due(&attempts)));
-            self.ledger.noticed(key, message);
+        if !superseded {
+            for (key, message) in entries {
+                let due = |attempts: &Attempts| mono.plus(remaining_backoff(attempts, wall));
+                let message =
+                    message.map(|(stamp, attempts)| (stamp, attempts.clone(), due(&attempts)));
+                ledger.noticed(key, message);
+            }
         }
         if any {
-            self.notices_applied_to = self.ledger.verdict_count();
+            self.applied_to = ledger.verdict_count();
         }
-        self.notices_read &= !more;
+        self.is_caught_up &= !more;
+        superseded
     }
 }
 

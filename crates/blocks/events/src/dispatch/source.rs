@@ -1,16 +1,15 @@
 //! A topic of the embedded broker as a [`Source`]: what becomes of a message goes into the ledger, and so into the next commit.
 
-use super::Start;
+use super::assignment::Assignment;
 use crate::{
     claim_check::Download,
-    consumers::{Delivery, ReadyMessages, Subscriber},
+    consumer::Delivery,
     dead_letter::{self, Cause, Provenance, clipped},
-    delivery::{History, Retry, Source, SourceMessage, Undeliverable},
+    delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable},
     identity,
     ledger::{Ledger, Pending},
-    publish,
-    sweep::millis,
-    tables::{Attempts, Group, Message, full_size, id},
+    tables::{Attempts, Group, Message, full_size, id, millis},
+    writes,
 };
 use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time};
 use outrigger_keyspace::{Record, Stamp};
@@ -55,7 +54,7 @@ impl From<Group> for Pass {
 
 /// The messages of a dispatcher, for one step of its machine.
 pub(super) struct LogSource<'a> {
-    start: &'a Start,
+    assignment: &'a Assignment,
     ledger: &'a mut Ledger,
     pass: Pass,
     holds_streams: bool,
@@ -65,12 +64,12 @@ pub(super) struct LogSource<'a> {
 
 impl<'a> LogSource<'a> {
     pub(super) fn new(
-        start: &'a Start,
+        assignment: &'a Assignment,
         ledger: &'a mut Ledger,
         pass: Pass,
         holds_streams: bool,
     ) -> Self {
-        Self { start, ledger, pass, holds_streams, downloads: BTreeMap::new() }
+        Self { assignment, ledger, pass, holds_streams, downloads: BTreeMap::new() }
     }
 
     /// The payloads that `batch` lacks, by index.
@@ -82,14 +81,14 @@ impl<'a> LogSource<'a> {
     }
 
     fn world(&self) -> &'a dyn World {
-        &**self.start.shared.space.world()
+        &**self.assignment.space().world()
     }
 
     /// Records a failed attempt, and sets `message` aside until the next.
     fn park(&mut self, mut message: Pending, Retry { pause, reason, .. }: Retry) {
         let failed = message.failed.saturating_add(1);
         let now = self.world().wall();
-        count(&self.start.counters.retried);
+        count(&self.assignment.counters.retried);
         if failed == 1 {
             message.value = dead_letter::note_first_failure(&message.value, &reason, now);
         }
@@ -148,7 +147,7 @@ impl Source for LogSource<'_> {
         }
         Ok(Delivery::of(
             stored,
-            &self.start.topic,
+            &self.assignment.topic,
             message.stamp,
             attempt,
             self.pass.reads_since,
@@ -158,11 +157,11 @@ impl Source for LogSource<'_> {
 
     /// By both clocks, since that of this host may be ahead.
     fn is_past(&self, time: Wall) -> bool {
-        time <= self.world().wall() && time <= self.start.shared.space.now()
+        time <= self.world().wall() && time <= self.assignment.space().now()
     }
 
     fn settle(&mut self, message: Pending) {
-        count(&self.start.counters.acked);
+        count(&self.assignment.counters.acked);
         self.ledger.settle(&message);
     }
 
@@ -178,15 +177,18 @@ impl Source for LogSource<'_> {
     }
 
     fn give_up(&mut self, subscriber: &Subscriber, message: Pending, cause: Cause, reason: &str) {
-        let Start { shared, topic, group, counters, .. } = self.start;
+        let Assignment { context, topic, group, counters, .. } = self.assignment;
         let attempts = cause.attempts(message.failed);
         let provenance =
             Provenance { cause, reason, topic, group, id: &id(message.stamp), attempts };
         if cause == Cause::Expired {
             count(&counters.expired);
         }
-        let is_kept =
-            subscriber.options.dead_letter_topic.as_ref().is_some_and(|topic| shared.keeps(topic));
+        let is_kept = subscriber
+            .options
+            .dead_letter_topic
+            .as_ref()
+            .is_some_and(|topic| context.dispatchers.keeps(topic));
         let (true, Some(keys)) = (is_kept, &subscriber.dead_letters) else {
             count(&counters.dropped);
             provenance.log_dropped();
@@ -196,7 +198,7 @@ impl Source for LogSource<'_> {
         count(&counters.dead_lettered);
         let value = dead_letter::write(&message.value, provenance, self.world().wall());
         let writes =
-            vec![publish::append(keys, value), publish::count(keys, 1), publish::exists(keys)];
+            vec![writes::append(keys, value), writes::count(keys, 1), writes::exists(keys)];
         let or_else = schedule_time(self.world()).plus(NO_ROOM_PAUSE);
         self.ledger.give_up(message, attempts, writes, or_else);
     }

@@ -2,16 +2,19 @@
 //!
 //! The search runs only while the dispatcher has a backlog.
 
-use super::{Dispatcher, READ_PAUSE};
+use super::{assignment::Assignment, reads::Reads};
 use crate::{
     error::StoreError,
+    ledger::Ledger,
+    running::Running,
     tables::{TopicKeys, Urgent, stamp_of, stamped},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{Direction, Level, Record, Space, Stamp};
+use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, Stamp, Watch};
+use outrigger_work::Limit;
 
 /// Most messages, and most bytes, of one search; the last message may exceed the bytes.
-const PAGE: (usize, usize) = (64, 1024 * 1024);
+const PAGE: Limit = Limit { rows: 64, bytes: 1024 * 1024 };
 
 /// The urgent messages that one search found.
 pub(super) struct UrgentPage {
@@ -21,40 +24,75 @@ pub(super) struct UrgentPage {
     more: bool,
 }
 
-impl Dispatcher {
-    pub(super) fn start_search(&mut self) {
-        let room = self.ledger.room_to_overtake();
+pub(super) struct UrgentSearch {
+    /// Signals new urgent messages.
+    pub(super) watch: Watch,
+    pub(super) searching: Running<Result<UrgentPage, StoreError>>,
+    /// Whether all index entries signalled so far were read.
+    is_caught_up: bool,
+    /// The last one that was.
+    searched_to: Stamp,
+}
 
-        let may = self.machine.consumers.any_active()
-            && !self.is_blocked()
-            && self.full_until.is_none()
-            && self.retry_read_at.is_none();
-        let is_busy = self.searching.is_some() || self.ledger.is_overtaking();
-        if !may || is_busy || room == 0 {
+impl UrgentSearch {
+    /// For a group that has settled all messages up to `floor`.
+    pub(super) fn new(assignment: &Assignment, floor: Stamp) -> Self {
+        Self {
+            watch: assignment.space().watch(KeyRange::prefix(assignment.topic_keys.urgent.clone())),
+            searching: None,
+            is_caught_up: false,
+            // Urgent index entries have the revisions of their messages.
+            searched_to: Stamp { index: 0, ..floor },
+        }
+    }
+
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    pub(super) fn is_searching(&self) -> bool {
+        self.searching.is_some()
+    }
+
+    pub(super) fn on_signal(&mut self) {
+        self.is_caught_up = false;
+    }
+
+    /// Starts a search, unless one is running or the ledger has no room for its results.
+    pub(super) fn start(&mut self, assignment: &Assignment, reads: &Reads, ledger: &Ledger) {
+        let room = ledger.room_to_overtake();
+        let is_busy = self.is_searching() || ledger.is_overtaking();
+        if reads.is_backing_off() || is_busy || room == 0 {
             return;
         }
         // Set before the read, so that the watch signals messages published during it.
-        self.searched = true;
-        let space = self.start.shared.space.clone();
-        let keys = self.topic_keys.clone();
-        let found = find(space, keys, self.searched_to, room.min(PAGE.0), self.seen);
+        self.is_caught_up = true;
+        let space = assignment.space().clone();
+        let keys = assignment.topic_keys.clone();
+        let found = find(space, keys, self.searched_to, room.min(PAGE.rows), reads.seen());
         self.searching = Some(Box::pin(found));
     }
 
-    pub(super) fn on_found(&mut self, found: Result<UrgentPage, StoreError>) {
-        let now = self.now();
+    pub(super) fn on_found(
+        &mut self,
+        assignment: &Assignment,
+        reads: &mut Reads,
+        ledger: &mut Ledger,
+        found: Result<UrgentPage, StoreError>,
+    ) {
+        let now = assignment.now();
         match found {
             Ok(UrgentPage { messages, to, more }) => {
                 self.searched_to = to;
-                self.searched &= !more;
+                self.is_caught_up &= !more;
                 for (stamp, value) in messages {
-                    self.ledger.overtake(stamp, value, now);
+                    ledger.overtake(stamp, value, now);
                 }
             }
             Err(error) => {
-                tracing::warn!(topic = %self.start.topic, %error, "urgent messages could not be read");
-                self.searched = false;
-                self.retry_read_at = Some(now.plus(READ_PAUSE));
+                tracing::warn!(topic = %assignment.topic, %error, "urgent messages could not be read");
+                self.is_caught_up = false;
+                reads.back_off(now);
             }
         }
     }
@@ -72,7 +110,7 @@ async fn find(
     let mut found = UrgentPage { messages: Vec::new(), to: after, more: page.more };
     let mut bytes = 0;
     for entry in page.entries {
-        if bytes > PAGE.1 {
+        if bytes > PAGE.bytes {
             found.more = true;
             break;
         }

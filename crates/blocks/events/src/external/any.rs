@@ -1,22 +1,21 @@
 //! [`AnyBroker`]: one type for the embedded broker and external ones.
 
 use super::{
-    ExternalBroker,
-    dead_letters::{Copies, ServedGroups},
     deduplication::send_new,
     driver::{Driver, DriverStart},
     held::Held,
+    served_groups::ServedGroups,
 };
 use crate::{
     Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
     SubscribeOptions, SubscriptionHandle,
-    consumers::Subscriber,
+    connector::ExternalBroker,
     dead_letter::Cause,
-    delivery::commands,
+    delivery::{Subscriber, commands},
     later::is_delayed,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
-    publish::check_name,
-    relay::{Gate, Outgoing, Stalls},
+    names::check_name,
+    relay::{Copies, Gate, Outgoing, Stalls},
 };
 use outrigger_kernel::{BoxFuture, DEFAULT_NAMESPACE, Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
@@ -108,7 +107,7 @@ impl AnyBroker {
     /// that is refused would hold back the later ones of its key.
     ///
     /// # Errors
-    /// Why [`AnyBroker::publish`] is known to refuse one of them. A broker that is away causes none.
+    /// Why [`AnyBroker::publish`] is known to refuse one of them. A broker that is unreachable causes none.
     pub async fn check(&self, topic: &str, messages: &[NewMessage]) -> Result<(), PublishError> {
         for (index, message) in messages.iter().enumerate() {
             let bytes = message.key.len();

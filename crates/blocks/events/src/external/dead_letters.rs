@@ -1,6 +1,7 @@
-//! Publishing, listing and redriving the dead letters of an external broker.
+//! Listing and redriving the dead letters of an external broker.
 //!
-//! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter. A redrive
+//! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter
+//! (`relay/copies.rs`). A redrive
 //! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy. A
 //! message that is delayed, or that the broker cannot take for the moment, waits in our store; one that it refuses stays a
 //! dead letter.
@@ -8,63 +9,25 @@
 //! Every other group skips that message, and few systems can tell whether a group will ever read again. So a dead letter is
 //! redriven only for a group that this runtime serves.
 
-use super::{AnyBroker, ExternalBroker};
+use super::any::AnyBroker;
 use crate::{
-    Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
-    NewMessage, PublishError, StoreError,
-    dead_letter::{CAUSE, KEY, NAMESPACE, Notes, REDRIVE_GROUP, without_expiration},
-    envelope::{self, Envelope},
-    forward,
-    relay::REFUSED,
+    admin::dead_letters::{
+        DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
+    },
+    broker::Broker,
+    connector::ExternalBroker,
+    dead_letter::{KEY, Notes, REDRIVE_GROUP, without_expiration},
+    error::{PublishError, StoreError},
+    message::NewMessage,
+    relay::{REFUSED, forward},
 };
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::{Space, accepted::continuing};
-use outrigger_work::RETRY_DELAY;
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
-use tokio::sync::{Semaphore, oneshot};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// The most bytes of copies that wait for the store, and what each counts for beside its payload.
-const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
-const OVERHEAD_BYTES: usize = 2 * 1024;
-/// How long a dead letter holds its message back until its copy is stored.
-const PATIENCE: Duration = Duration::from_secs(1);
-const STORED_WITHIN: Duration = Duration::from_secs(60);
-/// How long a redrive begins publishes, and the timeout of each. What is left then waits in the store.
-const REDRIVEN_WITHIN: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(20));
-/// How many groups are remembered as served, beside the component's own.
-const GROUPS_MAX: usize = 1_000;
-
-/// Publishes a dead letter. The notes may make it larger than the broker allows, so after a refusal it is sent with the
-/// cause as its only note, and then without any metadata.
-pub(crate) async fn publish_fitting(
-    broker: &dyn ExternalBroker,
-    topic: &str,
-    letter: &NewMessage,
-    due: Deadline,
-) -> Result<(), PublishError> {
-    let refusal = match broker.publish(topic, vec![letter.clone()], due).await {
-        Err(error) if error.is_refusal() => error,
-        result => return result,
-    };
-    let mut short = letter.metadata.clone();
-    let cause = Notes::take(&mut short).map(|notes| (CAUSE.to_owned(), notes.cause));
-    short.extend(cause);
-    for (metadata, left_out) in [(short, "its notes"), (BTreeMap::new(), "its metadata")] {
-        match broker.publish(topic, vec![NewMessage { metadata, ..letter.clone() }], due).await {
-            Ok(()) => {
-                tracing::warn!(topic, %refusal, "a dead letter was published without {left_out}");
-                return Ok(());
-            }
-            Err(error) if error.is_refusal() => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Err(refusal)
-}
+/// How long a redrive begins publishes. What is left then waits in the store.
+const REDRIVEN_WITHIN: Duration = Duration::from_secs(5);
+/// The timeout of each of those.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fails if one of `letters` comes from a compacted topic.
 async fn refuse_compacted(
@@ -89,14 +52,14 @@ async fn publish_now(
     world: &dyn World,
     messages: &[(&str, NewMessage)],
 ) -> Vec<Result<(), PublishError>> {
-    let end = Deadline::after(world, REDRIVEN_WITHIN.0);
+    let end = Deadline::after(world, REDRIVEN_WITHIN);
     let mut results = Vec::new();
     for run in messages.chunk_by(|one, next| one.0 == next.0) {
         let send = async |batch| {
             if end.expired(world.mono()) {
                 return Err(PublishError::Unavailable("the broker is slow".to_owned()));
             }
-            let due = Deadline::after(world, REDRIVEN_WITHIN.1);
+            let due = Deadline::after(world, PUBLISH_TIMEOUT);
             let answer = within(world, due, broker.publish(run[0].0, batch, due)).await;
             answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
         };
@@ -104,96 +67,6 @@ async fn publish_now(
         results.extend(forward(&run, send).await);
     }
     results
-}
-
-/// The groups that this runtime serves on one external broker, by their names in that system.
-#[derive(Clone, Default)]
-pub(super) struct ServedGroups {
-    /// The component's own group, which counts while the app is away too.
-    pub(super) own: Option<Arc<str>>,
-    /// Those that have subscribed, the latest last.
-    subscribed: Arc<Mutex<VecDeque<String>>>,
-}
-
-impl ServedGroups {
-    pub(super) fn add(&self, group: &str) {
-        let mut all = self.subscribed();
-        all.retain(|known| known != group);
-        if all.len() == GROUPS_MAX {
-            all.pop_front();
-        }
-        all.push_back(group.to_owned());
-    }
-
-    fn contains(&self, group: &str) -> bool {
-        self.own.as_deref() == Some(group) || self.subscribed().iter().any(|known| known == group)
-    }
-
-    fn subscribed(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.subscribed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The copies of the dead letters of one external broker.
-#[derive(Clone)]
-pub(crate) struct Copies {
-    broker: Arc<Broker>,
-    /// A permit for each byte that may wait.
-    room: Arc<Semaphore>,
-}
-
-impl Copies {
-    pub(super) fn new(broker: Arc<Broker>) -> Self {
-        Self { broker, room: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }
-    }
-
-    pub(crate) fn space(&self) -> &Space {
-        self.broker.space()
-    }
-
-    /// Stores `letter`, and waits until it is durable.
-    pub(crate) async fn store(
-        &self,
-        topic: &str,
-        mut letter: NewMessage,
-    ) -> Result<(), PublishError> {
-        // Most systems do not carry the content type.
-        if Envelope::parse(&letter.data).is_ok_and(|event| event.raw("specversion").is_some()) {
-            letter.content_type = envelope::CONTENT_TYPE.to_owned();
-        }
-        let namespace = self.broker.shared.settings.copies_of.clone();
-        letter.metadata.extend(namespace.map(|namespace| (NAMESPACE.to_owned(), namespace)));
-        let due = Deadline::after(&**self.space().world(), STORED_WITHIN);
-        continuing(self.broker.publish(topic, vec![letter], due)).await.map(drop)
-    }
-
-    /// Keeps a copy of `letter`. While the store is away, the copy waits in memory and the caller goes on. The other
-    /// system has the original, so a failure loses nothing.
-    pub(super) async fn keep(&self, topic: &str, letter: NewMessage) {
-        const NOT_KEPT: &str = "a dead letter was published, but cannot be listed or redriven";
-        let bytes = u32::try_from(letter.data.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX);
-        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else {
-            tracing::warn!(topic, error = "too many wait for the store", "{NOT_KEPT}");
-            return;
-        };
-        let copies = self.clone();
-        let topic = topic.to_owned();
-        let (done, ended) = oneshot::channel::<()>();
-        let storing = async move {
-            let space = copies.space();
-            // The publish is not repeated: after an unknown outcome, that could list the letter twice.
-            while space.is_away() || space.ping().await.is_err() {
-                space.world().sleep(RETRY_DELAY).await;
-            }
-            if let Err(error) = copies.store(&topic, letter).await {
-                tracing::warn!(topic, %error, "{NOT_KEPT}");
-            }
-            drop((room, done));
-        };
-        let space = &self.broker.shared.space;
-        drop(space.world().spawn("copy of a dead letter", Box::pin(storing)));
-        drop(space.unless_away(PATIENCE, ended).await);
-    }
 }
 
 impl AnyBroker {

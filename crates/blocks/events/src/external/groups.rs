@@ -1,38 +1,10 @@
 //! Deleting a consumer group at an operator's request, for a broker that has no tools of its own for that.
 
-use super::{External, held::HeldState};
-use crate::{REPLY_GROUP, publish::check_name};
-
-/// Why an operator's deletion of a group has not succeeded.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum DeleteGroupError {
-    /// The broker's own tools are for that.
-    #[error("this broker's groups are deleted with its own tools")]
-    Unsupported,
-    /// The app cannot have a group or a topic of that name.
-    #[error("{0}")]
-    Invalid(String),
-    /// The broker does not know the group.
-    #[error(
-        "the broker has no such group; a trigger's group ends with its saga's first name, and then with its own name if it has one"
-    )]
-    NotFound,
-    /// The group has a consumer.
-    #[error("the group still reads the topic")]
-    InUse,
-    /// A trigger of this topic exists, but has no consumer at present.
-    #[error(
-        "a saga or workflow has not subscribed to {0} yet, and may want these events; try again once it has"
-    )]
-    NotSubscribed(String),
-    /// The group gets no new events, but other events stand in the way of its old ones.
-    #[error("{0}")]
-    Blocked(String),
-    /// A part of the work may be done, and the request can be repeated.
-    #[error("{0}")]
-    Failed(String),
-}
+use super::{any::External, held::HeldState};
+use crate::{
+    connector::DeleteGroupError,
+    names::{REPLY_GROUP, check_name},
+};
 
 impl External {
     /// Fails while a trigger is not being read, because its waiting events would look abandoned. `declared` has the topic of

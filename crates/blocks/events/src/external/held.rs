@@ -1,8 +1,7 @@
 //! What the subscriptions to an external broker have read and not settled. Only their process knows that, so it is listed for the
 //! report of problems.
 
-use super::Reader;
-use crate::consumers::Subscriber;
+use crate::{connector::Reader, delivery::Subscriber};
 use outrigger_kernel::Wall;
 use outrigger_work::Streak;
 use std::{

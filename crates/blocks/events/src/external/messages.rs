@@ -15,8 +15,11 @@
 //! again. Deliveries in flight continue; their messages are recognised by id when they are read again, and not
 //! delivered twice.
 
-use super::{Receipt, Received, held::Held};
-use crate::dead_letter::Cause;
+use super::held::Held;
+use crate::{
+    connector::{Receipt, Received},
+    dead_letter::Cause,
+};
 use outrigger_kernel::{Mono, Wall};
 use outrigger_work::Tracked;
 use std::{

@@ -1,7 +1,10 @@
 //! An external broker whose topics have a namespace in front of their names, if its [`Scoping`] says so.
 
-use super::{DeleteGroupError, ExternalBroker, Reader};
-use crate::{NewMessage, PublishError, SubscribeError, SubscribeOptions, dead_letter::Cause};
+use crate::{
+    NewMessage, PublishError, SubscribeError, SubscribeOptions,
+    connector::{DeleteGroupError, ExternalBroker, Reader},
+    dead_letter::Cause,
+};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_server::scoping::{Scoping, Undecided};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -4,9 +4,8 @@
 //! is *light* if it only deletes, and *heavy* if it needs space: the copy of a failed message, or a dead letter.
 //! Each queue is committed in its order. Between the two, order does not matter, since changes concern different messages.
 
-use super::{Ledger, Pending, Plan};
+use super::{Ledger, Pending, Plan, pending::Key};
 use crate::{
-    lanes::Key,
     limits::{HELD_MAX, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, OVERTAKING_MAX, WINDOW_MAX},
     tables::full_size,
 };

@@ -7,13 +7,11 @@
 //! log and are retried from memory, while acknowledgements are still committed. So consumers can drain a full store.
 
 use super::{
-    Ledger, Pending,
-    changes::{Change, Heavy, Purpose},
+    Ledger,
+    changes::{Heavy, Purpose},
+    pending::{Key, Pending},
 };
-use crate::{
-    lanes::Key,
-    tables::{Attempts, is_urgent},
-};
+use crate::tables::{Attempts, is_urgent};
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Stamp, Write};
@@ -184,22 +182,8 @@ impl Ledger {
         self.parked_until.insert((due, stamp));
     }
 
-    /// Rolls back the last plan, which was refused. The messages of its heavy changes are retried later; the rest goes
-    /// into the next plan. With `all`, the queued heavy changes are rolled back too.
-    pub(crate) fn refused(&mut self, all: bool) {
-        self.cursor_dirty |= self.cursor_underway;
-        for heavy in self.changes.get_or_insert_default().back(all) {
-            match heavy.purpose {
-                Purpose::Overtake => self.stays_in_log(heavy.message.stamp),
-                Purpose::Spill => self.spill_refused(heavy.message),
-                Purpose::Slow => self.slow_refused(heavy.message.stamp),
-                Purpose::Retry | Purpose::GiveUp => self.defer(heavy.message, heavy.due),
-            }
-        }
-    }
-
     /// Has `message` retried at `due`, although its failure is not stored.
-    fn defer(&mut self, mut message: Pending, due: Mono) {
+    pub(super) fn defer(&mut self, mut message: Pending, due: Mono) {
         if message.ordinal.is_some() {
             self.parked.remove(&message.stamp);
             if message.deferred.is_none() {
@@ -230,24 +214,5 @@ impl Ledger {
         }
         self.block(message);
         self.push_light(writes, message.key.clone().map(|key| (key, message.stamp)));
-    }
-
-    /// Applies a change that was committed.
-    pub(super) fn apply(&mut self, change: Change) {
-        if let Some((key, stamp)) = change.ends {
-            let turn = self.lanes().unblock(&key, stamp);
-            self.follow(turn);
-        }
-        let Some(Heavy { message, due, purpose }) = change.heavy else { return };
-        if let Some(ordinal) = message.ordinal {
-            self.settle_in_log(ordinal, &message);
-        }
-        match purpose {
-            Purpose::Retry => drop(self.parked_until.insert((due, message.stamp))),
-            Purpose::Overtake => self.overtook(message),
-            Purpose::Spill => self.spill_committed(&message),
-            Purpose::Slow => self.slow_committed(message),
-            Purpose::GiveUp => {}
-        }
     }
 }

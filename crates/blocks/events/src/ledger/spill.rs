@@ -12,13 +12,13 @@
 //! message is; a slow one is parked for this purpose, while it is in flight.
 
 use super::{
-    Ledger, Parked, Pending,
+    Ledger, Pending,
     changes::{Heavy, Purpose},
+    lanes::Lanes,
+    parking::Parked,
+    pending::Key,
 };
-use crate::{
-    lanes::{Key, Lanes},
-    tables::{Attempts, Cursor, Message, StoredStamp},
-};
+use crate::tables::{Attempts, Cursor, Message, StoredStamp};
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Record, Stamp};

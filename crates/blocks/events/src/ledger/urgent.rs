@@ -4,8 +4,9 @@
 //! reader later skips its position, as it skips any run that was settled before a restart.
 
 use super::{
-    Ledger, Parked, Pending,
+    Ledger, Pending,
     changes::{Heavy, Purpose},
+    parking::Parked,
 };
 use crate::{
     limits::OVERTAKING_MAX,

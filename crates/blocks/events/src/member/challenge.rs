@@ -5,17 +5,21 @@
 //!
 //! The challenge is a commit among the group's notices that leaves nothing behind. The answer is any later commit of the cursor.
 
-use super::Refused;
-use crate::{error::StoreError, tables::GroupKeys};
-use bytes::Bytes;
-use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{KeyRange, Level, Space, Write};
+use crate::{groups::claim::is_answered, tables::GroupKeys};
+use outrigger_keyspace::Space;
 use std::time::Duration;
 
-/// How long a dispatcher has to answer: enough to move to another host of the store.
-const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
 /// The pause after an answer, which limits how often the dispatcher is asked.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Why the process that holds the claim was not joined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Refused {
+    /// It is gone, or does not dispatch to the group: its claim may be taken over.
+    NotThere(String),
+    /// Its state is unknown.
+    Unclear(String),
+}
 
 /// Whether the group may be taken from a dispatcher that cannot be joined, for this `reason`.
 pub(super) async fn challenge(space: &Space, group: &GroupKeys, reason: &str) -> Refused {
@@ -26,23 +30,5 @@ pub(super) async fn challenge(space: &Space, group: &GroupKeys, reason: &str) ->
             Refused::Unclear(format!("{reason}, although it still uses the store"))
         }
         Err(error) => Refused::Unclear(error.to_string()),
-    }
-}
-
-/// Challenges the dispatcher of `group`, and returns whether there is one that answers.
-pub(crate) async fn is_answered(space: &Space, group: &GroupKeys) -> Result<bool, StoreError> {
-    let key = group.notices.clone();
-    let world = &**space.world();
-    let mut changes = space.watch(KeyRange::prefix(group.cursor.clone()));
-    let put = Write::Put { key: key.clone(), value: Bytes::new(), expires_at: None };
-    let asked = space.write_making_room(vec![put, Write::Delete { key }]).await?.revision;
-    let until = Deadline::after(world, ANSWER_WITHIN);
-    loop {
-        let is_last = within(world, until, changes.changed()).await.is_err();
-        let cursor = space.snapshot(Level::Linearizable).await?.get(&group.cursor).await?;
-        let is_answered = cursor.is_some_and(|cursor| cursor.revision > asked);
-        if is_answered || is_last {
-            return Ok(is_answered);
-        }
     }
 }

@@ -1,14 +1,13 @@
 //! The dispatcher's end of a connection between processes: a proxy for a consumer in the other process.
 
-use super::{
-    Connection, until_lost,
-    wire::{Adopt, Deliver, Forget, Frame, Join, Verdicts, framed},
-};
+use super::wire::{Adopt, Deliver, Forget, Frame, Join, Verdicts, framed};
 use crate::{
-    broker::Broker,
-    consumers::{Consumer, Delivery, Verdict},
-    dispatch::adoption::{Offer, REJOIN_WITHIN, Survivor},
-    subscription::{Left, SubscriptionHandle},
+    consumer::{Consumer, Delivery, Offer, StartOrder, Survivor, Verdict},
+    delivery::SubscriptionHandle,
+    dispatch::{DispatchContext, REJOIN_WITHIN},
+    peers::{Connection, until_lost},
+    subscribe::join_here,
+    subscription::Left,
 };
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, future::select};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
@@ -32,13 +31,11 @@ const LEFT_WITHIN: Duration = Duration::from_secs(1);
 /// Most deliveries queued for the connection.
 const QUEUED_MAX: usize = 64;
 
-/// Serves a subscription of another process, which has connected through [`super::Peers::connect`]. `find` looks up a
-/// broker by name. Returns when either side ends the subscription; messages in flight are then redelivered without the
-/// attempt being counted.
-pub async fn serve_member(
+/// See [`crate::serve_member`].
+pub(crate) async fn serve(
     connection: Box<dyn Connection>,
     world: Arc<dyn World>,
-    find: impl Fn(&str) -> Option<Arc<Broker>> + Send,
+    find: impl Fn(&str) -> Option<Arc<DispatchContext>> + Send,
 ) {
     let (mut sink, mut frames) = framed(connection).split();
     let soon = || Deadline::after(&*world, JOIN_WITHIN);
@@ -49,8 +46,7 @@ pub async fn serve_member(
     let broker = find(&join.broker);
     let process = &member.process;
     let survives = join.survivor.is_some();
-    let others =
-        broker.as_ref().and_then(|it| Some((it.shared.peers.clone()?, it.shared.space.clone())));
+    let others = broker.as_ref().and_then(|it| Some((it.peers.clone()?, it.space.clone())));
     // It would lose its messages in a moment. Without an answer it does not take the group over either.
     if others
         .as_ref()
@@ -66,9 +62,8 @@ pub async fn serve_member(
         None => Err(format!("there is no broker {} here", join.broker)),
         Some(broker) => {
             let survivor = survives.then(|| Arc::clone(&member) as _);
-            let subscriber =
-                broker.shared.subscriber(join.options(), Arc::clone(&member) as _, survivor);
-            broker.shared.join_here(subscriber).await.map_err(|error| error.to_string())
+            let subscriber = broker.subscriber(join.options(), Arc::clone(&member) as _, survivor);
+            join_here(&broker, subscriber).await.map_err(|error| error.to_string())
         }
     };
     let refused = joined.as_ref().err().cloned().unwrap_or_default();
@@ -174,7 +169,8 @@ impl Member {
         let (send, outbox) = mpsc::unbounded_channel();
         let places = Arc::new(Semaphore::new(QUEUED_MAX));
         let world = Arc::clone(world);
-        let (number, pending) = Default::default();
+        let number = AtomicU64::new(0);
+        let pending = Mutex::default();
         let id = join.survivor.unwrap_or_default();
         let process = join.process.clone();
         let offer = join.take_offer();
@@ -218,8 +214,8 @@ impl Consumer for Member {
         })
     }
 
-    fn start_order(&self) -> Option<&crate::StartOrder> {
-        Some(&crate::StartOrder(()))
+    fn start_order(&self) -> Option<&StartOrder> {
+        Some(&StartOrder(()))
     }
 }
 

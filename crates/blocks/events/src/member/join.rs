@@ -2,16 +2,16 @@
 //! back.
 
 use super::{
-    Connection, Held, PAUSE_MAX, Peers, TICK, Unsettled,
-    challenge::challenge,
-    until_lost,
+    challenge::{Refused, challenge},
+    unsettled::Unsettled,
     wire::{Adopt, Deliver, Frame, Frames, Join, Verdicts, framed},
 };
 use crate::{
-    consumers::Subscriber,
-    delivery::{Command, commands},
-    dispatch::adoption::Survivor,
-    subscription::{Left, SubscriptionHandle},
+    consumer::Survivor,
+    delivery::{Command, Subscriber, SubscriptionHandle, commands},
+    groups::claim::Held,
+    peers::{Connection, PAUSE_MAX, Peers, TICK, until_lost},
+    subscription::Left,
     tables::GroupKeys,
 };
 use futures_util::{FutureExt, SinkExt, StreamExt, future::select, stream::FuturesUnordered};
@@ -24,15 +24,6 @@ use tokio_util::codec::Framed;
 /// The timeout of a join; long, because opening a group takes a commit.
 const JOINED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Why the process that holds the claim was not joined.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// It is gone, or does not dispatch to the group: its claim may be taken over.
-    NotThere(String),
-    /// Its state is unknown.
-    Unclear(String),
-}
-
 /// Subscribes `subscriber`, whose consumer is `unsettled`, at the process that holds the claim.
 pub(crate) async fn join(
     peers: &Arc<dyn Peers>,
@@ -43,8 +34,12 @@ pub(crate) async fn join(
     space: &Space,
 ) -> Result<SubscriptionHandle, Refused> {
     let world = space.world();
-    let holder = (Arc::clone(peers), space.clone(), held.owner.clone());
-    let lost = Box::pin(async move { until_lost(&*holder.0, &holder.1, &holder.2).await });
+    let lost = {
+        let peers = Arc::clone(peers);
+        let space = space.clone();
+        let holder = held.owner.clone();
+        Box::pin(async move { until_lost(&*peers, &space, &holder).await })
+    };
     let unclear = |error: io::Error| Refused::Unclear(error.to_string());
     let group = GroupKeys::new(broker, &subscriber.options.topic, &subscriber.options.group);
     let joined = async {

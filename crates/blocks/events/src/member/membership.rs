@@ -1,12 +1,13 @@
 //! A subscription that outlives its dispatcher: it moves to the next one, with its deliveries and its last commands.
 
-use super::{read_claim, unsettled::Unsettled};
+use super::{holder::subscribe_anywhere, unsettled::Unsettled};
 use crate::{
-    broker::Shared,
-    consumers::Consumer,
-    delivery::Command,
+    consumer::Consumer,
+    delivery::{Command, SubscriptionHandle},
+    dispatch::DispatchContext,
     error::{StoreError, SubscribeError},
-    subscription::{Left, SubscribeOptions, SubscriptionHandle},
+    groups::claim::read_claim,
+    subscription::{Left, SubscribeOptions},
     tables::GroupKeys,
 };
 use outrigger_kernel::{Deadline, within};
@@ -25,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 struct Membership {
-    shared: Arc<Shared>,
+    context: Arc<DispatchContext>,
     unsettled: Arc<Unsettled>,
     state: Mutex<State>,
     /// Cancelled when the consumer leaves with nothing for another dispatcher to adopt.
@@ -45,18 +46,23 @@ struct State {
 
 /// Subscribes `consumer` at the group's dispatcher, in whichever process that is, now and later.
 pub(crate) async fn subscribe(
-    shared: &Arc<Shared>,
+    context: &Arc<DispatchContext>,
     options: SubscribeOptions,
     consumer: Arc<dyn Consumer>,
 ) -> Result<SubscriptionHandle, SubscribeError> {
-    let world = shared.space.world();
-    let subscriber = shared.subscriber(options, consumer, None);
+    let world = context.space.world();
+    let subscriber = context.subscriber(options, consumer, None);
     let consumer = Arc::clone(&subscriber.consumer);
     let timeout = subscriber.delivery_timeout;
     let unsettled = Arc::new(Unsettled::new(consumer, timeout, Arc::clone(world)));
-    let first = shared.subscribe_anywhere(&subscriber.options, &unsettled).await?;
-    let (state, given_up) = Default::default();
-    let this = Arc::new(Membership { shared: Arc::clone(shared), unsettled, state, given_up });
+    let first = subscribe_anywhere(context, &subscriber.options, &unsettled).await?;
+
+    let this = Arc::new(Membership {
+        context: Arc::clone(context),
+        unsettled,
+        state: Mutex::default(),
+        given_up: CancellationToken::new(),
+    });
     let mut ended = this.attach(first);
     let commanded = Arc::clone(&this);
     let send = move |command| commanded.command(command);
@@ -147,18 +153,18 @@ impl Membership {
 
     /// `None` if the broker is closed, the group was deleted or replayed, or its dispatcher cannot be joined.
     async fn subscribe_again(&self, options: &SubscribeOptions) -> Option<SubscriptionHandle> {
-        let shared = &self.shared;
-        let world = &**self.shared.space.world();
+        let context = &self.context;
+        let world = &**self.context.space.world();
         let SubscribeOptions { topic, group, .. } = options;
-        let keys = GroupKeys::new(&shared.name, topic, group);
+        let keys = GroupKeys::new(&context.broker, topic, group);
         let mut deadline = Deadline::after(world, MOVE_WITHIN);
-        while !shared.is_closed() && !deadline.expired(world.mono()) {
+        while !context.dispatchers.is_closed() && !deadline.expired(world.mono()) {
             let moved = async {
-                if read_claim(&shared.space, &keys).await?.is_none() {
+                if read_claim(&context.space, &keys).await?.is_none() {
                     return Err(SubscribeError::Closed);
                 }
                 world.sleep(PAUSE).await;
-                shared.subscribe_anywhere(options, &self.unsettled).await
+                subscribe_anywhere(context, options, &self.unsettled).await
             };
             let has_store_failed = match within(world, deadline, moved).await {
                 Ok(Ok(next)) => {
@@ -169,7 +175,7 @@ impl Membership {
                 Ok(Err(_)) => break,
                 Err(_) => false,
             };
-            if has_store_failed || shared.space.is_away() {
+            if has_store_failed || context.space.is_away() {
                 deadline = Deadline::after(world, MOVE_WITHIN);
             }
             world.sleep(RETRY_PAUSE).await;

@@ -2,9 +2,8 @@
 
 use crate::{
     StartOrder,
-    consumers::{Consumer, Delivery, Verdict},
+    consumer::{Consumer, Delivery, Offer, Survivor, Verdict},
     delivery::outcome_of,
-    dispatch::adoption::{Offer, Survivor},
 };
 use bytes::Bytes;
 use futures_util::{

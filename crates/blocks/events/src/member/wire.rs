@@ -1,8 +1,7 @@
 //! The wire protocol of a subscription between two processes: length-prefixed frames.
 
 use crate::{
-    consumers::{Delivery, Verdict},
-    dispatch::adoption::{Offer, Survivor},
+    consumer::{Delivery, Offer, Survivor, Verdict},
     limits::MESSAGE_BYTES_MAX,
     subscription::{Batch, SubscribeOptions},
     tables::{Message, StoredStamp},

@@ -11,13 +11,20 @@
 //! only if the owner dies, or gets no answer, before it has deleted it. An owner that keeps failing gives way, since
 //! another process may have other settings or a better connection.
 
-use super::{Gate, Refusals, Stalls, refusals::LISTED};
+use super::{
+    copies::{Copies, publish_fitting},
+    gate::Gate,
+    refusals::{LISTED, Refusals},
+    round::publish_round,
+    stalls::Stalls,
+};
 use crate::{
-    ExternalBroker, NewMessage, PublishError,
-    external::{Copies, publish_fitting},
+    connector::ExternalBroker,
+    error::PublishError,
     later::{BATCH, Delayed},
-    publish::store_delayed,
+    message::NewMessage,
     tables::{Later, Message, OUTGOING, outgoing_of_key},
+    writes::store_delayed,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -43,9 +50,9 @@ const LEAD: Duration = Duration::from_secs(2);
 /// How long a process stays in the group after the queues have become empty.
 const LINGER: Duration = Duration::from_secs(5);
 /// How long an owner may fail before another process gets the queues: at first, and at most if that does not help.
-const PATIENCE: Pauses = Pauses::new(Duration::from_secs(5), Duration::from_secs(60));
+const FAILOVER_TIMEOUTS: Pauses = Pauses::new(Duration::from_secs(5), Duration::from_secs(60));
 /// The first and the longest pause before a topic is tried again.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
 const WHAT: &str = "delayed messages";
 
 type Queued = Row<(String, String, u64, Stamp), Message>;
@@ -54,8 +61,8 @@ type Queued = Row<(String, String, u64, Stamp), Message>;
 pub(crate) struct Outgoing {
     pub(crate) delayed: Delayed,
     broker: Arc<dyn ExternalBroker>,
-    pub(super) refusals: Refusals,
-    pub(super) stalls: Arc<Stalls>,
+    pub(crate) refusals: Refusals,
+    pub(crate) stalls: Arc<Stalls>,
     /// A permit for each batch in flight.
     batches: Semaphore,
     /// The topics that have a message whose last publish has failed.
@@ -197,7 +204,7 @@ impl Outgoing {
         closing.run_until_cancelled(gate.opened.cancelled()).await;
         let Delayed { space, name, .. } = &self.delayed;
         let until_busy = |is_busy| self.delayed.until_due_within(LEAD, is_busy);
-        let mut patiences = PATIENCE;
+        let mut timeouts = FAILOVER_TIMEOUTS;
         while closing.run_until_cancelled(until_busy(true)).await.is_some() {
             let is_idle = async {
                 loop {
@@ -209,31 +216,31 @@ impl Outgoing {
                 }
             };
             let slots = Slots::new(space, STORE, name, 1).with_drain(DRAIN);
-            let patience = patiences.fail();
+            let timeout = timeouts.fail();
             let mut no_batches = None;
             let stop = async {
                 tokio::select! {
                     biased;
                     () = closing.cancelled() => {}
                     () = is_idle => {}
-                    () = self.until_failing_beside_others(&slots, patience) => {}
+                    () = self.until_failing_beside_others(&slots, timeout) => {}
                 }
                 no_batches = self.batches.acquire_many(BATCHES_MAX).await.ok();
             };
             slots.run(stop, |slot| Arc::clone(self).own(slot)).await;
             if self.failing.send_replace(BTreeSet::new()).is_empty() {
-                patiences.reset();
+                timeouts.reset();
             } else {
                 closing.run_until_cancelled(self.world().sleep(LEAD)).await;
             }
         }
     }
 
-    async fn until_failing_beside_others(&self, slots: &Slots, patience: Duration) {
+    async fn until_failing_beside_others(&self, slots: &Slots, timeout: Duration) {
         let mut changes = self.failing.subscribe();
         loop {
             drop(changes.wait_for(|topics| !topics.is_empty()).await);
-            let until = Deadline::after(self.world(), patience);
+            let until = Deadline::after(self.world(), timeout);
             let is_failing =
                 within(self.world(), until, changes.wait_for(BTreeSet::is_empty)).await.is_err();
             if is_failing && slots.has_others().await {
@@ -276,7 +283,7 @@ impl Outgoing {
 
     /// Goes through the queues of `topic` until nothing fails, and returns the topic.
     async fn publish_topic(&self, topic: String, slot: &Slot) -> String {
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         // A refusal is logged even if it follows an outage.
         let mut was_refusal = None;
         loop {
@@ -290,7 +297,7 @@ impl Outgoing {
                 let broker = &self.delayed.name;
                 tracing::warn!(broker, topic, %error, "stored events could not be published; retrying");
             }
-            let pause = pauses.wait(self.world());
+            let pause = backoff.wait(self.world());
             if slot.draining.run_until_cancelled(pause).await.is_none() {
                 break;
             }
@@ -317,7 +324,7 @@ impl Outgoing {
             let stalls = Some(&*self.stalls);
             let refusals = Some(&self.refusals);
             let results =
-                super::publish(self.world(), topic, &messages, send, stalls, refusals).await;
+                publish_round(self.world(), topic, &messages, send, stalls, refusals).await;
             let mut published = Vec::new();
             for ((row, message), result) in rows.into_iter().zip(messages).zip(results) {
                 if result.is_ok() {

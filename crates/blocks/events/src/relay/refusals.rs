@@ -1,12 +1,12 @@
 //! Turns the stored events that a broker keeps refusing into dead letters, so that an operator can list, edit, redrive or discard them.
 
-use super::Stalls;
+use super::{copies::Copies, stalls::Stalls};
 use crate::{
-    NewMessage, PublishError,
     dead_letter::{CAUSE, Cause, KEY, Provenance},
     envelope::Envelope,
-    external::Copies,
+    error::PublishError,
     identity::fingerprint,
+    message::NewMessage,
 };
 use outrigger_kernel::Mono;
 use std::{
@@ -32,7 +32,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 const REMEMBERED_MAX: usize = 100_000;
 
 /// The refusals of one external broker.
-pub(super) struct Refusals {
+pub(crate) struct Refusals {
     pub(super) dead_letters: Copies,
     stalls: Arc<Stalls>,
     /// When each event was first refused, by a hash of its topic and identity. An announcement gets a new envelope at each attempt.
@@ -45,7 +45,7 @@ impl Refusals {
     }
 
     /// Whether the dead letters outlast this process.
-    pub(super) fn is_durable(&self) -> bool {
+    pub(crate) fn is_durable(&self) -> bool {
         self.dead_letters.space().engine().status().durable
     }
 
@@ -115,7 +115,7 @@ impl Refusals {
             match since.get(&hash) {
                 Some(first)
                     if now.since(*first) >= GIVEN_UP_AFTER
-                        && !self.stalls.is_in_doubt(topic, message) =>
+                        && !self.stalls.is_uncertain(topic, message) =>
                 {
                     since.remove(&hash);
                     lasting.push((index, error.to_string()));

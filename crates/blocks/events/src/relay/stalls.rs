@@ -10,7 +10,7 @@
 //! attempt, so witnesses get a small share of the time.
 
 use super::batches::size;
-use crate::{NewMessage, PublishError, identity::fingerprint};
+use crate::{error::PublishError, identity::fingerprint, message::NewMessage};
 use outrigger_kernel::{Mono, World};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -27,9 +27,9 @@ const UNWITNESSED_AFTER: Duration = Duration::from_secs(120);
 /// No broker has a lower limit by default.
 const LARGE_BYTES: usize = 64 << 10;
 /// How long a singled-out event is offered again if a pluggable component responds with an error.
-const PATIENCE_WITH_STATUS: Duration = Duration::from_secs(60);
+const GIVEN_UP_AFTER_WITH_STATUS: Duration = Duration::from_secs(60);
 /// The same after other errors. Those are more likely to come from one partition or queue that is down.
-const PATIENCE: Duration = Duration::from_secs(15 * 60);
+const GIVEN_UP_AFTER: Duration = Duration::from_secs(15 * 60);
 /// An event that has not been tried for this long has gone.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 /// Most failing events of one topic that are remembered.
@@ -187,7 +187,7 @@ impl Stalls {
     }
 
     /// Whether `message` only counts as refused, and that is not yet certain enough to make it a dead letter.
-    pub(super) fn is_in_doubt(&self, topic: &str, message: &NewMessage) -> bool {
+    pub(super) fn is_uncertain(&self, topic: &str, message: &NewMessage) -> bool {
         let state = self.state();
         let Some(stalled) = state.topics.get(topic) else { return false };
         match stalled.events.get(&fingerprint(&message.data)).map(|event| event.standing) {
@@ -200,7 +200,7 @@ impl Stalls {
     }
 
     /// Whether an event of `topic` is failing, and nothing shows that the broker takes others.
-    pub(super) fn may_be_down(&self, topic: &str) -> bool {
+    pub(crate) fn may_be_down(&self, topic: &str) -> bool {
         self.state().topics.get(topic).is_some_and(|stalled| stalled.may_be_down)
     }
 
@@ -260,11 +260,11 @@ impl StalledTopic {
         }
         let is_suspect = now.since(event.first_failed) >= SUSPECTED_AFTER;
         if is_suspect && self.accepted > event.accepted_before {
-            let patience = match error {
-                PublishError::Status { .. } => PATIENCE_WITH_STATUS,
-                _ => PATIENCE,
+            let timeout = match error {
+                PublishError::Status { .. } => GIVEN_UP_AFTER_WITH_STATUS,
+                _ => GIVEN_UP_AFTER,
             };
-            event.standing = Standing::SingledOut { given_up_at: now.plus(patience) };
+            event.standing = Standing::SingledOut { given_up_at: now.plus(timeout) };
         } else {
             self.may_be_down = true;
         }

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     Batch, Broker, Consumer, Delivery, NewMessage, Once, SubscribeOptions, SubscriptionHandle,
     Verdict,
-    lanes::{Bug, PLANTED},
+    ledger::lanes::{Bug, PLANTED},
 };
 use bytes::Bytes;
 use futures_util::FutureExt;

@@ -85,7 +85,7 @@ async fn another_process_takes_over_when_the_relaying_one_dies() {
     let to = Arc::new(Slow { world: Arc::clone(&machine.world), got: Mutex::default() });
     let start = async |name: &str| {
         let broker = machine.start(name);
-        let space = broker.shared.space.clone();
+        let space = broker.space().clone();
         let to = AnyBroker::External(External::new(Arc::clone(&to) as _, world(), ""));
         (Relay::start(broker, ("app", "t"), to).unwrap(), space)
     };

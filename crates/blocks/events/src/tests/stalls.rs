@@ -4,7 +4,8 @@ use super::{Setup, message, numbers};
 use crate::{
     AnyBroker, DeadLetterAction, External, ExternalBroker, Filter, NewMessage, PublishError,
     Reader, Relay, StoredIn, SubscribeError,
-    relay::{Cipher, CipherError, REFUSED_TOPIC},
+    outbox::{Cipher, CipherError},
+    relay::REFUSED_TOPIC,
 };
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, World};

@@ -8,7 +8,7 @@ use super::{
     event::Event,
 };
 use crate::{
-    Delivery, Verdict, api::metadata, consumers::BULK_BYTES_MAX, envelope::Envelope,
+    Delivery, Verdict, api::metadata, delivery::BULK_BYTES_MAX, envelope::Envelope,
     identity::stream_of,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -3,7 +3,7 @@
 //! ```text
 //!   batch --open, group by path--> requests --policy stack--> transport --> the app
 //!                                     ^                          |
-//!                                     '-- app away, breaker open-'     as long as the delivery has time
+//!                                     '- unreachable, or breaker -'     as long as the delivery has time
 //! ```
 //!
 //! Requests pass the same policy stack as calls ([`outrigger_resilience::Stack`]), under the component's `inbound`
@@ -13,44 +13,34 @@
 //!
 //! An open circuit breaker and an unreachable app are no failed attempts: the [`Caller`] waits them out within the
 //! delivery. Waiting messages fill the subscription's in-flight limit, so no new deliveries start meanwhile. If the app stays
-//! away, they [give way](Absence) to its other instances.
+//! unreachable, they [give way](Absence) to its other instances.
+
+pub(super) use outrigger_server::calls::presence::is_unreachable;
 
 use super::{
     absence::Absence,
-    event::{Event, EventReader, attach},
-    listeners::Listeners,
-    stream::StreamingSubscriptions,
-    subscription::{Key, Subscription},
+    event::{Event, EventReader, InvalidSubscription, attach},
+    subscription::Subscription,
+    target::DeliveryTarget,
 };
 use crate::{
-    Consumer, Delivery, StartOrder, SubscribeOptions, Verdict,
-    api::{
-        PubsubComponent, event_types, observed,
-        upcast::{may_upcast, upcast},
-    },
-    deliver_until,
-    delivery::EXPIRED,
+    Delivery, Verdict,
+    api::{PubsubComponent, event_types, observed},
     metrics::{self, Outcome},
 };
-use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
-use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
+use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, World};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
-pub(super) use outrigger_server::calls::presence::is_unreachable;
 use outrigger_server::{
-    metrics::{AppMetrics, policies::Direction},
+    metrics::policies::Direction,
     observation::{self, EdgeKind, Observation},
-    trace::{
-        AttributeValue, FinishedSpan, SamplingRate, SpanKind, SpanStatus, Started, TelemetrySink,
-        Trace,
-    },
+    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
 use outrigger_work::{Away, Caller, NoAnswer};
 use std::{
     borrow::Cow,
-    fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -63,129 +53,14 @@ const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// The least time between two log lines about an app's failures.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The app that events are delivered to.
-#[derive(Clone)]
-pub struct DeliveryTarget {
-    /// The app's id.
-    pub app_id: Arc<str>,
-    /// Clocks, randomness and tasks.
-    pub world: Arc<dyn World>,
-    /// The channel to the app; `None` for an app without a port, which can only open streams.
-    pub app: Option<Arc<AppChannel>>,
-    /// The app's metrics.
-    pub metrics: AppMetrics,
-    /// The sink for spans.
-    pub telemetry: Arc<dyn TelemetrySink>,
-    /// The share of new traces that is recorded, for events that come without one.
-    pub sampling_rate: SamplingRate,
-    /// Whether the app is asked for its subscriptions.
-    pub ask_for_subscriptions: bool,
-    /// Whether it is also asked while it has no broker, no declared subscription and no request from a gateway.
-    pub ask_without_broker: bool,
-    /// The schemas by which events are upcast.
-    pub schemas: Option<Arc<outrigger_schemas::Checker>>,
-    /// The app as `id.namespace`, and its version.
-    pub instance_of: (String, String),
-    /// Whether another version takes the events of other systems' brokers.
-    pub standby: tokio::sync::watch::Receiver<bool>,
-}
-
-impl DeliveryTarget {
-    /// The schemas, if an event of `batch` may have to be upcast.
-    fn schemas_for(
-        &self,
-        topic: &str,
-        batch: &[Delivery],
-    ) -> Option<&Arc<outrigger_schemas::Checker>> {
-        self.schemas.as_ref().filter(|checker| may_upcast(checker, topic, batch))
-    }
-
-    /// Upcasts the events of `batch`, up to the first for which that fails. Returns its index and its verdict.
-    pub(super) async fn upcast(
-        &self,
-        topic: &str,
-        batch: &mut [Delivery],
-    ) -> Option<(usize, Verdict)> {
-        upcast(self.schemas_for(topic, batch)?, topic, batch).await
-    }
-
-    /// The options with which this instance takes part in `subscription`.
-    pub(super) fn options(
-        &self,
-        subscription: &Subscription,
-        component: &PubsubComponent,
-    ) -> SubscribeOptions {
-        SubscribeOptions {
-            instance_of: self.instance_of.clone(),
-            ..subscription.options(component)
-        }
-    }
-}
-
-impl fmt::Debug for DeliveryTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DeliveryTarget({})", self.app_id)
-    }
-}
-
-/// The consumer that the broker delivers a topic to, for the route's subscription or for that of the streams. It upcasts
-/// events if the topic has a schema, and passes them to the app's route and to its streams, if it has any.
-pub(super) struct TopicConsumer {
-    pub(super) key: Key,
-    pub(super) streams: Arc<StreamingSubscriptions>,
-    pub(super) target: DeliveryTarget,
-    /// Set for the route's subscription.
-    pub(super) route: Option<Arc<dyn Consumer>>,
-    /// Set for the subscription of the streams.
-    pub(super) listeners: Option<Arc<Listeners>>,
-}
-
-impl Consumer for TopicConsumer {
-    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        Box::pin(async move {
-            if self.target.schemas_for(&self.key.1, &batch).is_none() {
-                return self.forward(batch).await;
-            }
-            let failure = Box::pin(self.target.upcast(&self.key.1, &mut batch)).await;
-            Box::pin(deliver_until(batch, failure, |batch| self.forward(batch))).await
-        })
-    }
-
-    fn start_order(&self) -> Option<&StartOrder> {
-        self.listeners.as_ref().map(|_| &StartOrder(()))
-    }
-
-    fn record_expired(&self, data: &Bytes) -> bool {
-        let topic = (&*self.key.0, &*self.key.1);
-        observed::undelivered(&self.target.metrics, topic, data, EXPIRED);
-        true
-    }
-}
-
-impl TopicConsumer {
-    async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
-        let _open = batch
-            .first()
-            .filter(|it| it.attempt <= 1)
-            .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
-        if let Some(route) = &self.route
-            && !self.streams.ever_opened.load(Ordering::Acquire)
-        {
-            return route.deliver(batch).await;
-        }
-        let route = self.route.clone().or_else(|| self.streams.route(&self.key));
-        let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
-        match (route, listeners) {
-            (route, Some(listeners)) => listeners.judge(&*self.target.world, route, batch).await,
-            (Some(route), None) => route.deliver(batch).await,
-            (None, None) => Vec::new(),
-        }
-    }
-}
+/// Why the app has certainly received nothing of a request. That is no failed attempt, so the request is repeated.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct NotSent(pub(super) String);
 
 /// A protocol for sending events to an app.
 pub(super) trait Transport: Send + Sync + 'static {
-    /// Whether it calls the app. Only a call has headers, and can find the app away.
+    /// Whether it calls the app. Only a call has headers, and can find the app unreachable.
     const IS_CALL: bool = true;
 
     /// Whether its verdicts are those of the app's code, and so count for the app's statistics and rollouts.
@@ -204,45 +79,14 @@ pub(super) trait Transport: Send + Sync + 'static {
     }
 
     /// Sends `events`, which all have one path; there is one event, unless the subscription is in bulk. Returns a
-    /// verdict for each. An error means that the app certainly received nothing and should be called again.
+    /// verdict for each.
     fn send(
         &self,
         context: &Context,
         events: &[Event],
         headers: &HeaderMap,
         due: Deadline,
-    ) -> impl Future<Output = Result<Vec<Verdict>, String>> + Send;
-}
-
-/// An app as a consumer of one subscription.
-#[derive(Debug)]
-pub(super) struct AppConsumer<T> {
-    pub(super) context: Context,
-    pub(super) transport: T,
-}
-
-impl<T: Transport> AppConsumer<T> {
-    pub(super) async fn deliver_one(&self, delivery: Delivery) -> Verdict {
-        match self.context.open(delivery) {
-            Ok(event) => {
-                let mut verdicts =
-                    self.context.request(&self.transport, std::slice::from_ref(&event)).await;
-                verdicts.pop().unwrap_or_else(|| Verdict::retry(NO_STATUS))
-            }
-            Err(verdict) => verdict,
-        }
-    }
-}
-
-impl<T: Transport> Consumer for AppConsumer<T> {
-    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        if batch.len() == 1
-            && let Some(only) = batch.pop()
-        {
-            return Box::pin(async move { vec![self.deliver_one(only).await] });
-        }
-        Box::pin(super::batch::deliver(&self.context, &self.transport, batch))
-    }
+    ) -> impl Future<Output = Result<Vec<Verdict>, NotSent>> + Send;
 }
 
 /// State shared by all deliveries of one subscription.
@@ -268,15 +112,16 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// The context of `subscription` on `component`. With `http`, its paths must be valid URL paths. The error says why
-    /// the subscription is invalid.
+    /// The context of `subscription` on `component`. With `http`, its paths must be valid URL paths.
     pub(super) fn new(
         target: DeliveryTarget,
         component: &PubsubComponent,
         subscription: &Subscription,
         http: bool,
-    ) -> Result<Self, String> {
-        component.check_dead_letter_topic(subscription.dead_letter_topic.as_deref())?;
+    ) -> Result<Self, InvalidSubscription> {
+        component
+            .check_dead_letter_topic(subscription.dead_letter_topic.as_deref())
+            .map_err(InvalidSubscription::DeadLetterTopic)?;
         let Policy { timeout, retry, breaker, .. } = component.inbound.clone();
         let policy = Policy { timeout, retry, breaker, ..Policy::default() };
         let mut state = PolicyState::new(&policy);
@@ -362,7 +207,7 @@ impl Context {
             Ok(verdicts) if is_unsent(&verdicts) => return verdicts,
             Ok(verdicts) => verdicts,
             Err(_) if self.leaving.is_cancelled() => return vec![Verdict::Release; events.len()],
-            Err(not_sent) => return vec![Verdict::retry(not_sent); events.len()],
+            Err(not_sent) => return vec![Verdict::retry(not_sent.0); events.len()],
         };
         self.activated(
             Part::Retry,
@@ -384,21 +229,22 @@ impl Context {
         events: &[Event],
         span: &mut Span,
         deadline: Deadline,
-    ) -> Result<Vec<Verdict>, String> {
+    ) -> Result<Vec<Verdict>, NotSent> {
         let world = self.world();
         let due = self.due(deadline);
         let all = |reason: &str| Ok(vec![Verdict::retry(reason); events.len()]);
         let headers = &if T::IS_CALL { self.headers(span, events) } else { HeaderMap::new() };
         let mut is_repeat = false;
-        let away_since = &OnceLock::new();
+        let unreachable_since = &OnceLock::new();
         let attempt = |_| {
             // The wait for the app is not part of the request's duration.
             if std::mem::replace(&mut is_repeat, true) {
                 span.started = Started::now(world);
             }
             async move {
-                self.attempt(transport, events, headers, due).await.or_else(|why| {
-                    let waited = world.mono().since(*away_since.get_or_init(|| world.mono()));
+                self.attempt(transport, events, headers, due).await.or_else(|NotSent(why)| {
+                    let waited =
+                        world.mono().since(*unreachable_since.get_or_init(|| world.mono()));
                     let gives_way = self.absence.as_ref().is_some_and(|it| it.gives_way(waited));
                     gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Away(why))
                 })
@@ -423,7 +269,7 @@ impl Context {
                 self.activated(Part::Timeout, policy.timeout.is_some());
                 all("the app did not answer in time")
             }
-            Err(not_sent) => Err(not_sent.to_string()),
+            Err(not_sent) => Err(NotSent(not_sent.to_string())),
         }
     }
 
@@ -435,11 +281,11 @@ impl Context {
         events: &[Event],
         headers: &HeaderMap,
         due: Deadline,
-    ) -> Result<Vec<Verdict>, String> {
+    ) -> Result<Vec<Verdict>, NotSent> {
         let _turn = match transport.channel() {
             Some(channel) => {
                 let turn = channel.turn(self.leaving.cancelled(), due).await;
-                Some(turn.map_err(|error| error.to_string())?)
+                Some(turn.map_err(|error| NotSent(error.to_string()))?)
             }
             None => None,
         };

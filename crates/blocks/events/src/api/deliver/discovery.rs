@@ -23,9 +23,10 @@ use super::{
     subscription::{Kind, Rule, Subscription, batch, warn_of_duplicates},
 };
 use http::{Request, StatusCode, header::ACCEPT};
+use listing::InvalidEntry;
 use outrigger_calls::{AppChannel, body};
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_proto::runtime::v1::{self as pb, app_callback_client::AppCallbackClient};
+use outrigger_proto::runtime::{v1 as pb, v1::app_callback_client::AppCallbackClient};
 use outrigger_server::{
     calls::app_grpc::{AppService, call_error},
     names,
@@ -52,7 +53,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The result of one discovery request.
 pub(crate) enum Discovery {
     /// The app's subscriptions, or for each why it cannot be used; may be empty.
-    Subscriptions(Vec<Result<Subscription, String>>),
+    Subscriptions(Vec<Result<Subscription, InvalidEntry>>),
     /// The app is not reachable yet.
     Unreachable(String),
     /// The app returned an error that may pass.
@@ -86,7 +87,7 @@ pub(crate) async fn ask(
     report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, NoList> {
     let mut report_due = Some(Deadline::after(world, REQUEST_TIMEOUT));
-    let mut pauses = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
+    let mut backoff = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
     let mut errors = 0;
     loop {
         match ask_once(channel, app_id, world).await {
@@ -125,7 +126,7 @@ pub(crate) async fn ask(
                 tracing::debug!(%reason, "the app does not answer yet")
             }
         }
-        pauses.wait(world).await;
+        backoff.wait(world).await;
     }
 }
 
@@ -136,9 +137,9 @@ pub(crate) async fn ask_until_known(
     world: &dyn World,
     report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, NoList> {
-    let mut pauses = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
+    let mut backoff = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
     loop {
-        pauses.wait(world).await;
+        backoff.wait(world).await;
         match ask_once(channel, app_id, world).await {
             Discovery::Subscriptions(entries) => return Ok(accept(entries, &report)),
             Discovery::NoRoute(reason) => {
@@ -160,7 +161,7 @@ async fn ask_once(channel: &Arc<AppChannel>, app_id: &str, world: &dyn World) ->
 }
 
 fn accept(
-    entries: Vec<Result<Subscription, String>>,
+    entries: Vec<Result<Subscription, InvalidEntry>>,
     report: &impl Fn(Option<String>),
 ) -> Vec<Subscription> {
     let (list, unusable) = usable(entries);
@@ -171,7 +172,7 @@ fn accept(
 }
 
 /// The entries that can be used, and what is wrong with the first of the others.
-fn usable(entries: Vec<Result<Subscription, String>>) -> (Vec<Subscription>, Option<String>) {
+fn usable(entries: Vec<Result<Subscription, InvalidEntry>>) -> (Vec<Subscription>, Option<String>) {
     let mut list = Vec::with_capacity(entries.len());
     let mut first = None;
     for (place, entry) in entries.into_iter().enumerate() {
@@ -223,7 +224,7 @@ fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
     }
     let checked = |one: pb::TopicSubscription| {
         if one.pubsub_name.is_empty() || one.topic.is_empty() {
-            return Err("it names no broker or no topic".to_owned());
+            return Err(InvalidEntry::NoBrokerOrTopic);
         }
         Ok(from_grpc(one))
     };

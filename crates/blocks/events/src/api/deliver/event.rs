@@ -11,7 +11,11 @@ use crate::{
     routes::Routes,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, uri::PathAndQuery};
+use http::{
+    HeaderMap, HeaderName, HeaderValue,
+    uri::{InvalidUri, PathAndQuery},
+};
+use outrigger_conditions::ConditionError;
 use outrigger_kernel::Wall;
 use outrigger_server::names;
 use std::{collections::BTreeMap, sync::Arc};
@@ -109,9 +113,26 @@ fn add_trace(envelope: &mut Envelope, metadata: &BTreeMap<String, String>) {
     }
 }
 
+/// Why a subscription cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSubscription {
+    #[error("it leads nowhere: it has neither a route nor routes")]
+    NoRoute,
+    #[error("the path {path:?} cannot be requested: {error}")]
+    Path { path: String, error: InvalidUri },
+    #[error(transparent)]
+    Condition(#[from] ConditionError),
+    /// See [`crate::api::PubsubComponent::check_dead_letter_topic`].
+    #[error("{0}")]
+    DeadLetterTopic(String),
+}
+
 impl EventReader {
     /// A reader for the messages of `subscription`. With `http`, its paths must be valid URL paths.
-    pub(crate) fn new(subscription: &Subscription, http: bool) -> Result<Self, String> {
+    pub(crate) fn new(
+        subscription: &Subscription,
+        http: bool,
+    ) -> Result<Self, InvalidSubscription> {
         let path = |path: &str| if http { url_path(path) } else { Ok(path.to_owned()) };
         let mut rules = Vec::with_capacity(subscription.rules.len());
         for rule in &subscription.rules {
@@ -119,10 +140,10 @@ impl EventReader {
         }
         let default = subscription.default.as_deref().map(path).transpose()?;
         let path = if rules.is_empty() {
-            AppPath::Fixed(default.ok_or("it leads nowhere: it has neither a route nor routes")?)
+            AppPath::Fixed(default.ok_or(InvalidSubscription::NoRoute)?)
         } else {
             let rules = rules.iter().map(|(condition, path)| (*condition, path.as_str()));
-            AppPath::ByRules(Routes::compile(rules, default).map_err(|error| error.to_string())?)
+            AppPath::ByRules(Routes::compile(rules, default)?)
         };
         Ok(Self {
             expects: if subscription.is_raw() {
@@ -239,11 +260,11 @@ fn parse(json: &Bytes) -> Result<(Bytes, Envelope), Verdict> {
 }
 
 /// Adds a leading slash if it is missing, and checks that the result is a valid URL path.
-fn url_path(path: &str) -> Result<String, String> {
+fn url_path(path: &str) -> Result<String, InvalidSubscription> {
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     match PathAndQuery::try_from(path.as_str()) {
         Ok(_) => Ok(path),
-        Err(error) => Err(format!("the path {path:?} cannot be requested: {error}")),
+        Err(error) => Err(InvalidSubscription::Path { path, error }),
     }
 }
 
@@ -444,7 +465,7 @@ mod tests {
         let refused = |change: &dyn Fn(&mut Subscription)| {
             let mut one = subscription();
             change(&mut one);
-            EventReader::new(&one, true).unwrap_err()
+            EventReader::new(&one, true).unwrap_err().to_string()
         };
         let nowhere = refused(&|one| {
             one.rules.clear();

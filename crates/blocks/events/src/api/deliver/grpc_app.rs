@@ -8,18 +8,20 @@
 //! | any other error | retry, unless the policy's status list leaves it out |
 
 use super::{
-    delivery::{Context, Transport, is_unreachable, without_response},
+    delivery::{Context, NotSent, Transport, is_unreachable, without_response},
     event::{Event, ids},
     http_app::{BULK_RESPONSE_BYTES_MAX, bulk_metadata, clip, retry_if_allowed},
 };
-use crate::Verdict;
+use crate::{Verdict, envelope::EnvelopeError};
 use http::HeaderMap;
 use outrigger_calls::AppChannel;
 use outrigger_kernel::Deadline;
-use outrigger_proto::runtime::v1::{
-    self as pb, app_callback_alpha_client::AppCallbackAlphaClient,
-    app_callback_client::AppCallbackClient,
-    topic_event_response::TopicEventResponseStatus as ResponseStatus,
+use outrigger_proto::runtime::{
+    v1 as pb,
+    v1::{
+        app_callback_alpha_client::AppCallbackAlphaClient, app_callback_client::AppCallbackClient,
+        topic_event_response::TopicEventResponseStatus as ResponseStatus,
+    },
 };
 use outrigger_resilience::{Class, Matching};
 use outrigger_server::{
@@ -60,17 +62,17 @@ impl Transport for GrpcApp {
         events: &[Event],
         headers: &HeaderMap,
         due: Deadline,
-    ) -> Result<Vec<Verdict>, String> {
+    ) -> Result<Vec<Verdict>, NotSent> {
         let call = EventCall { app: self, context, headers, due };
         let response = match events {
             [event] if !context.bulk => match topic_event(event, &context.pubsub) {
                 Ok(message) => call.one(message).await,
-                Err(reason) => return Ok(vec![Verdict::drop(reason)]),
+                Err(error) => return Ok(vec![Verdict::drop(error.to_string())]),
             },
             events => call.many(events).await,
         };
         response.or_else(|status| match call_error(&status) {
-            Some(error) if is_unreachable(error) => Err(error.to_string()),
+            Some(error) if is_unreachable(error) => Err(NotSent(error.to_string())),
             Some(error) => Ok(vec![without_response(error); events.len()]),
             None => Ok(vec![of_grpc_error(&status, context.retried()); events.len()]),
         })
@@ -106,8 +108,9 @@ impl EventCall<'_> {
         for event in events {
             match bulk_entry(event) {
                 Ok(entry) => entries.push(entry),
-                Err(reason) => {
-                    undecodable.insert(event.delivery.id.as_str(), Verdict::drop(reason));
+                Err(error) => {
+                    undecodable
+                        .insert(event.delivery.id.as_str(), Verdict::drop(error.to_string()));
                 }
             }
         }
@@ -194,7 +197,10 @@ impl EventCall<'_> {
 }
 
 /// Unpacks an event into the gRPC request. Fails if its payload cannot be decoded.
-pub(crate) fn topic_event(event: &Event, pubsub: &str) -> Result<pb::TopicEventRequest, String> {
+pub(crate) fn topic_event(
+    event: &Event,
+    pubsub: &str,
+) -> Result<pb::TopicEventRequest, EnvelopeError> {
     let envelope = &event.envelope;
     Ok(pb::TopicEventRequest {
         id: event.id.clone(),
@@ -203,7 +209,7 @@ pub(crate) fn topic_event(event: &Event, pubsub: &str) -> Result<pb::TopicEventR
         spec_version: envelope.spec_version(),
         data_content_type: envelope.content_type(),
         topic: event.delivery.topic.to_string(),
-        data: envelope.payload().map_err(|error| error.to_string())?,
+        data: envelope.payload()?,
         pubsub_name: pubsub.to_owned(),
         path: event.path.clone(),
         extensions: extensions(event),
@@ -211,7 +217,7 @@ pub(crate) fn topic_event(event: &Event, pubsub: &str) -> Result<pb::TopicEventR
 }
 
 /// An event as an entry of a bulk.
-pub(crate) fn bulk_entry(event: &Event) -> Result<pb::TopicEventBulkRequestEntry, String> {
+pub(crate) fn bulk_entry(event: &Event) -> Result<pb::TopicEventBulkRequestEntry, EnvelopeError> {
     use pb::topic_event_bulk_request_entry::Event as Content;
     let envelope = &event.envelope;
     let (bytes, content_type) = event.published();
@@ -224,7 +230,7 @@ pub(crate) fn bulk_entry(event: &Event) -> Result<pb::TopicEventBulkRequestEntry
             r#type: envelope.event_type(),
             spec_version: envelope.spec_version(),
             data_content_type: envelope.content_type(),
-            data: envelope.payload().map_err(|error| error.to_string())?,
+            data: envelope.payload()?,
             extensions: extensions(event),
         })
     };

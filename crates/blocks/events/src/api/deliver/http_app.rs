@@ -12,7 +12,7 @@
 //! In a bulk a missing or empty status means retry: the app has not confirmed that message.
 
 use super::{
-    delivery::{Context, Transport, is_unreachable, without_response},
+    delivery::{Context, NotSent, Transport, is_unreachable, without_response},
     event::{Event, ids},
 };
 use crate::{
@@ -64,7 +64,7 @@ impl Transport for HttpApp {
         events: &[Event],
         headers: &HeaderMap,
         due: Deadline,
-    ) -> Result<Vec<Verdict>, String> {
+    ) -> Result<Vec<Verdict>, NotSent> {
         let Some(first) = events.first() else { return Ok(Vec::new()) };
         let (content_type, content, response_max) = if context.bulk {
             // Not the CloudEvents type: client libraries would try to unwrap the bulk.
@@ -90,7 +90,7 @@ impl Transport for HttpApp {
         let failed = |reason: String| Ok(vec![Verdict::retry(reason); events.len()]);
         let response = match self.0.send_admitted(request, due).await {
             Ok(response) => response,
-            Err(error) if is_unreachable(&error) => return Err(error.to_string()),
+            Err(error) if is_unreachable(&error) => return Err(NotSent(error.to_string())),
             Err(error) => return Ok(vec![without_response(&error); events.len()]),
         };
         let status = response.status();

@@ -4,7 +4,8 @@
 
 use super::{
     Subscriptions,
-    delivery::{AppConsumer, Context, Transport},
+    app_consumer::AppConsumer,
+    delivery::{Context, NotSent, Transport},
     event::Event,
 };
 use crate::{
@@ -82,7 +83,7 @@ impl Transport for Direct {
         events: &[Event],
         _: &HeaderMap,
         _: Deadline,
-    ) -> Result<Vec<Verdict>, String> {
+    ) -> Result<Vec<Verdict>, NotSent> {
         Ok(self.receiver.deliver(events.iter().map(|event| event.delivery.clone()).collect()).await)
     }
 }

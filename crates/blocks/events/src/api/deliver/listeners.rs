@@ -5,9 +5,10 @@
 //! an event are remembered, so that a retry for another listener does not reach them twice.
 
 use super::{
-    delivery::{AppConsumer, Context},
+    app_consumer::AppConsumer,
+    delivery::Context,
     interruptions::Interruptions,
-    stream_channel::{Membership, Stage, StreamChannel},
+    stream_channel::{Stage, StreamChannel},
     subscription::Subscription,
 };
 use crate::{Consumer, Delivery, Verdict};
@@ -93,21 +94,21 @@ impl Listeners {
         })
     }
 
-    /// Registers a new stream, which gets all events from now on.
+    /// Registers a new stream, which gets all events from now on. Returns its number and its channel.
     pub(super) fn join(
-        self: &Arc<Self>,
+        &self,
         subscription: Arc<Subscription>,
         mut context: Context,
         interruptions: Arc<Interruptions>,
         has_dead_letters: bool,
-    ) -> Membership {
+    ) -> (u64, Arc<StreamChannel>) {
         let channel = StreamChannel::new(self.in_flight, interruptions, has_dead_letters);
         context.leaving = channel.leaving.clone();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let consumer = AppConsumer { context, transport: Arc::clone(&channel) };
         let listener = Arc::new(StreamListener { subscription, consumer });
         self.present.send_modify(|present| drop(present.insert(number, listener)));
-        Membership { listeners: Arc::clone(self), number, channel }
+        (number, channel)
     }
 
     /// Removes the stream `number`.

@@ -13,13 +13,15 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `subscriptions.rs`, `reconciler.rs` | the desired subscriptions, and the task that applies them |
+//! | `subscriptions.rs`, `desired.rs`, `reconciler.rs` | the desired subscriptions, and the task that applies them |
 //! | `subscription.rs` | the definition of a subscription, and its retry defaults |
 //! | `discovery.rs` | asking the app for its subscriptions |
-//! | `delivery.rs` | the consumer that the broker calls; one delivery, through the policy stack |
+//! | `topic_consumer.rs`, `app_consumer.rs` | the consumers that the broker calls |
+//! | `delivery.rs` | one request to the app, through the policy stack |
 //! | `event.rs` | from a message to an event, its path and its headers |
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and interpreting its response |
-//! | `stream.rs`, `stream_channel.rs`, `stream_message.rs` | streaming subscriptions |
+//! | `stream.rs`, `open_streams.rs` | streaming subscriptions: serving the streams of a topic, and which are open |
+//! | `stream_channel.rs`, `stream_ends.rs`, `stream_message.rs` | one stream |
 //! | `batch.rs` | from a batch to requests, by route and size |
 //! | `in_process.rs` | pulling, triggers and replies |
 //! | `standby.rs` | staying out of the groups of other brokers during a rollout |
@@ -34,8 +36,10 @@
 //! Nothing is queued here except deliveries in flight.
 
 mod absence;
+mod app_consumer;
 mod batch;
 mod delivery;
+mod desired;
 mod discovery;
 mod event;
 mod grpc_app;
@@ -43,21 +47,26 @@ mod http_app;
 mod in_process;
 mod interruptions;
 mod listeners;
+mod open_streams;
 mod reconciler;
 mod slow_start;
 pub(crate) mod standby;
 mod stream;
 mod stream_channel;
+mod stream_ends;
 mod stream_message;
 mod subscription;
 mod subscriptions;
+mod target;
 #[cfg(test)]
 mod tests;
+mod topic_consumer;
 
-pub use delivery::DeliveryTarget;
 pub use event::attach;
 pub use in_process::{HandledBy, in_process};
-pub(crate) use stream::{StreamOpening, StreamRefused};
-pub(crate) use stream_channel::{Events, Verdicts};
+pub(crate) use open_streams::StreamRefused;
+pub(crate) use stream::StreamOpening;
+pub(crate) use stream_ends::{Events, Verdicts};
 pub use subscription::retry_policy;
 pub use subscriptions::Subscriptions;
+pub use target::DeliveryTarget;

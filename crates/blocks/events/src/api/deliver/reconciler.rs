@@ -14,17 +14,21 @@
 
 use super::{
     absence::Absence,
-    delivery::{AppConsumer, Context, DeliveryTarget, TopicConsumer},
+    app_consumer::AppConsumer,
+    delivery::Context,
+    desired::{Desired, Progress, Refusals, Shared, Stage},
     discovery::{self, NoList},
     grpc_app::GrpcApp,
     http_app::HttpApp,
     slow_start::{self, SlowStart},
-    subscription::{Key, Subscription, change_grace, is_same, merge},
-    subscriptions::{Desired, Progress, Refusals, Shared, Stage},
+    subscription::{Key, Subscription, change_grace, is_same, merge, report_left},
+    target::DeliveryTarget,
+    topic_consumer::TopicConsumer,
 };
 use crate::{
     AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle,
     api::{PubsubComponent, ReservedTopics},
+    running::finished,
 };
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_calls::{AppChannel, Health};
@@ -78,7 +82,7 @@ struct App {
     /// From then on, the wait for its port to close. The next process may have other subscriptions.
     closing: Option<BoxFuture<'static, ()>>,
     /// Notified by a delivery that has given up waiting for it.
-    is_away: Arc<Notify>,
+    is_unreachable: Arc<Notify>,
     /// From then on, the wait for its port to open again.
     returning: Option<BoxFuture<'static, ()>>,
     was_healthy: bool,
@@ -165,7 +169,7 @@ impl Reconciler {
                 () = finished(&mut self.app.closing) => self.port_closed(),
                 () = finished(&mut self.app.returning) => {}
                 () = finished(&mut self.app.unhealthy) => self.end_external(),
-                () = self.app.is_away.notified() => self.await_return(),
+                () = self.app.is_unreachable.notified() => self.await_return(),
                 wanted = finished(&mut self.app.asking) => self.discovered(wanted),
                 wanted = finished(&mut self.app.asking_again) => self.discovered(wanted),
                 () = drive(&mut self.leaving) => {}
@@ -189,7 +193,8 @@ impl Reconciler {
         };
         if !self.has_had_broker && !desired.components.of::<PubsubComponent>().is_empty() {
             // An app may have got its subscriptions together with its first broker, so it is asked as if it had recovered.
-            (self.has_had_broker, self.app.was_healthy) = (true, false);
+            self.has_had_broker = true;
+            self.app.was_healthy = false;
         }
         self.has_to_ask |= self.has_had_broker || !desired.declared.is_empty();
         self.ask_when_ready(&channel, healthy);
@@ -486,7 +491,7 @@ impl Reconciler {
         let channel = Arc::clone(channel);
         let target = self.shared.target.clone();
         let streams = Arc::clone(&self.shared.streams);
-        let noticed = Arc::clone(&self.app.is_away);
+        let noticed = Arc::clone(&self.app.is_unreachable);
         Box::pin(async move {
             let world = Arc::clone(&target.world);
             let (component, mut context) =
@@ -494,8 +499,12 @@ impl Reconciler {
                     Ok(checked) => checked,
                     Err(problem) => return (key, Err(Refusal { problem, transient: false })),
                 };
-            context.absence =
-                Some(Absence { noticed, streams: Arc::clone(&streams), key: key.clone() });
+            let has_stream = {
+                let streams = Arc::clone(&streams);
+                let key = key.clone();
+                Box::new(move || streams.listeners(&key).is_some())
+            };
+            context.absence = Some(Absence { noticed, has_stream });
             let leaving = context.leaving.clone();
             let options = target.options(&subscription, &component);
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
@@ -584,7 +593,7 @@ impl Reconciler {
         let deadline = Deadline::after(&*world, grace.saturating_add(SETTLING_MAX));
         let all = async {
             while let Some(left) = self.leaving.next().await {
-                report(left);
+                report_left(left);
             }
         };
         if within(&*world, deadline, all).await.is_err() {
@@ -604,7 +613,7 @@ async fn any_ended(serving: &BTreeMap<Key, ActiveSubscription>) {
 /// Lets the subscriptions that are leaving finish. Never returns: a pass after each of them would cost their number squared.
 async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
     while let Some(left) = leaving.next().await {
-        report(left);
+        report_left(left);
     }
     pending::<()>().await;
 }
@@ -612,13 +621,6 @@ async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
 /// Waits until a request has come through a gateway.
 async fn until_exposed(shared: &Shared) {
     drop(shared.is_exposed.subscribe().wait_for(|it| *it).await.map(drop));
-}
-
-pub(super) fn report(left: Left) {
-    if left.abandoned > 0 {
-        let messages = left.abandoned;
-        tracing::warn!(messages, "messages that the app did not finish will be delivered again");
-    }
 }
 
 fn is_embedded(component: &PubsubComponent) -> bool {
@@ -669,8 +671,8 @@ fn check(
     }
     let http = !channel.target().protocol.is_grpc();
     let context = Context::new(target, &component, subscription, http);
-    let context =
-        context.map_err(|reason| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, reason))?;
+    let context = context
+        .map_err(|error| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, error.to_string()))?;
     Ok((component, context))
 }
 
@@ -678,14 +680,6 @@ fn refused(error: &SubscribeError) -> Refusal {
     let transient = !matches!(error, SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_));
     let kind = if transient { Kind::Unavailable } else { Kind::Invalid };
     Refusal { problem: Problem::new("SUBSCRIBE", kind, error.to_string()), transient }
-}
-
-/// Awaits the future in `slot` and empties the slot; pending forever if it is empty.
-async fn finished<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
-    let Some(work) = slot else { return pending().await };
-    let output = work.await;
-    *slot = None;
-    output
 }
 
 /// Waits for the next change of health; pending forever if health is not watched.

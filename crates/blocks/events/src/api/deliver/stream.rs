@@ -17,36 +17,20 @@
 //! [`interruptions`](super::interruptions).
 
 use super::{
-    delivery::{Context, DeliveryTarget, TopicConsumer},
-    interruptions::Interruptions,
-    listeners::{Listeners, REOPENED_WITHIN},
-    reconciler::report,
+    listeners::REOPENED_WITHIN,
+    open_streams::{ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard},
     standby::Standby,
-    stream_channel::{Events, Membership, Verdicts},
-    subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
+    stream_ends::{Events, Verdicts},
+    subscription::{Key, Kind, Subscription, change_grace, report_left},
+    target::DeliveryTarget,
+    topic_consumer::TopicConsumer,
 };
-use crate::{
-    Consumer, SubscribeError,
-    api::{PubsubComponent, ReservedTopics},
-};
-use outrigger_kernel::{AppName, Deadline, World, within};
-use outrigger_keyspace::{Hold, Space};
-use outrigger_server::Components;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    ops::ControlFlow,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use crate::{Consumer, api::PubsubComponent};
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::Hold;
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 use tokio::sync::watch;
-use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-/// Most streams of one app.
-const STREAMS_MAX: usize = 1_000;
 /// The pause before the streams of a topic subscribe again.
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -61,297 +45,39 @@ pub(crate) struct StreamOpening {
     pub(crate) dead_letter_topic: Option<String>,
 }
 
-/// Why a stream was not opened.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StreamRefused {
-    /// It names no topic.
-    #[error("the topic is missing")]
-    NoTopic,
-    /// The topic is a wildcard pattern, or the dead-letter topic cannot be used.
-    #[error("{0}")]
-    Invalid(String),
-    /// The component's scopes do not let the app subscribe to the topic.
-    #[error("the app {app} may not subscribe to the topic {topic:?} of {pubsub}")]
-    Forbidden {
-        /// The app.
-        app: Arc<str>,
-        /// The component.
-        pubsub: Arc<str>,
-        /// The topic.
-        topic: String,
-    },
-    /// Too many streams.
-    #[error("the app has {STREAMS_MAX} streams open, no more are accepted")]
-    TooMany,
-    /// The runtime is stopping.
-    #[error("the runtime is stopping")]
-    Stopping,
-    /// A reload has ended the stream while it was opening.
-    #[error("the component has changed; subscribe again")]
-    Changed,
-    /// The broker refused.
-    #[error(transparent)]
-    Broker(#[from] SubscribeError),
-}
-
-/// The app's active routes, by topic.
-pub(super) type ActiveRoutes = BTreeMap<Key, Arc<dyn Consumer>>;
-
-/// The subscriptions that streams have opened.
-#[derive(Default)]
-pub(crate) struct StreamingSubscriptions {
-    open: Mutex<Open>,
-    tasks: TaskTracker,
-    routes: watch::Sender<ActiveRoutes>,
-    interruptions: Arc<Interruptions>,
-    /// Whether the app has ever opened a stream. Until then deliveries need not look for streams.
-    pub(super) ever_opened: AtomicBool,
-    /// The runtime's store, if it has one. While that is on hold, streams get no events from any broker.
-    pub(super) store: OnceLock<Space>,
-}
-
-#[derive(Debug, Default)]
-struct Open {
-    next: u64,
-    closed: bool,
-    topics: BTreeMap<u64, Arc<StreamTopic>>,
-}
-
-/// One topic, and the streams subscribed to it.
-#[derive(Debug)]
-struct StreamTopic {
-    /// The first stream's subscription, which decides retries and dead letters.
-    subscription: Arc<Subscription>,
-    /// Replaced when only its broker changes.
-    component: watch::Sender<Arc<PubsubComponent>>,
-    listeners: Arc<Listeners>,
-    /// The result of subscribing at the broker; `None` until it is known.
-    opened: watch::Sender<Option<Result<(), StreamRefused>>>,
-    /// Set to the grace period when the streams are to end.
-    stop: watch::Sender<Option<Duration>>,
-}
-
-impl StreamingSubscriptions {
-    /// Opens a stream. Dropping either of its directions ends it.
-    pub(crate) async fn begin(
-        self: &Arc<Self>,
-        target: &DeliveryTarget,
-        component: Arc<PubsubComponent>,
-        opening: StreamOpening,
-    ) -> Result<(Events, Verdicts), StreamRefused> {
-        if opening.topic.is_empty() {
-            return Err(StreamRefused::NoTopic);
-        }
-        if !component.can_subscribe(&target.app_id, &opening.topic) {
-            let app = Arc::clone(&target.app_id);
-            let pubsub = Arc::clone(&component.name);
-            return Err(StreamRefused::Forbidden { app, pubsub, topic: opening.topic });
-        }
-        let subscription = Subscription {
-            metadata: opening.metadata,
-            dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
-            ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
-        };
-        if let Some(reason) = subscription.refused_pattern() {
-            return Err(StreamRefused::Invalid(reason));
-        }
-        let (topic, channel) = self.enter(target, subscription, component)?;
-        let mut opened = topic.opened.subscribe();
-        // The sender is in `topic`.
-        let opened = opened.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
-        opened.unwrap_or(Err(StreamRefused::Stopping))?;
-        Ok(channel.into_stream())
+/// Opens a stream. Dropping either of its directions ends it.
+pub(super) async fn begin_stream(
+    streams: &Arc<StreamingSubscriptions>,
+    target: &DeliveryTarget,
+    component: Arc<PubsubComponent>,
+    opening: StreamOpening,
+) -> Result<(Events, Verdicts), StreamRefused> {
+    if opening.topic.is_empty() {
+        return Err(StreamRefused::NoTopic);
     }
-
-    /// Adds a stream to its topic; the first stream starts the topic's subscription.
-    fn enter(
-        self: &Arc<Self>,
-        target: &DeliveryTarget,
-        subscription: Subscription,
-        component: Arc<PubsubComponent>,
-    ) -> Result<(Arc<StreamTopic>, Membership), StreamRefused> {
-        let mut open = self.open();
-        if open.closed {
-            return Err(StreamRefused::Stopping);
-        }
-        if open.topics.values().map(|topic| topic.listeners.count()).sum::<usize>() >= STREAMS_MAX {
-            return Err(StreamRefused::TooMany);
-        }
-        let context = Context::new(target.clone(), &component, &subscription, false)
-            .map_err(StreamRefused::Invalid)?;
-        let subscription = Arc::new(subscription);
-        let same = |topic: &&Arc<StreamTopic>| {
-            topic.is_subscribed_to(&subscription.key())
-                && is_same(&topic.component.borrow(), &component)
-        };
-        let join = |topic: &StreamTopic| {
-            let has_dead_letters = topic.subscription.dead_letter_topic.is_some();
-            topic.listeners.join(
-                Arc::clone(&subscription),
-                context,
-                Arc::clone(&self.interruptions),
-                has_dead_letters,
-            )
-        };
-        if let Some(topic) = open.topics.values().find(same) {
-            return Ok((Arc::clone(topic), join(topic)));
-        }
-        let topic = Arc::new(StreamTopic {
-            subscription: Arc::clone(&subscription),
-            listeners: Listeners::new(in_flight(&component)),
-            component: watch::Sender::new(component),
-            opened: watch::channel(None).0,
-            stop: watch::channel(None).0,
-        });
-        self.ever_opened.store(true, Ordering::Release);
-        let number = open.next;
-        open.next += 1;
-        open.topics.insert(number, Arc::clone(&topic));
-        let channel = join(&topic);
-        let guard = TopicGuard { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
-        let serving = serve_once_released(guard, Arc::clone(&topic), target.clone());
+    if !component.can_subscribe(&target.app_id, &opening.topic) {
+        let app = Arc::clone(&target.app_id);
+        let pubsub = Arc::clone(&component.name);
+        return Err(StreamRefused::Forbidden { app, pubsub, topic: opening.topic });
+    }
+    let subscription = Subscription {
+        metadata: opening.metadata,
+        dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
+        ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
+    };
+    if let Some(reason) = subscription.refused_pattern() {
+        return Err(StreamRefused::Invalid(reason));
+    }
+    let spawn = |guard, topic| {
+        let serving = serve_once_released(guard, topic, target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));
-        Ok((topic, channel))
-    }
-
-    /// The subscriptions of all streams.
-    pub(crate) fn list(&self) -> Vec<Arc<Subscription>> {
-        self.open().topics.values().flat_map(|topic| topic.listeners.subscriptions()).collect()
-    }
-
-    /// Updates the app's active routes.
-    pub(super) fn set_routes(&self, routes: ActiveRoutes) {
-        self.routes.send_replace(routes);
-    }
-
-    /// The route for a topic.
-    pub(super) fn route(&self, key: &Key) -> Option<Arc<dyn Consumer>> {
-        self.routes.borrow().get(key).cloned()
-    }
-
-    /// The streams subscribed to a topic.
-    pub(super) fn listeners(&self, key: &Key) -> Option<Arc<Listeners>> {
-        let open = self.open();
-        let topic = open.topics.values().find(|topic| topic.is_subscribed_to(key))?;
-        (topic.listeners.count() > 0).then(|| Arc::clone(&topic.listeners))
-    }
-
-    /// Moves streams to the brokers of their components in `now`, and ends those whose component has changed otherwise.
-    pub(crate) fn follow(&self, now: &Components) {
-        for topic in self.open().topics.values() {
-            let old = Arc::clone(&topic.component.borrow());
-            let app_id = AppName::from_storage_name(&old.app).id();
-            let is_reserved =
-                ReservedTopics::against_app(now, &old.name, &topic.subscription.topic).is_some();
-            match now
-                .of::<PubsubComponent>()
-                .get(&*old.name)
-                .filter(|new| !is_reserved && new.can_subscribe(app_id, &topic.subscription.topic))
-            {
-                Some(new) if is_same(&old, new) => {}
-                Some(new) if is_alike(&old, new) => {
-                    drop(topic.component.send_replace(Arc::clone(new)))
-                }
-                // A shutdown has set a grace period of its own.
-                _ if topic.stop.borrow().is_some() => {}
-                _ => topic.stop.send_modify(|stop| *stop = Some(change_grace(&old))),
-            }
-        }
-    }
-
-    /// Whether the runtime is stopping.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.open().closed
-    }
-
-    /// Accepts new streams again.
-    pub(crate) fn reopen(&self) {
-        self.open().closed = false;
-        self.tasks.reopen();
-    }
-
-    /// Ends all streams and refuses new ones. The app has `grace` to settle its events in flight.
-    pub(crate) fn begin_close(&self, grace: Duration) {
-        let mut open = self.open();
-        open.closed = true;
-        for topic in open.topics.values() {
-            topic.stop.send_replace(Some(grace));
-        }
-    }
-
-    /// The same, and waits until they have ended.
-    pub(crate) async fn close(&self, grace: Duration) {
-        self.begin_close(grace);
-        self.tasks.close();
-        self.tasks.wait().await;
-    }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl fmt::Debug for StreamingSubscriptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.open().fmt(f)
-    }
-}
-
-impl StreamTopic {
-    /// The consumer of the streams' own subscription.
-    fn consumer(
-        &self,
-        streams: &Arc<StreamingSubscriptions>,
-        target: &DeliveryTarget,
-    ) -> Arc<dyn Consumer> {
-        Arc::new(TopicConsumer {
-            key: self.subscription.key(),
-            streams: Arc::clone(streams),
-            target: target.clone(),
-            route: None,
-            listeners: Some(Arc::clone(&self.listeners)),
-        })
-    }
-
-    /// Whether its streams wait for another attempt after `error`. A group in the store starts at the earliest event, and
-    /// so misses nothing. One in another system may start at the newest, so a new stream is told that it is not subscribed.
-    fn outlasts(&self, error: &SubscribeError) -> bool {
-        match error {
-            SubscribeError::Store(_) if !self.component.borrow().broker.is_external() => true,
-            SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_) => false,
-            _ => self.opened.borrow().is_some(),
-        }
-    }
-
-    /// Whether its streams are subscribed to the topic `key`, and are not ending.
-    fn is_subscribed_to(&self, key: &Key) -> bool {
-        self.subscription.key() == *key && self.stop.borrow().is_none()
-    }
-}
-
-/// Removes a topic from the open topics when dropped.
-struct TopicGuard {
-    streams: Arc<StreamingSubscriptions>,
-    number: u64,
-    _tracked: TaskTrackerToken,
-}
-
-impl TopicGuard {
-    /// Removes the topic, so that no more streams join it, unless it has a stream. Returns whether it was removed.
-    fn close_if_empty(&self, listeners: &Listeners) -> bool {
-        let mut open = self.streams.open();
-        let empty = listeners.count() == 0;
-        if empty {
-            open.topics.remove(&self.number);
-        }
-        empty
-    }
-}
-
-impl Drop for TopicGuard {
-    fn drop(&mut self) {
-        self.streams.open().topics.remove(&self.number);
-    }
+    };
+    let (topic, channel) = streams.enter(target, subscription, component, spawn)?;
+    let mut opened = topic.opened.subscribe();
+    // The sender is in `topic`.
+    let opened = opened.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+    opened.unwrap_or(Err(StreamRefused::Stopping))?;
+    Ok(channel.into_stream())
 }
 
 /// Keeps the streams of `topic` open and idle while the store is on hold. Not every SDK would retry a refused opening.
@@ -374,7 +100,13 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
     let listeners = &topic.listeners;
     let mut components = topic.component.subscribe();
     let mut is_waiting = false;
-    let consumer = topic.consumer(&streams, &target);
+    let consumer: Arc<dyn Consumer> = Arc::new(TopicConsumer {
+        key: key.clone(),
+        streams: Arc::clone(&streams),
+        target: target.clone(),
+        route: None,
+        listeners: Some(Arc::clone(listeners)),
+    });
     loop {
         if routes.borrow_and_update().contains_key(&key) {
             match share_route(&guard, &topic, &*target.world).await {
@@ -425,11 +157,11 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         is_waiting = false;
         topic.opened.send_replace(Some(Ok(())));
         tokio::select! {
-            () = until_replaced(&mut routes, &key, &mut components) => report(handle.stop(change_grace(&component)).await),
-            () = standby.begun() => report(handle.stop(change_grace(&component)).await),
+            () = until_replaced(&mut routes, &key, &mut components) => report_left(handle.stop(change_grace(&component)).await),
+            () = standby.begun() => report_left(handle.stop(change_grace(&component)).await),
             grace = until_ended(&guard, &topic, None) => {
                 // In this order: the dispatcher must know that we leave before any delivery is cancelled.
-                report(futures_util::join!(handle.stop(grace), async { listeners.stop_sending() }).0);
+                report_left(futures_util::join!(handle.stop(grace), async { listeners.stop_sending() }).0);
                 break;
             }
             // The group's dispatcher has gone. The streams stay open, since not every SDK opens a new one.

@@ -5,22 +5,19 @@
 //! does, the stream is ended, which is the only way to make the `id` usable again.
 
 use super::{
-    delivery::{Context, Transport},
+    delivery::{Context, NotSent, Transport},
     event::Event,
     grpc_app::of_grpc,
     interruptions::Interruptions,
-    listeners::Listeners,
     stream_message,
 };
 use crate::{Verdict, api::observed, identity::fingerprint};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use futures_util::Stream;
 use http::HeaderMap;
 use outrigger_kernel::Deadline;
 use std::{
     collections::{HashMap, VecDeque},
-    pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{self, Poll, Waker},
 };
@@ -116,6 +113,42 @@ impl StreamChannel {
             state.sent.clear();
         }
         state.wake_sender();
+    }
+
+    /// Ends it because one of its directions was dropped. If the app has done that, the events that it has count as interrupted.
+    pub(super) fn hang_up(&self) {
+        let mut state = self.state();
+        // Otherwise the runtime has ended the stream.
+        if std::mem::replace(&mut state.stage, Stage::Ended) == Stage::Open {
+            self.interruptions.add(state.sent.values().map(|awaited| awaited.delivery_id.clone()));
+        }
+        drop(state);
+        self.advance_to(Stage::Ended);
+    }
+
+    /// The next event to send to the app; `None` once the stream is over.
+    pub(super) fn poll_next(&self, context: &task::Context<'_>) -> Poll<Option<Bytes>> {
+        let mut state = self.state();
+        if state.is_over() {
+            return Poll::Ready(None);
+        }
+        if let Some(next) = state.send_next(self.sent_max) {
+            return Poll::Ready(Some(next));
+        }
+        state.sender = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Settles the event `id` with a gRPC status. Returns false if no such event is pending, as after its timeout.
+    pub(super) fn settle(&self, id: &str, status: i32) -> bool {
+        let mut state = self.state();
+        let awaited = state.sent.remove(id);
+        if awaited.is_none() {
+            state.count_late_verdict(id);
+        }
+        state.wake_sender();
+        drop(state);
+        awaited.is_some_and(|awaited| awaited.verdict.send(of_grpc(status)).is_ok())
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -230,7 +263,7 @@ impl Transport for Arc<StreamChannel> {
         events: &[Event],
         _headers: &HeaderMap,
         due: Deadline,
-    ) -> Result<Vec<Verdict>, String> {
+    ) -> Result<Vec<Verdict>, NotSent> {
         let Some(event) = events.first() else { return Ok(Vec::new()) };
         let message = match stream_message::encode(event, &context.pubsub) {
             Ok(message) => message,
@@ -257,75 +290,5 @@ impl Transport for Arc<StreamChannel> {
         };
         self.interruptions.forget(id);
         Ok(vec![verdict])
-    }
-}
-
-/// A stream's place among the listeners. Each direction has a clone, and dropping either ends the stream.
-#[derive(Clone, Debug)]
-pub(super) struct Membership {
-    pub(super) listeners: Arc<Listeners>,
-    pub(super) number: u64,
-    pub(super) channel: Arc<StreamChannel>,
-}
-
-impl Membership {
-    /// The two directions of the stream.
-    pub(super) fn into_stream(self) -> (Events, Verdicts) {
-        (Events(self.clone()), Verdicts(self))
-    }
-}
-
-impl Drop for Membership {
-    fn drop(&mut self) {
-        // First, so that the events which are released here do not come back to it.
-        self.listeners.leave(self.number);
-        let mut state = self.channel.state();
-        // Otherwise the runtime has ended the stream.
-        if std::mem::replace(&mut state.stage, Stage::Ended) == Stage::Open {
-            self.channel
-                .interruptions
-                .add(state.sent.values().map(|awaited| awaited.delivery_id.clone()));
-        }
-        drop(state);
-        self.channel.advance_to(Stage::Ended);
-    }
-}
-
-/// The encoded `TopicEventRequest`s to send to the app. They end when the subscription does.
-#[derive(Debug)]
-pub(crate) struct Events(Membership);
-
-impl Stream for Events {
-    type Item = Bytes;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<Option<Bytes>> {
-        let channel = &self.0.channel;
-        let mut state = channel.state();
-        if state.is_over() {
-            return Poll::Ready(None);
-        }
-        if let Some(next) = state.send_next(channel.sent_max) {
-            return Poll::Ready(Some(next));
-        }
-        state.sender = Some(context.waker().clone());
-        Poll::Pending
-    }
-}
-
-/// Takes the app's verdicts.
-#[derive(Debug)]
-pub(crate) struct Verdicts(Membership);
-
-impl Verdicts {
-    /// Settles the event `id` with a gRPC status. Returns false if no such event is pending, as after its timeout.
-    pub(crate) fn settle(&self, id: &str, status: i32) -> bool {
-        let mut state = self.0.channel.state();
-        let awaited = state.sent.remove(id);
-        if awaited.is_none() {
-            state.count_late_verdict(id);
-        }
-        state.wake_sender();
-        drop(state);
-        awaited.is_some_and(|awaited| awaited.verdict.send(of_grpc(status)).is_ok())
     }
 }

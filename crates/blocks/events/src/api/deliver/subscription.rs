@@ -24,7 +24,10 @@
 //! The reference implementation dead-letters on the first failure if there is no policy. Three quick retries cost a
 //! second and save a message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
 
-use crate::{AnyBroker, Batch, SubscribeOptions, api::PubsubComponent, dead_letter::Cause};
+use crate::{
+    AnyBroker, Batch, SubscribeOptions, api::PubsubComponent, dead_letter::Cause, log_scope,
+    subscription::Left,
+};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resilience::{Backoff, Matching, Retry};
 use outrigger_resources as resources;
@@ -47,7 +50,8 @@ pub(crate) const BULK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// Retries before a message without a policy is dead-lettered.
 const RETRIES: u32 = 3;
 /// First and longest backoff if there is no policy.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+const BACKOFF_FIRST: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The default in-flight limit.
 const IN_FLIGHT: u32 = 64;
 
@@ -238,7 +242,7 @@ pub fn retry_policy(component: &PubsubComponent, dead_letters: bool) -> Retry {
 
 fn without_policy(dead_letters: bool) -> Retry {
     Retry {
-        backoff: Backoff::exponential(PAUSES.0, PAUSES.1),
+        backoff: Backoff::exponential(BACKOFF_FIRST, BACKOFF_MAX),
         max_retries: dead_letters.then_some(RETRIES),
         matching: Matching::default(),
     }
@@ -309,6 +313,14 @@ pub(crate) fn warn_of_duplicates<'a>(
             let topic = &one.topic;
             tracing::warn!(%pubsub, %topic, "there are two subscriptions to this topic; {used} is used");
         }
+    }
+}
+
+/// Logs the messages that a subscription has left unfinished.
+pub(super) fn report_left(left: Left) {
+    if left.abandoned > 0 {
+        let messages = left.abandoned;
+        tracing::warn!(target: log_scope::RECONCILER, messages, "messages that the app did not finish will be delivered again");
     }
 }
 

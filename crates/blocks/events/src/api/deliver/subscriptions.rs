@@ -4,11 +4,13 @@
 //! overwrite each other, so a burst of reloads is one change, and no caller waits for the app.
 
 use super::{
-    delivery::DeliveryTarget,
+    desired::{Desired, Progress, Refusals, Shared, Stage},
+    open_streams::StreamRefused,
     reconciler::Reconciler,
-    stream::{StreamOpening, StreamRefused, StreamingSubscriptions},
-    stream_channel::{Events, Verdicts},
+    stream::{StreamOpening, begin_stream},
+    stream_ends::{Events, Verdicts},
     subscription::{Subscription, warn_of_duplicates},
+    target::DeliveryTarget,
 };
 use crate::api::{PubsubComponent, readers::Store};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -17,10 +19,8 @@ use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resources as resources;
 use outrigger_schemas::Checker;
-use outrigger_server::problems::NO_PORT;
-use outrigger_server::{Components, Host};
+use outrigger_server::{Components, Host, problems::NO_PORT};
 use std::{
-    collections::BTreeMap,
     fmt,
     sync::{
         Arc,
@@ -32,72 +32,6 @@ use tokio::sync::watch;
 
 /// How long, beyond the grace period, the last verdicts may take to be committed.
 const SETTLING_MAX: Duration = Duration::from_secs(10);
-
-/// Since when and why each refused subscription is not served.
-pub(crate) type Refusals = BTreeMap<super::subscription::Key, (Wall, String)>;
-
-/// The desired state.
-#[derive(Clone, Debug)]
-pub(crate) struct Desired {
-    /// Grows with every change.
-    pub(crate) number: u64,
-    pub(crate) declared: Arc<[Arc<Subscription>]>,
-    pub(crate) components: Arc<Components>,
-    /// The app's health, where it is watched.
-    pub(crate) health: Option<watch::Receiver<Health>>,
-    /// Whether new deliveries are paused.
-    pub(crate) paused: bool,
-    /// Whether the app is only asked for its subscriptions, because the store is on hold.
-    pub(crate) is_on_hold: bool,
-    pub(crate) stage: Stage,
-}
-
-/// Whether the app is served at all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    /// Not served; deliveries in flight have this grace period.
-    Rest(Duration),
-    /// Served.
-    Serve,
-    /// The last owner of [`Subscriptions`] is gone.
-    Gone,
-}
-
-/// The reconciler's progress.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
-    /// The last change that was acted upon.
-    pub(crate) number: u64,
-    /// Whether nothing is left to do: discovery has ended and all valid subscriptions are served, or the app listens
-    /// but is unhealthy.
-    pub(crate) settled: bool,
-}
-
-/// State shared by callers and the reconciler.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) target: DeliveryTarget,
-    pub(crate) desired: watch::Sender<Desired>,
-    pub(crate) progress: watch::Sender<Progress>,
-    /// The wanted subscriptions and their status, without streams.
-    pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
-    pub(crate) refusals: ArcSwap<Refusals>,
-    /// When and why the app did not say what it subscribes to.
-    pub(crate) discovery_failure: ArcSwapOption<(Wall, String)>,
-    pub(crate) streams: Arc<StreamingSubscriptions>,
-    /// Whether `listed` has what the running app has said of its subscriptions.
-    pub(crate) is_complete: AtomicBool,
-    /// Whether a request has come through a gateway.
-    pub(crate) is_exposed: watch::Sender<bool>,
-    started: AtomicBool,
-}
-
-impl Shared {
-    pub(super) fn set_discovery_failure(&self, cause: Option<String>) {
-        self.discovery_failure
-            .store(cause.map(|cause| Arc::new((self.target.world.wall(), cause))));
-    }
-}
 
 /// The subscriptions of one app.
 pub struct Subscriptions {
@@ -349,7 +283,7 @@ impl Subscriptions {
         component: Arc<PubsubComponent>,
         opening: StreamOpening,
     ) -> Result<(Events, Verdicts), StreamRefused> {
-        self.shared.streams.begin(&self.shared.target, component, opening).await
+        begin_stream(&self.shared.streams, &self.shared.target, component, opening).await
     }
 
     /// The entries of `declared` that apply to this app. The namespace was checked when the files were read.

@@ -8,18 +8,16 @@
 mod source;
 
 use super::{
-    ExternalBroker, Reader, Receipt, Received,
-    dead_letters::Copies,
     held::{Held, HeldState},
     messages::{Item, Messages},
 };
 use crate::{
-    consumers::Subscriber,
-    delivery::{Command, CommandSender, Machine, Next, Outcome, Runner, Source},
-    dispatch::{Running, elapsed, finished},
+    connector::{ExternalBroker, Reader, Receipt, Received},
+    delivery::{Command, CommandSender, Machine, Next, Outcome, Runner, Source, Subscriber},
     error::SubscribeError,
-    member::{PAUSE_MAX, TICK},
-    relay::Outgoing,
+    peers::{PAUSE_MAX, TICK},
+    relay::{Copies, Outgoing},
+    running::{Running, elapsed, finished},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
@@ -29,7 +27,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// The backoff before a new reader is opened. A deleted queue of RabbitMQ misses the events of the first pause.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
+const RECONNECT_BACKOFF: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The timeout of every request to the broker, except waiting for messages.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a paused subscription stays in its group: an app that only restarts causes no rebalance.
@@ -39,7 +37,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a pause of the process, how soon a reader knows whether its lanes have gone to others. No delivery starts until then.
 const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(3);
 /// Most messages, and most bytes, in memory; may be exceeded by one read.
-const HELD_MAX: (usize, usize) = (10_000, 32 * 1024 * 1024);
+const HELD_MESSAGES_MAX: usize = 10_000;
+const HELD_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most messages asked for at once.
 const READ_MAX: usize = 1_000;
 
@@ -282,7 +281,7 @@ impl Driver {
             return;
         };
         let (messages, bytes) = self.source.messages.held();
-        if messages >= HELD_MAX.0 || bytes >= HELD_MAX.1 {
+        if messages >= HELD_MESSAGES_MAX || bytes >= HELD_BYTES_MAX {
             return;
         }
         // Prefetch 1.5 times the in-flight limit: enough to keep the consumer busy, without starving other members.
@@ -306,7 +305,8 @@ impl Driver {
     fn on_read(&mut self, result: Result<Vec<Received>, String>) {
         match result {
             Ok(messages) => {
-                (self.failures, self.unread) = (0, None);
+                self.failures = 0;
+                self.unread = None;
                 let now = self.world.mono();
                 let common = self.source.broker.is_ordered().then_some(0);
                 for message in messages {
@@ -374,7 +374,7 @@ impl Driver {
         let mut streak = self.unread.take().map(|(streak, _)| streak).unwrap_or_default();
         streak.fail(self.world.wall(), error.to_owned());
         self.unread = Some((streak.clone(), self.list_own(HeldState::Unread(streak))));
-        let pause = PAUSES.after(self.failures);
+        let pause = RECONNECT_BACKOFF.after(self.failures);
         self.connect_at = self.world.mono().plus(pause);
     }
 

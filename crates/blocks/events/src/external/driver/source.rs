@@ -2,18 +2,17 @@
 //! before its message is settled.
 
 use crate::{
-    consumers::{Delivery, ReadyMessages, Subscriber},
+    connector::{ExternalBroker, Reader, Received},
+    consumer::Delivery,
     dead_letter::{Cause, ORIGINAL, Provenance, REDRIVE_GROUP, without_expiration},
-    delivery::{History, Retry, Source, SourceMessage, Undeliverable},
+    delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable},
     envelope::Envelope,
     external::{
-        ExternalBroker, Reader, Received,
-        dead_letters::{Copies, publish_fitting},
         held::{Held, HeldState},
         messages::{Item, Messages},
     },
     message::NewMessage,
-    relay::Outgoing,
+    relay::{Copies, Outgoing, publish_fitting},
 };
 use futures_util::stream::FuturesUnordered;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};

@@ -14,19 +14,48 @@ use crate::{
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, time::Duration};
 
-/// Parses the list, each entry by itself. The error text continues a sentence that ends in "answered".
-pub(super) fn read(content: &[u8]) -> Result<Vec<Result<Subscription, String>>, String> {
+/// What an app has answered in place of a list. It continues a sentence that ends in "answered".
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum NotAList {
+    #[error("something that is not a list")]
+    OtherJson,
+    #[error("something that is not JSON: {0}")]
+    NotJson(String),
+    #[error("{0} subscriptions, more than {SUBSCRIPTIONS_MAX}")]
+    TooMany(usize),
+}
+
+/// Why one entry of an app's list cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(in crate::api::deliver) enum InvalidEntry {
+    #[error("{0} is not an object")]
+    NotAnObject(&'static str),
+    #[error("{0} is not a string")]
+    NotAString(&'static str),
+    #[error("{0} is missing")]
+    Missing(&'static str),
+    #[error("routes.rules is not a list")]
+    RulesNotAList,
+    #[error("a rule has no path")]
+    RuleWithoutPath,
+    /// An entry of a gRPC response, which has empty strings for what is missing.
+    #[error("it names no broker or no topic")]
+    NoBrokerOrTopic,
+}
+
+/// Parses the list, each entry by itself.
+pub(super) fn read(content: &[u8]) -> Result<Vec<Result<Subscription, InvalidEntry>>, NotAList> {
     if content.iter().all(u8::is_ascii_whitespace) {
         return Ok(Vec::new());
     }
     let entries = match serde_json::from_slice(content) {
         Ok(Value::Array(entries)) => entries,
         Ok(Value::Null) => return Ok(Vec::new()),
-        Ok(_) => return Err("something that is not a list".to_owned()),
-        Err(error) => return Err(format!("something that is not JSON: {error}")),
+        Ok(_) => return Err(NotAList::OtherJson),
+        Err(error) => return Err(NotAList::NotJson(error.to_string())),
     };
     if entries.len() > SUBSCRIPTIONS_MAX {
-        return Err(format!("{} subscriptions, more than {SUBSCRIPTIONS_MAX}", entries.len()));
+        return Err(NotAList::TooMany(entries.len()));
     }
     Ok(entries.iter().map(subscription).collect())
 }
@@ -38,19 +67,17 @@ pub(super) fn is_meant_as_list(content: &[u8]) -> bool {
     !is_page && content.windows(MARK.len()).any(|part| part.eq_ignore_ascii_case(MARK))
 }
 
-fn subscription(entry: &Value) -> Result<Subscription, String> {
-    let entry = entry.as_object().ok_or("it is not an object")?;
-    let required = |name: &str| {
-        text(entry, name)?
-            .filter(|text| !text.is_empty())
-            .ok_or_else(|| format!("{name} is missing"))
+fn subscription(entry: &Value) -> Result<Subscription, InvalidEntry> {
+    let entry = entry.as_object().ok_or(InvalidEntry::NotAnObject("it"))?;
+    let required = |name: &'static str| {
+        text(entry, name)?.filter(|text| !text.is_empty()).ok_or(InvalidEntry::Missing(name))
     };
     let pubsub = required("pubsubname")?;
     let topic = required("topic")?;
     let mut one = Subscription::new(Kind::Programmatic, &pubsub, &topic, "");
     one.default = None;
     if let Some(routes) = field(entry, "routes").filter(|routes| !routes.is_null()) {
-        let routes = routes.as_object().ok_or("routes is not an object")?;
+        let routes = routes.as_object().ok_or(InvalidEntry::NotAnObject("routes"))?;
         rules(&mut one, routes)?;
     }
     let route = text(entry, "route")?.filter(|path| !path.is_empty());
@@ -61,22 +88,22 @@ fn subscription(entry: &Value) -> Result<Subscription, String> {
         Some(Value::Object(members)) => {
             members.iter().filter_map(|(name, value)| Some((name.clone(), plain(value)?))).collect()
         }
-        Some(_) => return Err("metadata is not an object".to_owned()),
+        Some(_) => return Err(InvalidEntry::NotAnObject("metadata")),
     };
     one.bulk = field(entry, "bulkSubscribe").and_then(Value::as_object).and_then(bulk);
     Ok(one)
 }
 
-fn rules(one: &mut Subscription, routes: &Map<String, Value>) -> Result<(), String> {
+fn rules(one: &mut Subscription, routes: &Map<String, Value>) -> Result<(), InvalidEntry> {
     let list = match field(routes, "rules") {
         None | Some(Value::Null) => &[],
         Some(Value::Array(list)) => list.as_slice(),
-        Some(_) => return Err("routes.rules is not a list".to_owned()),
+        Some(_) => return Err(InvalidEntry::RulesNotAList),
     };
     for rule in list {
-        let rule = rule.as_object().ok_or("an entry of routes.rules is not an object")?;
+        let rule = rule.as_object().ok_or(InvalidEntry::NotAnObject("an entry of routes.rules"))?;
         let path = text(rule, "path")?.filter(|path| !path.is_empty());
-        let path = path.ok_or("a rule has no path")?;
+        let path = path.ok_or(InvalidEntry::RuleWithoutPath)?;
         let condition = text(rule, "match")?.unwrap_or_default();
         one.rules.push(Rule { condition, path });
     }
@@ -95,11 +122,11 @@ fn bulk(members: &Map<String, Value>) -> Option<Batch> {
 }
 
 /// An optional string member; null counts as absent.
-fn text(object: &Map<String, Value>, name: &str) -> Result<Option<String>, String> {
+fn text(object: &Map<String, Value>, name: &'static str) -> Result<Option<String>, InvalidEntry> {
     match field(object, name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.clone())),
-        Some(_) => Err(format!("{name} is not a string")),
+        Some(_) => Err(InvalidEntry::NotAString(name)),
     }
 }
 
@@ -164,9 +191,9 @@ mod tests {
         for none in ["", "  \n", "null", "[]"] {
             assert_eq!(read(none.as_bytes()), Ok(Vec::new()), "{none}");
         }
-        assert!(read(b"{}").unwrap_err().contains("not a list"));
-        assert!(read(b"<html>").unwrap_err().contains("not JSON"));
+        assert!(read(b"{}").unwrap_err().to_string().contains("not a list"));
+        assert!(read(b"<html>").unwrap_err().to_string().contains("not JSON"));
         let many = format!("[{}0]", "0,".repeat(SUBSCRIPTIONS_MAX));
-        assert!(read(many.as_bytes()).unwrap_err().contains("more than"));
+        assert!(read(many.as_bytes()).unwrap_err().to_string().contains("more than"));
     }
 }

@@ -15,7 +15,8 @@ mod verdicts;
 
 use super::{
     DeliveryTarget, Subscriptions,
-    delivery::{AppConsumer, Context},
+    app_consumer::AppConsumer,
+    delivery::Context,
     grpc_app::GrpcApp,
     http_app::HttpApp,
     subscription::{Kind, Subscription},

@@ -3,10 +3,12 @@
 use super::{
     Fixture, Subscriptions, TIMEOUT, components, declared, event, http_server::HttpServer, route,
 };
-use crate::Verdict;
-use crate::api::deliver::{
-    StreamOpening, StreamRefused,
-    stream_channel::{Events, Verdicts},
+use crate::{
+    Verdict,
+    api::deliver::{
+        StreamOpening, StreamRefused,
+        stream_ends::{Events, Verdicts},
+    },
 };
 use futures_util::StreamExt;
 use outrigger_calls::AppProtocol;

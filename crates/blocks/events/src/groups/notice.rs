@@ -4,8 +4,8 @@
 //! A commit that adds to a group's failed messages, or revokes its claim, also writes a notice. The dispatcher watches for
 //! notices, acts, and deletes them with its next commit.
 
+use super::claim::Claimed;
 use crate::{
-    dispatch::Claimed,
     error::StoreError,
     tables::{Attempts, Group, GroupKeys, stamp_of, stamped},
 };

@@ -1,7 +1,7 @@
 //! The spilled messages of lanes; see `ledger/spill.rs`. While a message is on its way out of memory or back, it blocks its lane.
 
-use super::{HeldMessage, Key, Lane, Lanes, READ_AGAIN, Turn};
-use crate::ledger::Pending;
+use super::{HeldMessage, Lane, Lanes, READ_AGAIN_BYTES_MAX, READ_AGAIN_MESSAGES_MAX, Turn};
+use crate::ledger::pending::{Key, Pending};
 use bytes::Bytes;
 use outrigger_keyspace::Stamp;
 use std::collections::VecDeque;
@@ -120,13 +120,13 @@ impl Lanes {
 
     /// Takes the first spilled messages of `key`, each with its size.
     pub(crate) fn take_spilled(&mut self, key: &Key, only_one: bool) -> Vec<(Stamp, usize)> {
-        let (count_max, bytes_max) = READ_AGAIN;
-        let count_max = if only_one || self.load.bytes >= self.bytes_max { 1 } else { count_max };
+        let is_full = self.load.bytes >= self.bytes_max;
+        let count_max = if only_one || is_full { 1 } else { READ_AGAIN_MESSAGES_MAX };
         self.change(key, |lane| {
             let mut taken = Vec::new();
             let mut bytes = 0;
             while taken.len() < count_max
-                && bytes <= bytes_max
+                && bytes <= READ_AGAIN_BYTES_MAX
                 && let Some(next) = lane.spilled.pop_front()
             {
                 bytes += next.bytes as usize;

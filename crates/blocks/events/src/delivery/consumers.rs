@@ -1,250 +1,16 @@
-//! Consumers: what they receive ([`Delivery`]) and return ([`Verdict`]), and which consumer of a group is next.
+//! The consumers of one group, and which of them gets the next delivery.
 //!
 //! The choice is round-robin with credit-based flow control: a consumer that has reached its in-flight limit is skipped,
 //! so a slow consumer gets fewer messages without being measured. Pure: the time is an argument.
 
-use crate::{
-    dispatch::adoption::Survivor,
-    ledger::Pending,
-    limits::WINDOW_MAX,
-    subscription::{Left, SubscribeOptions},
-    tables::{Message, TopicKeys, id},
-};
+use super::subscriber::{Subscriber, as_count};
+use crate::subscription::Left;
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
+use outrigger_kernel::Mono;
 use outrigger_keyspace::Stamp;
 use outrigger_resilience::{rollout::Split, sticky_key};
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::Arc;
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
-
-/// Upper bound of a consumer's in-flight limit: each message stays in memory until its verdict.
-const CONSUMER_IN_FLIGHT_MAX: u32 = 10_000;
-// Two batches of the largest size fit the window.
-const _: () = assert!(2 * CONSUMER_IN_FLIGHT_MAX as usize <= WINDOW_MAX);
-
-/// One attempt at delivering one message to one consumer of a group.
-#[derive(Clone, Debug)]
-pub struct Delivery {
-    /// The message's id: in the embedded broker, the stamp in hexadecimal. The same at every attempt.
-    pub id: String,
-    /// The topic it was published to.
-    pub topic: Arc<str>,
-    /// Its position in the topic.
-    pub stamp: Stamp,
-    /// The published bytes.
-    pub data: Bytes,
-    /// The media type of `data`.
-    pub content_type: String,
-    /// The publisher's metadata; in a dead-letter topic also the [`crate::dead_letter`] notes.
-    pub metadata: BTreeMap<String, String>,
-    /// When it was published, by the publisher's wall clock.
-    pub published_at: Wall,
-    /// Since when it waits for the group: its publishing, or the group's registration or replay if that is later.
-    pub due_at: Wall,
-    /// When its time to live ends. A consumer that has not begun by then releases it.
-    pub expires_at: Option<Wall>,
-    /// 1 for the first attempt. An attempt interrupted by a stop or a crash is not counted.
-    pub attempt: u32,
-    /// When the dispatcher stops waiting for the verdict and assumes [`Verdict::Retry`].
-    pub deadline: Deadline,
-}
-
-impl Delivery {
-    /// An attempt at the message `stored` of `topic`, for a group that was registered or last replayed at `reads_since`.
-    pub(crate) fn of(
-        stored: Message,
-        topic: &Arc<str>,
-        stamp: Stamp,
-        attempt: u32,
-        reads_since: Wall,
-        deadline: Deadline,
-    ) -> Self {
-        Self {
-            id: id(stamp),
-            expires_at: stored.expires_at_ms.map(Wall),
-            topic: Arc::clone(topic),
-            stamp,
-            data: stored.data,
-            content_type: stored.content_type,
-            metadata: stored.metadata,
-            published_at: Wall(stored.published_at_ms),
-            due_at: Wall(stored.published_at_ms).max(reads_since),
-            attempt,
-            deadline,
-        }
-    }
-}
-
-/// A consumer's result for one delivery.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Handled: never delivered to this group again.
-    Ack,
-    /// Failed: redelivered after the subscription's backoff, until its retries are exhausted.
-    Retry {
-        /// Why, for logs and the dead letter.
-        reason: String,
-    },
-    /// Failed because the consumer crashed. Like [`Verdict::Retry`], but such messages are redelivered one at a time,
-    /// and after repeated crashes a message goes to the dead-letter topic, if there is one, even with retries left.
-    Crash {
-        /// The observed failure.
-        reason: String,
-    },
-    /// Not attempted: available to other consumers at once, and not counted as an attempt.
-    Release,
-    /// Rejected: sent to the dead-letter topic if there is one, dropped with a warning otherwise.
-    Drop {
-        /// Why, for logs and the dead letter.
-        reason: String,
-    },
-}
-
-impl Verdict {
-    /// Whether this is a failed attempt that may be retried.
-    #[must_use]
-    pub fn is_failure(&self) -> bool {
-        matches!(self, Self::Retry { .. } | Self::Crash { .. })
-    }
-
-    /// Why the message was not handled, if the verdict has a reason.
-    #[must_use]
-    pub fn reason(&self) -> Option<&str> {
-        match self {
-            Self::Ack | Self::Release => None,
-            Self::Retry { reason } | Self::Crash { reason } | Self::Drop { reason } => Some(reason),
-        }
-    }
-
-    /// [`Verdict::Retry`] for `reason`.
-    #[must_use]
-    pub fn retry(reason: impl Into<String>) -> Self {
-        Self::Retry { reason: reason.into() }
-    }
-
-    /// [`Verdict::Drop`] for `reason`.
-    #[must_use]
-    pub fn drop(reason: impl Into<String>) -> Self {
-        Self::Drop { reason: reason.into() }
-    }
-}
-
-/// Asks that the deliveries to a consumer start in the order in which they were dispatched. None waits for another's verdict.
-#[derive(Debug, Default)]
-pub struct StartOrder(pub(crate) ());
-
-/// Handles messages.
-pub trait Consumer: Send + Sync + 'static {
-    /// Handles `batch` and returns a verdict for each message, in order. The batch has one message unless the
-    /// subscription asked for batches. A missing verdict, a panic and a timeout count as [`Verdict::Retry`]; at the
-    /// deadline the future is dropped.
-    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>>;
-
-    /// For a consumer that sends all messages down one connection, where their order shows. Without it, concurrent
-    /// deliveries start in any order.
-    fn start_order(&self) -> Option<&StartOrder> {
-        None
-    }
-
-    /// Is offered a message of its group that has expired undelivered. Returns whether it has recorded that.
-    fn record_expired(&self, _data: &Bytes) -> bool {
-        false
-    }
-
-    /// Whether its messages start sagas or workflows.
-    fn is_trigger(&self) -> bool {
-        false
-    }
-}
-
-/// Delivers `batch` up to the message that could not be prepared, given as its index and verdict. Later messages are released,
-/// so that none overtakes it within its key.
-pub async fn deliver_until<F: Future<Output = Vec<Verdict>>>(
-    mut batch: Vec<Delivery>,
-    failure: Option<(usize, Verdict)>,
-    deliver: impl FnOnce(Vec<Delivery>) -> F,
-) -> Vec<Verdict> {
-    let Some((index, verdict)) = failure else { return deliver(batch).await };
-    let count = batch.len();
-    batch.truncate(index);
-    let mut verdicts = if batch.is_empty() { Vec::new() } else { deliver(batch).await };
-    verdicts.resize(index, Verdict::retry("the consumer gave no verdict"));
-    verdicts.push(verdict);
-    verdicts.resize(count, Verdict::Release);
-    verdicts
-}
-
-/// A consumer and its options, clamped to the limits.
-pub(crate) struct Subscriber {
-    pub(crate) consumer: Arc<dyn Consumer>,
-    /// The same consumer, if its deliveries outlive the dispatcher.
-    pub(crate) survivor: Option<Arc<dyn Survivor>>,
-    pub(crate) options: SubscribeOptions,
-    pub(crate) delivery_timeout: Duration,
-    /// Its current in-flight limit.
-    in_flight_limit: AtomicU32,
-    /// Where dead letters go: the topic of [`SubscribeOptions::dead_letter_topic`].
-    pub(crate) dead_letters: Option<TopicKeys>,
-    /// Cancelled when the subscription ends.
-    pub(crate) ended: CancellationToken,
-}
-
-impl Subscriber {
-    pub(crate) fn new(
-        broker: &str,
-        mut options: SubscribeOptions,
-        consumer: Arc<dyn Consumer>,
-        survivor: Option<Arc<dyn Survivor>>,
-        delivery_timeout: Duration,
-    ) -> Arc<Self> {
-        let mut min = 1;
-        if let Some(batch) = &mut options.batch {
-            batch.max_messages = batch.max_messages.clamp(1, CONSUMER_IN_FLIGHT_MAX);
-            min = batch.max_messages;
-        }
-        options.max_in_flight = options.max_in_flight.clamp(min, CONSUMER_IN_FLIGHT_MAX);
-        let dead_letters = options.dead_letter_topic.as_ref();
-        Arc::new(Self {
-            consumer,
-            survivor,
-            delivery_timeout: options.delivery_timeout.unwrap_or(delivery_timeout),
-            in_flight_limit: AtomicU32::new(options.max_in_flight),
-            dead_letters: dead_letters.map(|topic| TopicKeys::new(broker, topic)),
-            options,
-            ended: CancellationToken::new(),
-        })
-    }
-
-    /// Its process, if that is another one, in which its deliveries outlive the dispatcher.
-    pub(crate) fn process(&self) -> Option<&str> {
-        self.survivor.as_ref()?.process()
-    }
-
-    /// See [`Survivor::forget`].
-    pub(crate) fn forget(&self, stamps: Vec<Stamp>) {
-        if let Some(survivor) = self.survivor.as_ref().filter(|_| !stamps.is_empty()) {
-            survivor.forget(stamps);
-        }
-    }
-
-    /// Its current in-flight limit.
-    pub(crate) fn in_flight_limit(&self) -> usize {
-        as_count(self.in_flight_limit.load(Ordering::Relaxed))
-    }
-
-    /// Sets the in-flight limit. The caller must then send a command, to wake the dispatcher.
-    pub(crate) fn set_in_flight_limit(&self, messages: u32) {
-        self.in_flight_limit.store(messages.min(CONSUMER_IN_FLIGHT_MAX), Ordering::Relaxed);
-    }
-}
 
 /// The consumers of one group.
 #[derive(Default)]
@@ -286,6 +52,15 @@ pub(crate) struct ReadyMessages {
     pub(crate) bytes: usize,
     /// Since when the oldest waits.
     pub(crate) since: Option<Mono>,
+}
+
+/// What decides which version of an app a message is for.
+#[derive(Clone, Copy)]
+pub(crate) struct NextMessage<'a> {
+    pub(crate) stamp: Stamp,
+    pub(crate) key: Option<&'a str>,
+    /// How many attempts have failed.
+    pub(crate) failed: u32,
 }
 
 impl Consumers {
@@ -394,7 +169,7 @@ impl Consumers {
     pub(crate) fn divide(
         &mut self,
         split_of: impl Fn(&str) -> Option<Arc<Split>>,
-        next: Option<&Pending>,
+        next: Option<NextMessage<'_>>,
     ) {
         self.entries.iter_mut().for_each(|entry| entry.is_passed_over = false);
         let is_shared = self.entries.len() > 1;
@@ -410,7 +185,6 @@ impl Consumers {
         let Stamp { revision, index } = next.stamp;
         let hash = next
             .key
-            .as_ref()
             .map_or(revision.rotate_left(16) ^ u64::from(index), |key| sticky_key(key.as_bytes()));
         // A new version that has only a part of the messages must not hold up the rest.
         let has_room = split.share >= 1.0
@@ -566,14 +340,13 @@ impl Entry {
     }
 }
 
-fn as_count(messages: u32) -> usize {
-    usize::try_from(messages).unwrap_or(usize::MAX)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Consumer, Consumers, Delivery, ReadyMessages, Subscriber, Verdict};
-    use crate::subscription::{Batch, Left, SubscribeOptions};
+    use super::{Consumers, ReadyMessages, Subscriber};
+    use crate::{
+        consumer::{Consumer, Delivery, Verdict},
+        subscription::{Batch, Left, SubscribeOptions},
+    };
     use outrigger_kernel::{BoxFuture, Mono};
     use std::{sync::Arc, time::Duration};
     use tokio::sync::oneshot;

@@ -1,32 +1,12 @@
 //! Removes parked messages from a group: one that an operator skips, a skipped backlog, or those of an erased stream.
 
-use crate::{
-    Broker, GroupError, StoreError, notice,
-    publish::check_name,
-    tables::{ATTEMPTS, Attempts, Claim, GroupKeys, parse_id, stamped},
-};
+use super::notice;
+use crate::tables::{ATTEMPTS, Attempts, Claim, GroupKeys};
 use outrigger_keyspace::{KeyRange, Level, Record, Space, Stamp, StoreFault, Write};
 use outrigger_work::{Limit, Scan};
 
 /// The parked messages that are looked at for one commit.
 const PAGE: Limit = Limit { rows: 2_000, bytes: 1 << 20 };
-
-impl Broker {
-    /// Has `group` go on without the failing message `id`. Returns whether it was waiting for a retry of that.
-    ///
-    /// # Errors
-    /// See [`GroupError`].
-    pub async fn skip(&self, topic: &str, group: &str, id: &str) -> Result<bool, GroupError> {
-        check_name("topic", topic)?;
-        check_name("group", group)?;
-        let stamp = parse_id(id).ok_or_else(|| GroupError::NoId(id.to_owned()))?;
-        let keys = GroupKeys::new(self.name(), topic, group);
-        let row = KeyRange::prefix(stamped(&keys.attempts, stamp));
-        let removed =
-            remove_parked(self.space(), &keys, row, |_, attempts| attempts.failed > 0).await;
-        Ok(removed.map_err(StoreError::from)?)
-    }
-}
 
 /// Deletes the parked messages in `range` of a group's attempts that `is_meant` selects. Returns whether there were any.
 ///

@@ -14,14 +14,21 @@
 //! For the first app it is that of the other topic, where 0.2, which stored no names, has left its messages.
 
 use super::{
-    OutboxQueues,
+    app_queues::OutboxQueues,
     cipher::{self, Cipher},
+    names::{GROUP, broker_name},
 };
 use crate::{
-    AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
-    StoreError, StoredIn, SubscribeError, SubscribeOptions, Verdict,
+    broker::Broker,
+    consumer::{Consumer, Delivery, Verdict},
+    error::{IllegalName, PublishError, StoreError, SubscribeError},
+    external::{AnyBroker, StoredIn},
     later::Delayed,
-    publish::check_name,
+    log_scope,
+    message::NewMessage,
+    names::check_name,
+    relay::Results,
+    subscription::{Batch, SubscribeOptions},
     survey,
     tables::{RELAY_QUEUES, RelayQueue},
 };
@@ -29,7 +36,7 @@ use futures_util::future::join_all;
 use outrigger_kernel::{AppName, BoxFuture, Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
-use outrigger_server::{Waits, storage_name};
+use outrigger_server::Waits;
 use outrigger_work::{RETRY_DELAY, until_done};
 use std::{
     collections::BTreeMap,
@@ -44,10 +51,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How the name of a broker begins that holds an outbox. No component has a colon in its name.
-pub(crate) const OUTBOX: &str = "outbox:";
-/// The group that reads the topic of a relay.
-pub(super) const GROUP: &str = "relay";
 /// The ordering key of all relayed messages.
 const IN_ORDER: &str = "relay";
 /// The metadata entry that carries a relayed message's original key.
@@ -62,7 +65,8 @@ const QUEUES_MAX: usize = 10_000;
 /// Messages that are published at once.
 const BATCH: u32 = 100;
 /// The first and the longest pause after a publish that failed.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF_FIRST: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Forwards the messages of one app to another broker, until it is dropped.
 pub struct Relay {
@@ -82,7 +86,7 @@ async fn queues(
     broker: &Broker,
     (app, topic): (&str, &str),
 ) -> Result<BTreeMap<String, String>, StoreError> {
-    let space = &broker.shared.space;
+    let space = broker.space();
     let name = broker.name().to_owned();
     let register = async |tx: Tx| {
         let all = RELAY_QUEUES.range(&(name.clone(),));
@@ -111,8 +115,8 @@ async fn queues(
 async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
     let mut options = SubscribeOptions::new(queue, GROUP);
     options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
-    options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
-    let world = &**broker.shared.space.world();
+    options.retry.backoff = Backoff::exponential(BACKOFF_FIRST, BACKOFF_MAX);
+    let world = &**broker.space().world();
     let forwarder = Arc::new(forwarder);
     let subscribe = || async {
         match broker.subscribe(options.clone(), Arc::clone(&forwarder) as _).await {
@@ -136,7 +140,7 @@ impl Relay {
     /// The name of the broker in which the events of a state `store` wait.
     #[must_use]
     pub fn broker_name(namespace: &str, store: &str) -> String {
-        format!("{OUTBOX}{}", storage_name(namespace, store))
+        broker_name(namespace, store)
     }
 
     /// Starts forwarding the messages that `app` hands over in `broker` to `topic` of `to`. Those that it has handed over
@@ -170,7 +174,7 @@ impl Relay {
         let owner = app.clone();
         let (known, queue) = watch::channel(None);
         let relaying = async move {
-            let world = here.shared.space.world();
+            let world = here.space().world();
             let queues = until_done(&**world, WHAT, || queues(&here, (&app, &own))).await;
             known.send_replace(queues.get(&own).cloned());
             let forwarder = |topic: &str| Forwarder {
@@ -180,14 +184,14 @@ impl Relay {
             join_all(queues.iter().map(|(topic, queue)| relay(&here, queue, forwarder(topic))))
                 .await;
         };
-        let tasks = vec![broker.shared.space.world().spawn(WHAT, Box::pin(relaying))];
+        let tasks = vec![broker.space().world().spawn(WHAT, Box::pin(relaying))];
         Ok(Self { broker, app: owner, topic: topic.to_owned(), queue, cipher, tasks })
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
     /// at the first message that is known to be of the default one.
     pub fn adopt(&mut self, broker: Arc<Broker>, to: AnyBroker) {
-        let world = self.broker.shared.space.world();
+        let world = self.broker.space().world();
         let topic = self.topic.clone();
         let ended = CancellationToken::new();
         let forwarder = Forwarder::new(to, &topic, Some(ended.clone()));
@@ -211,7 +215,7 @@ impl Relay {
                 return Ok(true);
             }
         }
-        Ok(self.broker.shared.delayed.has_messages().await?)
+        Ok(self.broker.publisher.delayed.has_messages().await?)
     }
 
     /// The [name of the broker](Relay::broker_name) in which its messages wait.
@@ -274,7 +278,7 @@ impl Relay {
                 message.metadata.insert(KEY.to_owned(), key);
             }
         }
-        let world = &**self.broker.shared.space.world();
+        let world = &**self.broker.space().world();
         let mut queue = self.queue.clone();
         let known = async { queue.wait_for(Option::is_some).await.ok()?.clone() };
         let queue = within(world, Deadline::after(world, QUEUE_WITHIN), known).await.ok().flatten();
@@ -317,9 +321,9 @@ impl Forwarder {
         }
     }
 
-    /// Relays `messages`. One that the broker refuses is moved to the queue of its key in `outgoing.rs`, as are the later ones of
+    /// Relays `messages`. One that the broker refuses is moved to the queue of its key in `relay/outgoing.rs`, as are the later ones of
     /// that key. Here they would hold back all keys.
-    async fn publish(&self, messages: &[NewMessage]) -> super::Results {
+    async fn publish(&self, messages: &[NewMessage]) -> Results {
         let Some(outgoing) = self.to.outgoing() else {
             return self.to.relay(&self.topic, messages, StoredIn::Runtime).await;
         };
@@ -388,7 +392,7 @@ impl Consumer for Forwarder {
             let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
             if let Some(error) = error.filter(|_| !was_failing) {
                 let topic = &self.topic;
-                tracing::warn!(%topic, %error, "committed events wait: they could not be published yet");
+                tracing::warn!(target: log_scope::OUTBOX, %topic, %error, "committed events wait: they could not be published yet");
             }
             let retry = |error: PublishError| Verdict::retry(error.to_string());
             results.into_iter().map(|result| result.map_or_else(retry, |()| Verdict::Ack)).collect()

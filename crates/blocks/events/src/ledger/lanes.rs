@@ -14,7 +14,7 @@
 
 mod spilled;
 
-use crate::ledger::Pending;
+use super::pending::{Key, Pending};
 use bytes::Bytes;
 use outrigger_keyspace::Stamp;
 use std::{
@@ -22,11 +22,10 @@ use std::{
     sync::Arc,
 };
 
-/// An ordering key.
-pub(crate) type Key = Arc<str>;
-
-/// Most messages, and most bytes, of one lane that are read again at once; one message may exceed the bytes.
-const READ_AGAIN: (usize, usize) = (64, 256 * 1024);
+/// Most messages of one lane that are read again at once.
+const READ_AGAIN_MESSAGES_MAX: usize = 64;
+/// Most bytes of them; one message may exceed this.
+const READ_AGAIN_BYTES_MAX: usize = 256 * 1024;
 
 /// The next step after a lane has changed.
 #[derive(Debug, PartialEq, Eq)]
@@ -276,8 +275,8 @@ impl Lane {
     /// The first messages, which are not in memory.
     fn unread(&self) -> Vec<(Stamp, usize)> {
         let mut bytes = 0;
-        let first = self.held.iter().take(READ_AGAIN.0).take_while(|held| {
-            let fits = bytes <= READ_AGAIN.1;
+        let first = self.held.iter().take(READ_AGAIN_MESSAGES_MAX).take_while(|held| {
+            let fits = bytes <= READ_AGAIN_BYTES_MAX;
             bytes += held.bytes;
             fits && !held.in_memory
         });
@@ -294,7 +293,8 @@ impl Lane {
         }
         match self.pop() {
             Ok(message) => {
-                (self.out, self.waits) = (1, true);
+                self.out = 1;
+                self.waits = true;
                 Turn::Of(message)
             }
             Err(turn) => turn,

@@ -6,12 +6,11 @@
 //! The consumers of a paused group finish their deliveries in flight, and get no new ones.
 
 use crate::{
-    Broker,
+    broker::Broker,
     error::{IllegalName, StoreError},
-    notice,
-    publish::check_name,
-    skip::remove_parked,
-    sweep::COMMIT_WITHIN,
+    groups::{notice, parked::remove_parked},
+    limits::COMMIT_WITHIN,
+    names::check_name,
     tables::{
         ATTEMPTS, Attempts, Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys,
         Trim, parse_id,
@@ -149,10 +148,10 @@ impl Broker {
     ) -> Result<Replayed, GroupError> {
         check_name("topic", topic)?;
         check_name("group", group)?;
-        let shared = &self.shared;
-        let space = &self.shared.space;
-        let of_topic = TopicKeys::new(&shared.name, topic);
-        let of_group = GroupKeys::new(&shared.name, topic, group);
+
+        let space = self.space();
+        let of_topic = TopicKeys::new(self.name(), topic);
+        let of_group = GroupKeys::new(self.name(), topic, group);
         let (floor, offset) = loop {
             let found = self.locate(&of_topic, place).await?;
             match set(space, &of_topic, &of_group, (place, found), is_anew).await? {
@@ -169,7 +168,7 @@ impl Broker {
             skipping.await.map_err(StoreError::from)?;
         }
         // A group without consumers has no dispatcher that would ask for this.
-        shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
+        self.sweeper.request(topic.into());
         let snapshot = space.snapshot(Level::Linearizable).await.map_err(StoreError::from)?;
         let tally = snapshot.get(&of_topic.tally).await.map_err(StoreError::from)?;
         let tally = tally.map(|value| Tally::decode_record(value.bytes)).transpose();
@@ -190,8 +189,8 @@ impl Broker {
     ) -> Result<(), GroupError> {
         check_name("topic", topic)?;
         check_name("group", group)?;
-        let space = &self.shared.space;
-        let keys = GroupKeys::new(&self.shared.name, topic, group);
+        let space = self.space();
+        let keys = GroupKeys::new(self.name(), topic, group);
         let body = async |tx: Tx| {
             let Some(registered) = tx.get_raw(&keys.group).await? else { return Ok(false) };
             let mut group = Group::decode_record(registered.bytes)?;
@@ -222,7 +221,7 @@ impl Broker {
             _ => None,
         };
         let failed = StoreError::from;
-        let snapshot = self.shared.space.snapshot(Level::Linearizable).await.map_err(failed)?;
+        let snapshot = self.space().snapshot(Level::Linearizable).await.map_err(failed)?;
         let trim = snapshot.get(&keys.trim).await.map_err(StoreError::from)?;
         let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose();
         let trim = trim.map_err(StoreError::from)?.unwrap_or_default();
@@ -243,7 +242,8 @@ impl Broker {
             if is_there {
                 break;
             }
-            (floor, offset) = (stamp, offset + 1);
+            floor = stamp;
+            offset += 1;
         }
         Ok((trim, floor, offset))
     }
@@ -286,13 +286,15 @@ async fn set(
         // conflict.
         let mut group = Group::decode_record(registered.bytes)?;
         if group.reached.is_none_or(|reached| Stamp::from(reached) < old.into()) {
-            (group.reached, group.unreached_since_ms) = (Some(old), group.reads_since().0);
+            group.unreached_since_ms = group.reads_since().0;
+            group.reached = Some(old);
         }
         // It always grows, so that no delivery from before the replay is adopted.
         group.replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
         group.skipped_to = (*place == Place::End).then(|| floor.into());
         if is_anew {
-            (group.paused, group.paused_at_ms) = (false, 0);
+            group.paused = false;
+            group.paused_at_ms = 0;
             group.rebuilt_at_revision = tx.read_revision();
             for prefix in [&of_group.attempts, &of_group.parked] {
                 tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });

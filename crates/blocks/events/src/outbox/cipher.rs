@@ -1,6 +1,6 @@
 //! Encryption of the messages that wait in an outbox. Their broker gets them in plain text.
 
-use crate::{NewMessage, PublishError};
+use crate::{error::PublishError, message::NewMessage};
 use bytes::Bytes;
 use std::error::Error;
 

@@ -1,6 +1,6 @@
 //! Searches the encrypted messages that wait in outboxes, so that a key is not removed while a message needs it.
 
-use super::{Relay, cipher::ENCRYPTED, outbox::GROUP};
+use super::{cipher::ENCRYPTED, names::GROUP, relay::Relay};
 use crate::tables::{
     CURSORS, LATER, MESSAGES, Message, PARKED, PARTITION, RELAY_QUEUES, TopicKeys,
 };

@@ -1,7 +1,7 @@
 //! Reads the stored messages of all topics at once, for tests of applications.
 
 use crate::{
-    Broker,
+    broker::Broker,
     tables::{LATER, MESSAGES},
 };
 use bytes::Bytes;
@@ -26,7 +26,7 @@ impl Broker {
     /// # Errors
     /// When the store cannot be read.
     pub async fn stored_messages(&self) -> Result<Vec<StoredMessage>, StoreFault> {
-        let snapshot = self.shared.space.snapshot(Level::Linearizable).await?;
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let mut scan = Scan::new(&*snapshot, &MESSAGES, MESSAGES.range(&(self.name().to_owned(),)));
         let mut messages = Vec::new();
         while let Some(row) = scan.next().await? {
@@ -44,7 +44,7 @@ impl Broker {
     /// # Errors
     /// When the store cannot be read.
     pub async fn delayed_topics(&self) -> Result<Vec<String>, StoreFault> {
-        let snapshot = self.shared.space.snapshot(Level::Linearizable).await?;
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let rows =
             Scan::new(&*snapshot, &LATER, LATER.range(&(self.name().to_owned(),))).rows().await?;
         Ok(rows.into_iter().map(|row| row.value.topic).collect())

@@ -1,6 +1,6 @@
 //! [`OutboxQueues`]: the rows in which the outbox events of one app wait. The apps of a namespace share the brokers that have them.
 
-use super::Relay;
+use super::names::broker_name;
 use crate::tables::{GROUPS, LATER, MESSAGES, OF_GROUPS, RELAY_QUEUES, TALLIES, TOPICS, TRIMS};
 use outrigger_kernel::AppName;
 use outrigger_keyspace::{Entry, Snapshot, StoreFault};
@@ -22,7 +22,7 @@ impl OutboxQueues {
     /// # Errors
     /// When the store cannot be read.
     pub async fn of(snapshot: &dyn Snapshot, app: AppName<'_>) -> Result<Self, StoreFault> {
-        let start = Relay::broker_name(app.namespace(), "");
+        let start = broker_name(app.namespace(), "");
         let mut rows = Scan::new(snapshot, &RELAY_QUEUES, RELAY_QUEUES.range(&()));
         let mut queues = BTreeSet::new();
         while let Some(Row { key: (broker, _, owner), value: queue, .. }) = rows.next().await? {

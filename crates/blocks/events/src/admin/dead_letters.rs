@@ -9,22 +9,26 @@
 //! not change.
 
 use crate::{
-    Broker,
-    claim_check::{BlobError, referrers},
+    broker::Broker,
+    claim_check::BlobError,
     dead_letter::{NAMESPACE, Notes},
     error::{IllegalName, StoreError},
-    notice,
-    publish::check_name,
-    sweep::{COMMIT_WITHIN, millis},
-    tables::{
-        Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, parse_id,
-        stamped,
+    groups::{
+        claim::{is_answered, last_claim},
+        notice,
     },
+    limits::COMMIT_WITHIN,
+    names::check_name,
+    tables::{
+        Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, millis,
+        parse_id, stamped,
+    },
+    writes::referrers,
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
-use outrigger_work::Scan;
+use outrigger_work::{Limit, Scan};
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry::Vacant},
     time::Duration,
@@ -39,7 +43,7 @@ const SCANNED_MAX: usize = 100_000;
 /// A download from the blob store counts as this many scanned messages.
 const DOWNLOAD_COST: usize = 1_000;
 /// Most dead letters, and most bytes, of one commit; the last may exceed the bytes.
-const BATCH: (usize, usize) = (500, 2 * 1024 * 1024);
+const BATCH: Limit = Limit { rows: 500, bytes: 2 * 1024 * 1024 };
 
 /// An event that a group gave up.
 #[derive(Clone, Debug)]
@@ -140,7 +144,7 @@ impl Broker {
     /// When it is in the blob store and cannot be read.
     pub async fn payload(&self, letter: &DeadLetter) -> Result<Bytes, DeadLetterError> {
         match &letter.stored.blob {
-            Some(blob) => Ok(blob.download(&self.shared).await?),
+            Some(blob) => Ok(self.claim_checks.download(blob).await?),
             None => Ok(letter.stored.data.clone()),
         }
     }
@@ -153,7 +157,7 @@ impl Broker {
         scanned: &mut usize,
     ) -> Result<Option<DeadLetter>, DeadLetterError> {
         *scanned += 1;
-        let own = self.shared.settings.copies_of.as_ref();
+        let own = self.settings().copies_of.as_ref();
         let letter = letter.and_then(|mut letter| {
             // A copy without a namespace belongs to all.
             let noted = letter.metadata.remove(NAMESPACE);
@@ -185,8 +189,8 @@ impl Broker {
     ) -> Result<DeadLetterPage, DeadLetterError> {
         check_name("topic", topic)?;
         let stamp = |id: &String| parse_id(id).ok_or_else(|| DeadLetterError::NoId(id.clone()));
-        let keys = TopicKeys::new(&self.shared.name, topic);
-        let snapshot = self.shared.space.snapshot(Level::Linearizable).await;
+        let keys = TopicKeys::new(self.name(), topic);
+        let snapshot = self.space().snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(StoreError::from)?;
         let after = filter.after.as_ref().map(stamp).transpose()?.unwrap_or_default();
         let ids = filter.ids.iter().map(stamp).collect::<Result<BTreeSet<Stamp>, _>>()?;
@@ -251,7 +255,7 @@ impl Broker {
     ) -> Result<Moved, DeadLetterError> {
         let DeadLetterPage { mut letters, next } =
             self.dead_letters(topic, filter, limit).await?.redirected(to_group)?;
-        let keys = TopicKeys::new(&self.shared.name, topic);
+        let keys = TopicKeys::new(self.name(), topic);
         let listed = letters.len();
         if to_group.is_none() && *action != DeadLetterAction::Discard {
             self.leave_out_replaced(&mut letters).await?;
@@ -260,8 +264,8 @@ impl Broker {
         let mut rest = &letters[..];
         while !rest.is_empty() {
             let mut bytes = 0;
-            let count = rest.iter().take(BATCH.0).take_while(|letter| {
-                let fits = bytes <= BATCH.1;
+            let count = rest.iter().take(BATCH.rows).take_while(|letter| {
+                let fits = bytes <= BATCH.bytes;
                 bytes += letter.stored.data.len();
                 fits
             });
@@ -272,7 +276,7 @@ impl Broker {
             rest = others;
         }
         if done.moved > 0 {
-            self.shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
+            self.sweeper.request(topic.into());
         }
         Ok(done)
     }
@@ -283,11 +287,26 @@ impl Broker {
             letters.iter().map(|it| (it.notes.topic.clone(), it.notes.group.clone())),
         );
         for (topic, group) in groups {
-            if self.shared.is_replaced(&topic, &group).await? {
+            if self.is_replaced(&topic, &group).await? {
                 letters.retain(|it| it.notes.topic != topic || it.notes.group != group);
             }
         }
         Ok(())
+    }
+
+    /// Whether nobody reads as `group` now, and the component of its last app names another group in this process.
+    async fn is_replaced(&self, topic: &str, group: &str) -> Result<bool, StoreError> {
+        let keys = GroupKeys::new(self.name(), topic, group);
+        let Some(claim) =
+            last_claim(&*self.space().snapshot(Level::Linearizable).await?, &keys).await?
+        else {
+            return Ok(false);
+        };
+        let is_renamed = !claim.is_auxiliary
+            && self.component_groups.of(&claim.app).is_some_and(|now| now != group);
+        Ok(is_renamed
+            && self.dispatchers.counters(topic, group).is_none()
+            && !is_answered(self.space(), &keys).await?)
     }
 
     /// Returns how many were moved, and how many stay.
@@ -298,7 +317,7 @@ impl Broker {
         action: &DeadLetterAction,
         before: usize,
     ) -> Result<(usize, usize), StoreError> {
-        let space = &self.shared.space;
+        let space = self.space();
         let now = space.world().wall();
         let body = async |tx: Tx| {
             let mut moved = 0;
@@ -312,7 +331,7 @@ impl Broker {
             for DeadLetter { notes: Notes { topic, group, .. }, .. } in batch.iter().take(redriven)
             {
                 if let Vacant(slot) = groups.entry((topic, group)) {
-                    let keys = GroupKeys::new(&self.shared.name, topic, group);
+                    let keys = GroupKeys::new(self.name(), topic, group);
                     slot.insert(tx.get_raw(&keys.group).await?.map(|_| keys));
                 }
             }
@@ -401,7 +420,8 @@ impl DeadLetter {
     ) -> impl Iterator<Item = Write> {
         let mut message = Message { redriven: true, ..self.stored.clone() };
         if let Some(data) = data {
-            (message.data, message.blob) = (data.clone(), None);
+            message.data = data.clone();
+            message.blob = None;
         }
         let message = message.encode_record();
         attempts.message_bytes = message.len() as u64;

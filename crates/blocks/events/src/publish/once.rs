@@ -4,16 +4,15 @@
 //! The id is an expiring key, written in the commit of the message. It records the message's position, so a duplicate
 //! gets the same response as the original. Publishes without ids read nothing.
 
+use super::prepared::Prepared;
 use crate::{
-    broker::Shared,
     error::PublishError,
     message::Once,
-    publish::Prepared,
     tables::{IDS, Published},
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Stamp, StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Space, Stamp, StoreFault, TransactError, Tx};
 use outrigger_work::{
     idempotency::Receipt,
     once::{Remembered, recall, remember},
@@ -30,20 +29,22 @@ enum Position {
 }
 
 /// Publishes the `prepared` messages except duplicates, and returns the stamps of all.
-pub(crate) async fn publish(
-    shared: &Shared,
+pub(super) async fn publish(
+    space: &Space,
+    broker: &str,
     topic: &str,
-    (prepared, receipt): (&Prepared, Option<&Receipt>),
+    prepared: &Prepared,
+    receipt: Option<&Receipt>,
     announce: bool,
     deadline: Deadline,
 ) -> Result<Vec<Stamp>, PublishError> {
     let body = |tx: Tx| async move {
         match receipt {
             Some(receipt) if !receipt.add_to(&tx).await? => Ok(Vec::new()),
-            _ => write(shared, tx, topic, prepared, announce).await,
+            _ => write(space, broker, tx, topic, prepared, announce).await,
         }
     };
-    let published = shared.space.transact(deadline, body).await;
+    let published = space.transact(deadline, body).await;
     let (places, committed) = published.map_err(TransactError::into_error)?;
     let stamp = |place| match place {
         Position::Known(stamp) => stamp,
@@ -53,13 +54,14 @@ pub(crate) async fn publish(
 }
 
 async fn write(
-    shared: &Shared,
+    space: &Space,
+    broker: &str,
     tx: Tx,
     topic: &str,
     prepared: &Prepared,
     announce: bool,
 ) -> Result<Vec<Position>, TransactError<StoreFault>> {
-    let key = |once: &Once| IDS.key(&(shared.name.to_string(), topic.to_owned(), once.id.clone()));
+    let key = |once: &Once| IDS.key(&(broker.to_owned(), topic.to_owned(), once.id.clone()));
     let keys: Vec<_> = prepared.ids.iter().map(|once| once.as_ref().map(key)).collect();
     let known = keys.iter().map(async |key| match key {
         Some(key) => recall::<Published, StoreFault>(&tx, key).await,
@@ -84,7 +86,7 @@ async fn write(
                 continue;
             }
             seen.insert(&*once.id, Position::New(index));
-            tx.write(remember(&shared.space, key, &Published { index: index.into() }, once.within));
+            tx.write(remember(space, key, &Published { index: index.into() }, once.within));
         }
         places.push(Position::New(index));
         writes.push(write.clone());

@@ -1,0 +1,69 @@
+//! The first step of a delivery to an app: upcasts the events, and passes them to the app's route and streams.
+
+use super::{
+    listeners::Listeners, open_streams::StreamingSubscriptions, subscription::Key,
+    target::DeliveryTarget,
+};
+use crate::{
+    api::observed,
+    consumer::{Consumer, Delivery, StartOrder, Verdict, deliver_until},
+    delivery::EXPIRED,
+};
+use bytes::Bytes;
+use outrigger_kernel::BoxFuture;
+use std::sync::{Arc, atomic::Ordering};
+
+/// The consumer that the broker delivers a topic to, for the route's subscription or for that of the streams. It upcasts
+/// events if the topic has a schema, and passes them to the app's route and to its streams, if it has any.
+pub(super) struct TopicConsumer {
+    pub(super) key: Key,
+    pub(super) streams: Arc<StreamingSubscriptions>,
+    pub(super) target: DeliveryTarget,
+    /// Set for the route's subscription.
+    pub(super) route: Option<Arc<dyn Consumer>>,
+    /// Set for the subscription of the streams.
+    pub(super) listeners: Option<Arc<Listeners>>,
+}
+
+impl Consumer for TopicConsumer {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(async move {
+            if self.target.schemas_for(&self.key.1, &batch).is_none() {
+                return self.forward(batch).await;
+            }
+            let failure = Box::pin(self.target.upcast(&self.key.1, &mut batch)).await;
+            Box::pin(deliver_until(batch, failure, |batch| self.forward(batch))).await
+        })
+    }
+
+    fn start_order(&self) -> Option<&StartOrder> {
+        self.listeners.as_ref().map(|_| &StartOrder(()))
+    }
+
+    fn record_expired(&self, data: &Bytes) -> bool {
+        let topic = (&*self.key.0, &*self.key.1);
+        observed::undelivered(&self.target.metrics, topic, data, EXPIRED);
+        true
+    }
+}
+
+impl TopicConsumer {
+    async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
+        let _open = batch
+            .first()
+            .filter(|it| it.attempt <= 1)
+            .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
+        if let Some(route) = &self.route
+            && !self.streams.ever_opened.load(Ordering::Acquire)
+        {
+            return route.deliver(batch).await;
+        }
+        let route = self.route.clone().or_else(|| self.streams.route(&self.key));
+        let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
+        match (route, listeners) {
+            (route, Some(listeners)) => listeners.judge(&*self.target.world, route, batch).await,
+            (Some(route), None) => route.deliver(batch).await,
+            (None, None) => Vec::new(),
+        }
+    }
+}

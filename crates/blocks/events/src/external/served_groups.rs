@@ -1,0 +1,37 @@
+//! The groups that this runtime reads as at an external broker. Only their dead letters are redriven.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+/// How many groups are remembered as served, beside the component's own.
+const GROUPS_MAX: usize = 1_000;
+
+/// The groups that this runtime serves on one external broker, by their names in that system.
+#[derive(Clone, Default)]
+pub(super) struct ServedGroups {
+    /// The component's own group, which counts while the app is unreachable too.
+    pub(super) own: Option<Arc<str>>,
+    /// Those that have subscribed, the latest last.
+    subscribed: Arc<Mutex<VecDeque<String>>>,
+}
+
+impl ServedGroups {
+    pub(super) fn add(&self, group: &str) {
+        let mut all = self.subscribed();
+        all.retain(|known| known != group);
+        if all.len() == GROUPS_MAX {
+            all.pop_front();
+        }
+        all.push_back(group.to_owned());
+    }
+
+    pub(super) fn contains(&self, group: &str) -> bool {
+        self.own.as_deref() == Some(group) || self.subscribed().iter().any(|known| known == group)
+    }
+
+    fn subscribed(&self) -> MutexGuard<'_, VecDeque<String>> {
+        self.subscribed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

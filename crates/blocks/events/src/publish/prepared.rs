@@ -1,0 +1,202 @@
+//! Validates the messages of a publish, and encodes them as the writes of one commit.
+
+use crate::{
+    error::PublishError,
+    later::is_delayed,
+    limits::{BULK_BYTES_MAX, BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
+    message::{NewMessage, Once, PUBLISHER},
+    names::check_name,
+    tables::{Blob, Later, Message, TopicKeys, is_urgent},
+    writes::{append, count, exists, referrers, store_delayed, urgent},
+};
+use bytes::Bytes;
+use outrigger_kernel::logical::HybridStamp;
+use outrigger_keyspace::{Record, Stamp, Write};
+use std::sync::Arc;
+
+/// Bytes that the key space counts for each key in addition to its length.
+const KEY_OVERHEAD: usize = 32;
+
+/// Messages encoded as writes.
+pub(crate) struct Prepared {
+    pub(crate) keys: Arc<TopicKeys>,
+    /// One for each message.
+    pub(crate) writes: Vec<Write>,
+    /// The id of each message that has one.
+    pub(crate) ids: Vec<Option<Once>>,
+    /// Whether any message is urgent.
+    any_urgent: bool,
+    /// Payloads that have to be in the blob store before the commit, by name.
+    pub(crate) uploads: Vec<(String, Bytes)>,
+}
+
+impl Prepared {
+    /// Prepares `messages` for `topic`, whose keys may be `known`. `offload` returns a reference for each payload that goes to
+    /// the blob store. For `is_behind` see [`is_delayed`].
+    pub(crate) fn new(
+        broker: &str,
+        topic: &str,
+        known: Option<Arc<TopicKeys>>,
+        messages: Vec<NewMessage>,
+        (now, is_behind): (HybridStamp, bool),
+        offload: impl Fn(&[u8]) -> Option<Blob>,
+    ) -> Result<Self, PublishError> {
+        check_name("topic", topic)?;
+        if messages.len() > BULK_MESSAGES_MAX {
+            return Err(PublishError::BulkTooMany { count: messages.len() });
+        }
+        let keys = known.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
+        let mut writes = Vec::with_capacity(messages.len() + 2);
+        let mut ids = Vec::new();
+        let mut bytes = 0;
+        let mut any_urgent = false;
+        let mut uploads = Vec::new();
+        for (index, mut message) in messages.into_iter().enumerate() {
+            let id = message.once.as_ref().map_or("", |once| &once.id);
+            for (what, text) in [("key", &*message.key), ("id", id)] {
+                if text.len() > NAME_BYTES_MAX {
+                    return Err(PublishError::TooLong { what, index, bytes: text.len() });
+                }
+            }
+            if let Some(once) = &message.once {
+                // The id is both read and written.
+                bytes += 2 * (once.id.len() + keys.messages.len() + KEY_OVERHEAD);
+            }
+            ids.push(message.once.take());
+            message.urgent &= message.key.is_empty();
+            if message.urgent {
+                any_urgent = true;
+                bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
+            }
+            let due = message.not_before.filter(|_| is_delayed(&message, now.wall(), is_behind));
+            let publisher = message.metadata.remove(PUBLISHER).unwrap_or_default();
+            let mut message =
+                Message { blob: offload(&message.data), ..Message::new(message, now) };
+            let size = prost::Message::encoded_len(&message);
+            if size > MESSAGE_BYTES_MAX {
+                return Err(PublishError::MessageTooLarge { index, bytes: size });
+            }
+            if let Some(blob) = &message.blob {
+                uploads.push((blob.name.clone(), std::mem::take(&mut message.data)));
+            }
+            let value = message.encode_record();
+            bytes += size + publisher.len() + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
+            writes.push(match due {
+                None => append(&keys, value),
+                Some(due) => {
+                    store_delayed(broker, Later { publisher, ..Later::new(topic, value) }, due)
+                }
+            });
+        }
+        if bytes > BULK_BYTES_MAX {
+            return Err(PublishError::BulkTooLarge { bytes });
+        }
+        Ok(Self { keys, writes, ids, any_urgent, uploads })
+    }
+
+    /// Adds the bookkeeping writes to `writes`, a subset of the prepared messages. With `announce`, the last write is
+    /// the topic's record; callers leave that out if they know that it is committed.
+    pub(crate) fn finish_writes(&self, mut writes: Vec<Write>, announce: bool) -> Vec<Write> {
+        let appended = writes.iter().filter(|write| self.appends(write)).count();
+        if self.any_urgent {
+            let is_urgent = |write: &Write| {
+                self.appends(write)
+                    && matches!(write, Write::PutStamped { value, .. } if is_urgent(value))
+            };
+            // Each message is one stamped write.
+            for index in
+                (0..writes.len()).filter(|&index| is_urgent(&writes[index])).collect::<Vec<_>>()
+            {
+                writes.push(urgent(&self.keys, writes.len() - index));
+            }
+        }
+        if !self.uploads.is_empty() {
+            writes.extend(referrers(&writes));
+        }
+        if appended > 0 {
+            writes.push(count(&self.keys, appended));
+        }
+        if announce && !writes.is_empty() {
+            writes.push(exists(&self.keys));
+        }
+        writes
+    }
+
+    /// Whether `write` appends to the topic now, rather than storing a delayed message.
+    fn appends(&self, write: &Write) -> bool {
+        matches!(write, Write::PutStamped { prefix, .. } if *prefix == self.keys.messages)
+    }
+
+    /// Whether no message is delayed.
+    pub(crate) fn is_immediate(&self) -> bool {
+        self.writes.iter().all(|write| self.appends(write))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Prepared, check_name};
+    use crate::{
+        error::{IllegalName, PublishError},
+        limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
+        message::NewMessage,
+    };
+    use bytes::Bytes;
+    use outrigger_kernel::{Wall, logical::HybridStamp};
+    use outrigger_keyspace::Write;
+
+    fn now() -> (HybridStamp, bool) {
+        (HybridStamp::first_of(Wall(1)), false)
+    }
+
+    fn message(bytes: usize) -> NewMessage {
+        NewMessage { data: Bytes::from(vec![b'x'; bytes]), ..NewMessage::default() }
+    }
+
+    fn refusal(topic: &str, messages: Vec<NewMessage>) -> PublishError {
+        Prepared::new("b", topic, None, messages, now(), |_| None).err().unwrap()
+    }
+
+    #[test]
+    fn names_are_bounded() {
+        check_name("topic", "orders/eu.v1 \u{fc}").unwrap();
+        check_name("topic", &"x".repeat(NAME_BYTES_MAX)).unwrap();
+        assert_eq!(check_name("topic", ""), Err(IllegalName::Empty { what: "topic" }));
+        let long = "x".repeat(NAME_BYTES_MAX + 1);
+        let bytes = long.len();
+        assert_eq!(check_name("group", &long), Err(IllegalName::TooLong { what: "group", bytes }));
+        assert!(matches!(check_name("topic", "a\0b"), Err(IllegalName::Control { .. })));
+    }
+
+    #[test]
+    fn every_limit_has_its_own_error() {
+        let empty = PublishError::Topic(IllegalName::Empty { what: "topic" });
+        assert_eq!(refusal("", vec![message(1)]), empty);
+        let long = "x".repeat(NAME_BYTES_MAX + 1);
+        let keyed = refusal("t", vec![NewMessage { key: long, ..message(1) }]);
+        assert!(matches!(keyed, PublishError::TooLong { what: "key", index: 0, .. }), "{keyed}");
+        let large = refusal("t", vec![message(1), message(MESSAGE_BYTES_MAX)]);
+        assert!(matches!(large, PublishError::MessageTooLarge { index: 1, .. }), "{large}");
+        let count = BULK_MESSAGES_MAX + 1;
+        let many = refusal("t", vec![NewMessage::default(); count]);
+        assert_eq!(many, PublishError::BulkTooMany { count });
+        let heavy = refusal("t", vec![message(MESSAGE_BYTES_MAX - 100); 3]);
+        assert!(matches!(heavy, PublishError::BulkTooLarge { .. }), "{heavy}");
+    }
+
+    #[test]
+    fn a_bulk_is_one_list_of_writes() {
+        let plan = |messages, announce| {
+            let mut prepared = Prepared::new("b", "t", None, messages, now(), |_| None).unwrap();
+            let writes = std::mem::take(&mut prepared.writes);
+            prepared.finish_writes(writes, announce)
+        };
+        let writes = plan(vec![message(1), message(2)], true);
+        let stamped = writes.iter().filter(|write| matches!(write, Write::PutStamped { .. }));
+        assert_eq!(stamped.count(), 2);
+        assert!(writes.iter().any(|write| matches!(write, Write::Add { delta: 2, .. })));
+        assert_eq!(writes.len(), 4);
+        assert_eq!(plan(vec![message(1)], false).len(), 2);
+        assert_eq!(plan(vec![], true), []);
+    }
+}
