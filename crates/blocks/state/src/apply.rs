@@ -5,7 +5,14 @@
 //! A plan with conditions (or fences) runs as a transaction: its conditions are checked against one snapshot, and the
 //! commit is refused if any of those keys has changed since.
 
-use crate::{ApplyError, Change, Concurrency, Set, Store, Ttl, etag, tables::Entry};
+use crate::{
+    change::{Change, Concurrency, Set, Ttl},
+    error::ApplyError,
+    etag,
+    limits::OPERATIONS_MAX,
+    store::Store,
+    tables::Entry,
+};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{
@@ -16,9 +23,6 @@ use outrigger_kernel::{
 use outrigger_keyspace::{Committed, Record, StoreFault, TransactError, Tx, Write, limits};
 use outrigger_work::idempotency::Receipt;
 use prost::Message;
-
-/// Most changes of one request.
-pub const OPERATIONS_MAX: usize = 10_000;
 
 /// 9999-12-31T23:59:59.999Z, the last instant RFC 3339 can write.
 const EXPIRY_MAX: Wall = Wall(253_402_300_799_999);

@@ -32,7 +32,7 @@ impl Block for StateBlock {
             name: "state",
             routes: api::ROUTES,
             rpcs: api::RPCS,
-            errors: api::codes::ALL,
+            errors: crate::codes::ALL,
             metrics: crate::metrics::DECLARED,
             gauges: &crate::metrics::PENDING_WRITES,
             tables: Some(0x0100..=0x01ff),
@@ -133,7 +133,7 @@ impl Storage for StateBlock {
 
 impl Erasure for StateBlock {
     fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        api::counters::forget_hot_keys(host);
+        api::heat::forget_hot_keys(host);
         Box::pin(async {})
     }
 }

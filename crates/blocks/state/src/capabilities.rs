@@ -1,6 +1,5 @@
 //! What a store can do, and what each of its users needs. Checks at load, refusals of requests and the table in the manual all go by this.
 
-use crate::AnyStore;
 use std::fmt;
 
 /// Something that a store can do, beyond reading and writing values.
@@ -178,31 +177,5 @@ impl Capabilities {
     pub fn check(self, feature: Feature) -> Result<(), Lacking> {
         let missing = feature.needs().iter().find(|needed| !self.has(**needed));
         missing.map_or(Ok(()), |&capability| Err(Lacking { feature, capability }))
-    }
-}
-
-impl AnyStore {
-    /// What it can do.
-    #[must_use]
-    pub fn capabilities(&self) -> Capabilities {
-        match self {
-            Self::Embedded(_) => Capabilities::ALL,
-            Self::External(store) => store.provides(),
-        }
-    }
-
-    /// Fails if it certainly lacks `feature`. A user's own pluggable store may do more than it reports.
-    pub(crate) fn may_support(&self, feature: Feature) -> Result<(), Lacking> {
-        match self {
-            Self::External(store) if store.has_exact_capabilities() => {
-                store.provides().check(feature)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// See [`ExternalStore::is_partitioned`](crate::ExternalStore::is_partitioned).
-    pub(crate) fn is_partitioned(&self) -> bool {
-        matches!(self, Self::External(store) if store.is_partitioned())
     }
 }

@@ -9,7 +9,6 @@
 //!
 //! The same table holds for sets and deletes. An empty etag counts as none.
 
-use crate::Consistency;
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -143,6 +142,18 @@ impl Delete {
         self.etag = Some(etag.into());
         self
     }
+}
+
+/// The consistency that a request asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Consistency {
+    /// That of the store.
+    #[default]
+    Unspecified,
+    /// One replica is enough.
+    Eventual,
+    /// A store with replicas waits for them.
+    Strong,
 }
 
 /// The condition of a change without an etag. A given etag is checked in either mode.

@@ -7,8 +7,14 @@
 //! times, so each write of the stripe makes it expire a little later. The window is written once, and tells when the counter ends.
 
 use crate::{
-    AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, GetError, IllegalKey, Item, Set,
-    Store, StoreStatus, StoredKey, Ttl,
+    IllegalKey,
+    any_store::AnyStore,
+    change::{Change, Concurrency, Delete, Set, Ttl},
+    encryption::Encryption,
+    error::{ApplyError, GetError, StoreStatus},
+    item::Item,
+    store::Store,
+    stored_key::{STRIPES, StoredKey, WINDOW},
     tables::{COUNTERS, ENTRIES, Tail},
 };
 use bytes::Bytes;
@@ -22,9 +28,6 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-const STRIPES: u32 = 16;
-/// The number in the key of the window.
-pub(crate) const WINDOW: u32 = STRIPES;
 /// A lifetime of zero would mean none.
 const LIFETIME_MIN: Duration = Duration::from_millis(1);
 

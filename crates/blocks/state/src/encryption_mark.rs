@@ -11,7 +11,7 @@
 
 use crate::{
     AnyStore, ApplyError, Change, Delete, Encryption, GetError, Item, KEY_SEPARATOR, Listed,
-    Refusal, Set, StoredKey, api::codes,
+    Refusal, Set, StoredKey, codes,
 };
 use futures_util::{StreamExt, future::try_join_all, stream::FuturesUnordered};
 use http::StatusCode;

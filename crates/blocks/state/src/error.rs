@@ -1,9 +1,11 @@
 //! Errors of state keys, reads and writes. Each variant names its cause: the key, the limit, or the engine.
 
+use crate::{
+    IllegalKey, codes,
+    limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX, OPERATIONS_MAX},
+};
 use outrigger_keyspace::{CommitError, StoreFault, limits};
 use outrigger_server::errors::Entry;
-
-use crate::{ANSWER_BYTES_MAX, IllegalKey, KEYS_PER_READ_MAX, OPERATIONS_MAX};
 
 /// An error of an external store that has statuses of its own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,13 +30,13 @@ impl Refusal {
     /// The token of a listing is no longer valid.
     #[must_use]
     pub fn interrupted(why: String) -> Self {
-        Self(&crate::api::codes::STATE_INTERRUPTED, why)
+        Self(&codes::STATE_INTERRUPTED, why)
     }
 
     /// The refusal of what the store cannot promise.
     #[must_use]
     pub fn unsupported(why: impl Into<String>) -> Self {
-        Self(&crate::api::codes::STATE_UNSUPPORTED, why.into())
+        Self(&codes::STATE_UNSUPPORTED, why.into())
     }
 }
 

@@ -1,6 +1,13 @@
 //! What a store needs to be a shard: reads and writes that depend on one more key, the *guard*, which they do not change.
 
-use crate::{AnyStore, ApplyError, Change, GetError, Item, Store, apply::Guard, etag};
+use crate::{
+    apply::Guard,
+    change::Change,
+    error::{ApplyError, GetError},
+    etag,
+    item::Item,
+    store::Store,
+};
 use outrigger_kernel::{BoxFuture, Deadline};
 
 /// Values, and the etag of the guard if that exists.
@@ -41,17 +48,6 @@ pub trait Guarded: Send + Sync {
     /// The setting by which it deletes keys when it is full, if it is known to.
     fn evicts(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async { None })
-    }
-}
-
-impl AnyStore {
-    /// Its operations with a guard, if it has them.
-    #[must_use]
-    pub fn guarded(&self) -> Option<&dyn Guarded> {
-        match self {
-            Self::Embedded(store) => Some(store),
-            Self::External(store) => store.guarded(),
-        }
     }
 }
 

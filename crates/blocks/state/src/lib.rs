@@ -8,14 +8,22 @@
 //!   apply([set, delete, ..]) ----> every etag checked against the state before the request ---> one commit
 //! ```
 //!
+//! From the top down:
+//!
 //! | file | what |
 //! |---|---|
-//! | `apply.rs`, `stored_key.rs` | how changes become one commit; the format of a stored key |
-//! | `capabilities.rs` | what a store can do, and what each feature needs |
-//! | `encryption.rs` | how values are encrypted |
+//! | `block.rs`, `recovery.rs`, `command/` | the block's description and lifecycle; pending writes after a restore; the commands |
+//! | `api/factory/`, `api/component.rs` | from a resource file to a component |
+//! | `api/operation.rs` | one request, and the layers that it passes: encryption, shards, semantic locks, cache, policy |
+//! | `api/outbox.rs`, `api/inbox.rs` | the events of a transaction; applying one only once |
+//! | `api/outbox_publisher/` | how the outbox of an external store is ordered and taken over |
 //! | `query/`, `api/search.rs` | what a query matches; how its results are paged |
 //! | `cache/` | how old a cached value can be, and how a pending write is flushed |
-//! | `api/outbox_publisher/` | how the outbox of an external store is ordered and taken over |
+//! | `counter.rs`, `encryption.rs` | counters that many write at once; how values are encrypted |
+//! | `any_store.rs`, `capabilities.rs` | a store of either kind, and the trait of connectors; what each feature needs of a store |
+//! | `store.rs`, `read.rs`, `list.rs`, `apply.rs` | the embedded store; `apply.rs` turns changes into one commit |
+//! | `change.rs`, `item.rs`, `error.rs`, `codes.rs`, `limits.rs` | what goes into a store, and what comes out |
+//! | `tables.rs`, `stored_key.rs` | what is stored under which key |
 //!
 //! Invariants:
 //!
@@ -59,6 +67,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod any_store;
 pub mod api;
 mod app_keys;
 mod apply;
@@ -66,6 +75,7 @@ mod block;
 mod cache;
 mod capabilities;
 mod change;
+mod codes;
 pub mod command;
 mod copy_mark;
 mod counter;
@@ -73,14 +83,16 @@ mod encryption;
 mod encryption_mark;
 mod error;
 mod etag;
-mod external;
 mod guard;
 mod hot_keys;
+mod item;
+mod limits;
 mod list;
 mod metrics;
 mod ownership;
 mod query;
 mod read;
+mod recovery;
 mod rows;
 mod store;
 mod stored_key;
@@ -89,24 +101,24 @@ mod tables;
 mod tests;
 mod walk;
 
+pub use any_store::{AnyStore, CONTEXT, ExternalStore, PARTITION_KEY, Shards, StoreQuery};
 pub use app_keys::AppKeys;
-pub use apply::{OPERATIONS_MAX, expiry};
+pub use apply::expiry;
 pub use block::StateBlock;
 pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write, is_flushed_within};
 pub use capabilities::{Capabilities, Capability, Feature, Lacking};
-pub use change::{Change, Concurrency, Delete, Set, Ttl};
+pub use change::{Change, Concurrency, Consistency, Delete, Set, Ttl};
 pub use copy_mark::CopyMark;
 pub use counter::{Tally, counter_of};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use encryption_mark::EncryptionMark;
 pub use error::{ApplyError, GetError, Refusal, StoreStatus};
-pub use external::{CONTEXT, Consistency, ExternalStore, PARTITION_KEY, Shards, StoreQuery};
 pub use guard::{Guarded, GuardedItems};
-pub use list::{Listed, Listing};
+pub use item::{Item, Listed, Listing};
+pub use limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX, OPERATIONS_MAX};
 pub use outrigger_kernel::markers::DENIED;
 pub use outrigger_server::key_prefix::{IllegalKey, KEY_SEPARATOR, KeyPrefix};
-pub use read::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX};
 pub use rows::Row;
-pub use store::{AnyStore, Item, Store};
+pub use store::Store;
 pub use stored_key::StoredKey;
 pub use walk::Walk;

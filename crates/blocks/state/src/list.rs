@@ -1,25 +1,11 @@
 //! Listing keys by prefix, a page at a time.
 
-use crate::{GetError, Item, Store};
+use crate::{
+    error::GetError,
+    item::{Listed, Listing},
+    store::Store,
+};
 use outrigger_keyspace::{Direction, Level, limits};
-
-/// A page of entries in key order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listing {
-    /// The entries. A page can hold fewer than asked for, or none, and still have a successor.
-    pub entries: Vec<Listed>,
-    /// The value to pass as `after` for the next page; `None` on the last page.
-    pub next: Option<String>,
-}
-
-/// A key and its value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
-    /// The physical key.
-    pub key: String,
-    /// Its value.
-    pub item: Item,
-}
 
 impl Store {
     /// Entries whose key begins with `prefix` (all if it is empty) and comes after `after`, in key order, at most

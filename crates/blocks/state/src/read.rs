@@ -1,13 +1,13 @@
 //! State reads: one key, or many keys from one snapshot.
 
-use crate::{GetError, Item, Store};
+use crate::{
+    error::GetError,
+    item::Item,
+    limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX},
+    store::Store,
+};
 use bytes::Bytes;
 use outrigger_keyspace::Level;
-
-/// Most keys of one [`Store::get_many`].
-pub const KEYS_PER_READ_MAX: usize = 10_000;
-/// Most bytes the values of one [`Store::get_many`] may have together, unless there is only one.
-pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Keys fetched from the engine at once, so that a result over the limit is noticed before all of it is in memory.
 const KEYS_PER_FETCH: usize = 16;

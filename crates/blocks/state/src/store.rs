@@ -1,40 +1,24 @@
-//! State store handles: [`Store`], a named region of a key space; [`AnyStore`], an embedded or external store; and
-//! [`Item`], the result of a read.
+//! [`Store`]: the embedded state store, a named region of a key space. Its operations are in `read.rs`, `list.rs` and `apply.rs`.
 
 use crate::{
-    ApplyError, Capability, Change, ExternalStore, GetError, IllegalKey, KEYS_PER_READ_MAX,
-    Listing, etag,
+    IllegalKey,
+    error::{ApplyError, GetError},
+    etag,
+    item::Item,
     tables::{ENTRIES, Region},
 };
 use bytes::Bytes;
-use outrigger_coordination::Fence;
 use outrigger_kernel::{
-    Deadline, Wall,
+    Deadline,
     logical::{self, HybridStamp},
 };
-use outrigger_keyspace::{Space, Value, Write};
-use std::{fmt, sync::Arc};
+use outrigger_keyspace::{Space, Value};
 
 /// A named region of a key space holding state entries. Cheap to clone; clones are the same store.
 #[derive(Clone, Debug)]
 pub struct Store {
     space: Space,
     region: Region,
-}
-
-/// A value that was read, with its metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item {
-    /// The bytes as written.
-    pub data: Bytes,
-    /// Their content type.
-    pub content_type: Option<String>,
-    /// Identifies this version of the value; pass it back to make a change conditional.
-    pub etag: String,
-    /// When the key becomes absent; `None` for never.
-    pub expires_at: Option<Wall>,
-    /// When it was written, by the hybrid clock of the process that wrote it: greater than that of everything it had read.
-    pub stamp: HybridStamp,
 }
 
 impl Store {
@@ -106,162 +90,5 @@ impl Store {
     /// Fails if the deadline has already passed.
     pub(crate) fn check_deadline(&self, deadline: Deadline) -> Result<(), ApplyError> {
         if deadline.expired(self.space.world().mono()) { Err(ApplyError::TooLate) } else { Ok(()) }
-    }
-}
-
-/// An embedded or external state store. Cheap to clone; clones are the same store.
-#[derive(Clone)]
-pub enum AnyStore {
-    /// In the key space.
-    Embedded(Store),
-    /// In an external system.
-    External(Arc<dyn ExternalStore>),
-}
-
-impl AnyStore {
-    /// The value at `key`.
-    ///
-    /// # Errors
-    /// See [`GetError`].
-    pub async fn get(&self, key: &str) -> Result<Option<Item>, GetError> {
-        match self {
-            Self::Embedded(store) => store.get(key).await,
-            Self::External(store) => {
-                let mut items = store.get_many(&[key.to_owned()]).await?;
-                Ok(items.pop().flatten())
-            }
-        }
-    }
-
-    /// The values at `keys`, in their order.
-    ///
-    /// # Errors
-    /// See [`GetError`].
-    pub async fn get_many(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
-        match self {
-            Self::Embedded(store) => store.get_many(keys).await,
-            Self::External(_) if keys.len() > KEYS_PER_READ_MAX => {
-                Err(GetError::TooManyKeys { count: keys.len() })
-            }
-            Self::External(store) => store.get_many(keys).await,
-        }
-    }
-
-    /// As [`Store::read`]. An external store ignores `oldest`, and its revision is 0.
-    ///
-    /// # Errors
-    /// See [`GetError`].
-    pub async fn read(
-        &self,
-        keys: &[String],
-        oldest: Option<u64>,
-    ) -> Result<(Vec<Option<Item>>, u64), GetError> {
-        match self {
-            Self::Embedded(store) => store.read(keys, oldest).await,
-            Self::External(_) => Ok((self.get_many(keys).await?, 0)),
-        }
-    }
-
-    /// Applies `changes` if all `fences` hold. An external store cannot check fences, and rejects them.
-    ///
-    /// # Errors
-    /// See [`ApplyError`].
-    pub async fn apply(
-        &self,
-        changes: Vec<Change>,
-        fences: Vec<Fence>,
-        deadline: Deadline,
-    ) -> Result<(), ApplyError> {
-        self.apply_with(changes, fences, Vec::new(), deadline).await.map(drop)
-    }
-
-    /// Like [`AnyStore::apply`], and writes `also` in the same commit, which only an embedded store can; see
-    /// [`Store::apply_with`]. Returns the revision of the commit, or 0 for an external store.
-    ///
-    /// # Errors
-    /// See [`ApplyError`].
-    pub async fn apply_with(
-        &self,
-        changes: Vec<Change>,
-        fences: Vec<Fence>,
-        also: Vec<Write>,
-        deadline: Deadline,
-    ) -> Result<u64, ApplyError> {
-        let elsewhere = |what: String| Err(ApplyError::FenceElsewhere { what });
-        match (self, fences.first()) {
-            (Self::Embedded(store), None) if also.is_empty() => {
-                Ok(store.apply(changes, deadline).await?.revision)
-            }
-            (Self::Embedded(store), _) => {
-                Ok(Box::pin(store.apply_with(changes, fences, also, deadline)).await?.revision)
-            }
-            (Self::External(_), Some(fence)) => elsewhere(fence.to_string()),
-            (Self::External(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),
-            (Self::External(store), None) => store.apply(changes, deadline).await.map(|()| 0),
-        }
-    }
-
-    /// Whether several changes are applied atomically.
-    #[must_use]
-    pub fn is_transactional(&self) -> bool {
-        self.capabilities().has(Capability::Transactions)
-    }
-
-    /// Whether it is known to keep its keys where `other` does.
-    #[must_use]
-    pub fn is_same_place(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Embedded(one), Self::Embedded(other)) => {
-                Arc::ptr_eq(one.space.engine(), other.space.engine())
-                    && one.region.key("") == other.region.key("")
-            }
-            (Self::External(one), Self::External(other)) => {
-                one.location().is_some_and(|it| Some(it) == other.location())
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether its values have etags.
-    #[must_use]
-    pub fn has_etags(&self) -> bool {
-        self.capabilities().has(Capability::Etags)
-    }
-
-    /// Whether it can list its keys.
-    #[must_use]
-    pub fn can_list(&self) -> bool {
-        self.capabilities().has(Capability::Listing)
-    }
-
-    /// A page of entries, see [`ExternalStore::list`].
-    ///
-    /// # Errors
-    /// See [`GetError`].
-    pub async fn list(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Listing, GetError> {
-        match self {
-            Self::Embedded(store) => store.list(prefix, after, limit).await,
-            Self::External(store) => store.list(prefix, after, limit).await,
-        }
-    }
-}
-
-impl fmt::Debug for AnyStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Embedded(store) => store.fmt(f),
-            Self::External(_) => f.write_str("another system's store"),
-        }
-    }
-}
-
-impl From<Store> for AnyStore {
-    fn from(store: Store) -> Self {
-        Self::Embedded(store)
     }
 }

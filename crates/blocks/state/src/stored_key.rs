@@ -3,7 +3,7 @@
 //! `PREFIX` is empty or ends with `||`. An app's key never has `||`, which keeps it apart from the other kinds. Other runtimes and earlier
 //! releases read the same keys, so no format may change.
 
-use crate::{KEY_SEPARATOR, counter::WINDOW};
+use crate::KEY_SEPARATOR;
 use std::fmt;
 
 const COUNTER: &str = "||counter||";
@@ -14,6 +14,11 @@ const COPIED: &str = "||copied:";
 const SHARD_GUARD: &str = "||shards||";
 const SHARD_PROGRESS: &str = "||progress||shards||";
 const SHARD_MARKER: &str = "||moved||";
+
+/// The parts of a counter in an external store are numbered from 0: first so many stripes, and then its window.
+pub(crate) const STRIPES: u32 = 16;
+/// The number in the key of the window.
+pub(crate) const WINDOW: u32 = STRIPES;
 
 /// A key as a store has it. [`StoredKey::parse`] and `to_string` are inverses.
 ///

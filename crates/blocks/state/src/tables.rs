@@ -21,7 +21,6 @@
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 //! Etag and expiry are normally not in the record: the key space keeps a revision and an expiry with every value.
 
-use crate::api::history::History;
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
 
@@ -208,6 +207,18 @@ pub(crate) struct Entry {
     /// The revision that wrote the original, if this row is its copy in a namespace's range; otherwise 0. See `etag.rs`.
     #[prost(uint64, tag = "4")]
     pub(crate) original_revision: u64,
+}
+
+/// What the runtimes of an app have recorded about their components.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct History {
+    /// The [ids](crate::api::history::queues) of the queues that a runtime has left, and none has used since. The oldest comes first.
+    #[prost(string, repeated, tag = "1")]
+    pub released: Vec<String>,
+    /// The names of the default components that a declared one has replaced.
+    #[prost(string, repeated, tag = "2")]
+    pub replaced_defaults: Vec<String>,
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! The three ways to add to a [counter](crate::counter), of which a request takes the cheapest that keeps its promises.
 
 use super::{
-    StateComponent, codes,
+    StateComponent,
     operation::{StateStore, TRANSACT, WriteKind, apply_class, read_class},
 };
 use crate::{
-    AnyStore, ApplyError, Change, Feature, Tally,
+    AnyStore, ApplyError, Change, Feature, Tally, codes,
     counter::{Additions, Striped},
 };
 use http::StatusCode;

@@ -1,9 +1,10 @@
 //! The component `state.cached`: another state store of the app, with a [`Cache`] in front of it.
 
-use super::{StateComponent, operation::StateStore};
+use super::StateComponent;
 use crate::{
     Cache, CacheSettings, EncryptionMark,
     cache::{Owner, QueueChoice, backlog, first_to_flush},
+    codes,
     metrics::{CacheMetrics, PENDING_WRITES},
     tables::WRITTEN,
 };
@@ -11,7 +12,8 @@ use futures_util::future::join_all;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
-    Component, Components, Host,
+    Component, Components, Host, components,
+    errors::Fault,
     metrics::Sample,
     problems::{ListedProblem, Severity, command_line},
 };
@@ -21,8 +23,10 @@ use std::{
     time::Duration,
 };
 
-/// How long a flush fails, and how long a write is pending without a failure, before that is a problem.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(120));
+/// How long a flush fails before that is a problem.
+const FAILING_MAX: Duration = Duration::from_secs(5);
+/// The same for a write that is pending without a failure.
+const PENDING_MAX: Duration = Duration::from_secs(120);
 
 /// A cache of the state store that its settings name.
 #[derive(Debug)]
@@ -55,7 +59,7 @@ impl CachedComponent {
         }
     }
 
-    fn running(
+    pub(super) fn running(
         &self,
         host: &Host,
         store: &StateComponent,
@@ -88,6 +92,24 @@ impl Drop for CachedComponent {
     }
 }
 
+/// The store called `name`, or the store of the cache of that name, with the cache.
+pub(super) fn components_of(
+    all: &Components,
+    name: &str,
+) -> Result<(Arc<StateComponent>, Option<Arc<CachedComponent>>), Fault> {
+    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
+    let cached = all.of::<CachedComponent>().get(name).cloned();
+    Ok((
+        components::find(
+            all,
+            "state",
+            cached.as_ref().map_or(name, |it| &it.settings().store),
+            entries,
+        )?,
+        cached,
+    ))
+}
+
 pub(crate) fn start_all(host: &Host, components: &Components) {
     for cached in components.of::<CachedComponent>().values() {
         if let Some(store) = components.of::<StateComponent>().get(&*cached.settings.store) {
@@ -100,21 +122,6 @@ pub(crate) async fn close_all(host: &Host) {
     let components = host.components.load_full();
     let all = components.of::<CachedComponent>().values().filter_map(|it| it.running.get());
     join_all(all.map(|(cache, _)| cache.close())).await;
-}
-
-impl StateStore<'_> {
-    pub(super) fn cache(&self) -> Option<&(Arc<Cache>, CacheMetrics)> {
-        Some(self.cached.as_ref()?.running(self.host(), &self.component, self.mark.as_ref()))
-    }
-
-    /// The name by which the request has asked for it.
-    pub(super) fn name(&self) -> &str {
-        self.cached.as_ref().map_or(&self.component.name, |it| &it.settings.owner.1)
-    }
-
-    pub(super) fn writes_back(&self) -> bool {
-        self.cached.as_ref().is_some_and(|it| it.settings.writes_back)
-    }
 }
 
 /// The pending writes of one cache.
@@ -143,17 +150,17 @@ pub(crate) async fn backlogs(
         let first = first_to_flush(&*snapshot, &row.key, 1).await?.pop();
         let trouble = match first.map(|first| Wall(first.at_ms)) {
             Some(_) if !flushed.cause.is_empty() => {
-                Some((Wall(flushed.failing_since_ms), flushed.cause, PATIENCE.0))
+                Some((Wall(flushed.failing_since_ms), flushed.cause, FAILING_MAX))
             }
             at => at.map(|at| {
                 (
                     at,
                     "no runtime of the app has this cache, or it does not keep up".to_owned(),
-                    PATIENCE.1,
+                    PENDING_MAX,
                 )
             }),
         };
-        let trouble = trouble.filter(|(since, _, patience)| now.since(*since) >= *patience);
+        let trouble = trouble.filter(|(since, _, limit)| now.since(*since) >= *limit);
         all.push(Backlog {
             owner: row.key,
             writes,

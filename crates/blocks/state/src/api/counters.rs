@@ -4,13 +4,13 @@ use super::{
     StateComponent,
     additions::Increment,
     answers::AtRevision,
-    codes,
     fences::refuse_fences,
-    operation::{StateStore, find, read_class},
+    heat,
+    operation::{find, read_class},
 };
-use crate::{Tally, hot_keys::HotKeys};
+use crate::{Tally, codes};
 use outrigger_server::{
-    Host, clock,
+    clock,
     errors::{Effect, Fault, malformed},
     http::{
         Exchange, Request,
@@ -21,10 +21,6 @@ use outrigger_server::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
 
 /// How many of the hottest keys are returned.
 const HOT_KEYS_SHOWN: usize = 50;
@@ -94,29 +90,6 @@ pub struct HotKey {
     pub reads: u64,
     /// Its writes.
     pub writes: u64,
-}
-
-/// The hottest keys of each store of an app.
-#[derive(Default)]
-struct Heat(Mutex<BTreeMap<Arc<str>, HotKeys>>);
-
-/// Drops the counts of keys, which outlast the keys themselves.
-pub(crate) fn forget_hot_keys(host: &Host) {
-    if let Some(Heat(stores)) = host.part().get() {
-        stores.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    }
-}
-
-impl StateStore<'_> {
-    /// Counts a use of each of these physical keys. A request that would have to wait for another is not counted.
-    pub(super) fn count_uses<'k>(&self, keys: impl Iterator<Item = &'k str>, is_write: bool) {
-        let Ok(mut all) = self.host().part().get_or_init(Heat::default).0.try_lock() else {
-            return;
-        };
-        let hot = all.entry(Arc::clone(&self.component.name)).or_default();
-        let now = self.host().world.mono();
-        keys.for_each(|key| hot.count(key, is_write, now));
-    }
 }
 
 async fn add(
@@ -197,18 +170,7 @@ async fn hot_keys(
     request: Request<'_, ListHotKeys>,
 ) -> Result<Json<HotKeyList>, Fault> {
     let store = find(x.host, x.trace, &request.path()?[0])?;
-    let ranking = {
-        let mut all = x
-            .host
-            .part()
-            .get_or_init(Heat::default)
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        all.get_mut(&store.component.name)
-            .map(|hot| hot.ranking(x.host.world.mono()))
-            .unwrap_or_default()
-    };
+    let ranking = heat::ranking(x.host, &store.component.name);
     let start = store.key_start();
     let shown = ranking.into_iter().filter_map(|(key, [reads, writes])| {
         let key =

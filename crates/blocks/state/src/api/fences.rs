@@ -3,7 +3,7 @@
 //! A request is one commit, so every fence that it names anywhere guards all its changes. Unknown metadata is ignored, which
 //! would let a former holder write after a slip in the name. So an entry that is evidently meant as a fence is refused.
 
-use super::{codes, operation::StateStore};
+use crate::codes;
 use http::HeaderMap;
 use outrigger_coordination::Fence;
 use outrigger_locks::api::{FENCES_MAX, fence, fences};
@@ -37,45 +37,38 @@ const GUESSES: [&str; 7] = [
 pub(super) struct MetadataFences(Mutex<BTreeMap<String, Fence>>);
 
 impl MetadataFences {
-    pub(super) fn all(&self) -> Vec<Fence> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
-    }
-}
-
-impl StateStore<'_> {
-    /// Makes the fences in `metadata` conditions of this request's write.
-    pub(super) fn note_fences(&self, metadata: &BTreeMap<String, String>) -> Result<(), Fault> {
-        metadata.iter().try_for_each(|(name, value)| self.note_fence(name, value))
-    }
-
-    /// Notes the fences in the query, where a name may be repeated, and returns those of the headers.
-    pub(super) fn fences_of(&self, x: &Exchange<'_>) -> Result<Vec<Fence>, Fault> {
-        for (name, value) in Query(x.raw_query()).pairs() {
-            self.note_fence(without_prefix(&name), &value)?;
-        }
-        header_fences(x.host, &x.parts.headers)
-    }
-
-    fn note_fence(&self, name: &str, value: &str) -> Result<(), Fault> {
+    /// Makes the metadata entry `name` a condition of the write, if it is a fence. `is_passed_on` says that the store or subscribers get
+    /// the metadata.
+    pub(super) fn note(
+        &self,
+        host: &Host,
+        is_passed_on: bool,
+        name: &str,
+        value: &str,
+    ) -> Result<(), Fault> {
         if !is_fence_name(name) {
             // An app may pass a token on to its own store or to subscribers, which check it themselves.
             let is_slip = if has_fence_form(value) {
                 !name.to_ascii_lowercase().starts_with(names::CLOUD_EVENT_METADATA)
             } else {
                 let has_token = value.contains(|c: char| c.is_ascii_digit());
-                has_token && !self.passes_metadata_on() && resembles_fence_name(name)
+                has_token && !is_passed_on && resembles_fence_name(name)
             };
             return if is_slip { Err(misspelt(name, "ifFence")) } else { Ok(()) };
         }
-        let mut known = self.fences.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.contains_key(value) {
             return Ok(());
         }
         if known.len() == FENCES_MAX {
             return Err(malformed(&format!("a request has at most {FENCES_MAX} fences")));
         }
-        known.insert(value.to_owned(), fence(self.host(), value)?);
+        known.insert(value.to_owned(), fence(host, value)?);
         Ok(())
+    }
+
+    pub(super) fn all(&self) -> Vec<Fence> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 }
 
@@ -136,7 +129,7 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase())
 }
 
-fn without_prefix(parameter: &str) -> &str {
+pub(super) fn without_prefix(parameter: &str) -> &str {
     parameter.strip_prefix(names::METADATA_PREFIX).unwrap_or(parameter)
 }
 

@@ -2,7 +2,6 @@
 
 use super::{
     answers::{AtRevision, BulkValues, KeyPage, QueryResults, StoredValue},
-    codes,
     messages::{
         BulkGet, DeleteQuery, ListQuery, ReadQuery, StateItem, TransactionBody, TransactionStep,
     },
@@ -10,7 +9,7 @@ use super::{
     outbox::{Joined, Transaction},
     search::{STEP_MAX, Search},
 };
-use crate::{Change, Concurrency};
+use crate::{Change, Concurrency, codes};
 use bytes::Bytes;
 use http::{HeaderName, header};
 use outrigger_kernel::Deadline;

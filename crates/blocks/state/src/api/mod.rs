@@ -3,11 +3,12 @@
 mod additions;
 pub mod answers;
 pub(crate) mod cached;
-pub(crate) mod codes;
+mod component;
 pub mod counters;
 pub mod factory;
 mod fences;
 mod grpc;
+pub(crate) mod heat;
 pub mod http;
 mod inbox;
 pub(crate) mod leftovers;
@@ -24,12 +25,12 @@ mod search;
 mod telemetry;
 
 pub use cached::CachedComponent;
+pub use component::{CAPABILITIES as STATE_CAPABILITIES, Outbox, StateComponent};
 pub use fences::{header_fences, refuse_fences};
 pub use grpc::save_items;
 pub use http::{save_json, transact_with};
 pub use leftovers::history;
-pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
-pub use outbox::{Joined, Outbox};
+pub use outbox::Joined;
 pub use outbox_publisher::OutboxPublisher;
 pub(crate) use outbox_publisher::unattended_outboxes;
 pub use pending::{marked_by, marks};

@@ -7,12 +7,18 @@ mod shards;
 pub(super) use faults::{apply_class, item_error, read_class};
 
 use super::{
-    CachedComponent, fences::MetadataFences, metadata::size, outbox::Outbox, pending::Pending,
+    CachedComponent,
+    cached::components_of,
+    component::{Outbox, StateComponent},
+    fences::{MetadataFences, header_fences, without_prefix},
+    heat,
+    metadata::size,
+    pending::Pending,
     telemetry,
 };
 use crate::{
-    AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
-    EncryptionMark, Feature, Item, KeyPrefix, Set, Ttl, api::codes, apply::Guard,
+    AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, EncryptionMark,
+    Feature, Item, Set, Ttl, apply::Guard, cache::Cache, codes, metrics::CacheMetrics,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
@@ -22,13 +28,13 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
-    Component, Components, Host,
+    Host,
     clock::lifetime,
-    components,
     errors::{Entry, Fault, malformed},
+    http::{Exchange, Query},
     names,
     observation::{EdgeKind, Observation},
-    policies::{ComponentPolicy, given_up},
+    policies::given_up,
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
@@ -42,45 +48,8 @@ use std::{
     },
 };
 
-/// The capabilities of an embedded state store.
-pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
-
 /// Most bytes of metadata that one request passes to a store. Each key gets a copy of the request's.
 const METADATA_BYTES_MAX: usize = 32 << 20;
-
-/// A state store.
-pub struct StateComponent {
-    /// The component's name.
-    pub name: Arc<str>,
-    /// The backing store.
-    pub store: AnyStore,
-    /// How its values are encrypted.
-    pub encryption: Encryption,
-    /// The key prefix.
-    pub prefix: KeyPrefix,
-    /// The TTL of values that are written without one.
-    pub ttl_default_seconds: Option<i64>,
-    /// The outbox that publishes the values that transactions set.
-    pub outbox: Option<Outbox>,
-    /// `components.<name>.outbound` of the resiliency resources.
-    pub outbound: ComponentPolicy,
-}
-
-impl Component for StateComponent {
-    fn keep(&mut self, old: &Self) {
-        self.outbound = self.outbound.with_state_of(&old.outbound);
-    }
-
-    fn outbound(&self) -> Option<&ComponentPolicy> {
-        Some(&self.outbound)
-    }
-}
-
-impl fmt::Debug for StateComponent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StateComponent({})", self.name)
-    }
-}
 
 /// A state store, bound to one app.
 pub(super) struct StateStore<'a> {
@@ -141,24 +110,6 @@ pub(super) const BULK_DELETE: WriteKind =
     WriteKind("bulk_delete", &codes::STATE_BULK_DELETE, "delete state in state store");
 pub(super) const TRANSACT: WriteKind =
     WriteKind("transaction", &codes::STATE_TRANSACTION, "execute the transaction on");
-
-/// The store called `name`, or the store of the cache of that name, with the cache.
-pub(super) fn components_of(
-    all: &Components,
-    name: &str,
-) -> Result<(Arc<StateComponent>, Option<Arc<CachedComponent>>), Fault> {
-    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
-    let cached = all.of::<CachedComponent>().get(name).cloned();
-    Ok((
-        components::find(
-            all,
-            "state",
-            cached.as_ref().map_or(name, |it| &it.settings().store),
-            entries,
-        )?,
-        cached,
-    ))
-}
 
 /// Finds the store called `name`.
 pub(super) fn find<'a>(
@@ -287,6 +238,44 @@ impl StateStore<'_> {
         Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
     }
 
+    pub(super) fn cache(&self) -> Option<&(Arc<Cache>, CacheMetrics)> {
+        Some(self.cached.as_ref()?.running(self.host(), &self.component, self.mark.as_ref()))
+    }
+
+    /// The name by which the request has asked for it.
+    pub(super) fn name(&self) -> &str {
+        self.cached.as_ref().map_or(&self.component.name, |it| &it.settings().owner.1)
+    }
+
+    pub(super) fn writes_back(&self) -> bool {
+        self.cached.as_ref().is_some_and(|it| it.settings().writes_back)
+    }
+
+    /// Makes the fences in `metadata` conditions of this request's write.
+    pub(super) fn note_fences(&self, metadata: &BTreeMap<String, String>) -> Result<(), Fault> {
+        metadata.iter().try_for_each(|(name, value)| {
+            self.fences.note(self.host, self.passes_metadata_on(), name, value)
+        })
+    }
+
+    /// Notes the fences in the query, where a name may be repeated, and returns those of the headers.
+    pub(super) fn fences_of(&self, x: &Exchange<'_>) -> Result<Vec<Fence>, Fault> {
+        for (name, value) in Query(x.raw_query()).pairs() {
+            self.fences.note(
+                self.host,
+                self.passes_metadata_on(),
+                without_prefix(&name),
+                &value,
+            )?;
+        }
+        header_fences(x.host, &x.parts.headers)
+    }
+
+    /// Counts a use of each of these physical keys, for the list of the hottest.
+    pub(super) fn count_uses<'k>(&self, keys: impl Iterator<Item = &'k str>, is_write: bool) {
+        heat::count_uses(self.host, &self.component.name, keys, is_write);
+    }
+
     /// The store itself, for what is not cached.
     pub(super) fn without_cache(self) -> Self {
         Self { cached: None, ..self }
@@ -399,7 +388,7 @@ impl StateStore<'_> {
         layers.read(self, read).await?.pop().unwrap_or(Ok(None))
     }
 
-    /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted, or whose shard is away, is an
+    /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted, or whose shard is unreachable, is an
     /// error of its key.
     pub(super) async fn get_many(
         &self,
@@ -539,7 +528,7 @@ impl StateStore<'_> {
         let result = policy.run(host, ("Statestore", name), deadline, class, attempt).await;
         let ok = matches!(result, Ok(Ok(_)));
         if ok {
-            // An app that can use the store again must not find it listed as away.
+            // An app that can use the store again must not find it listed as unreachable.
             host.component_answered(
                 &component.name,
                 matches!(operation, "get" | "bulk_get" | "list"),

@@ -2,17 +2,15 @@
 //! commit.
 
 use super::{
-    codes,
     fences::is_fence_name,
     metadata::flag,
     operation::{StateStore, TRANSACT},
-    outbox_publisher::OutboxPublisher,
 };
-use crate::{Change, Set};
+use crate::{Change, Set, codes};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_events::{
-    NewMessage, Relay,
+    NewMessage,
     api::{EventTypes, Topic},
     envelope::{self, Envelope},
 };
@@ -24,19 +22,6 @@ use outrigger_server::{
     trace::Trace,
 };
 use std::collections::BTreeMap;
-
-/// The topic to which a state store publishes the values that its transactions set.
-#[derive(Debug)]
-pub struct Outbox {
-    /// The broker.
-    pub pubsub: String,
-    /// The topic.
-    pub topic: String,
-    /// Forwards the events if the topic is not in the same store as the state.
-    pub relay: Option<Relay>,
-    /// Publishes the events if the state is in an external store.
-    pub publisher: Option<OutboxPublisher>,
-}
 
 /// The part that another block has in the commit of a state transaction.
 #[derive(Debug)]

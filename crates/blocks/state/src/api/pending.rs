@@ -2,8 +2,11 @@
 //!
 //! The marks are in the embedded key space, whatever the kind of their store. The commit that ends their saga deletes them.
 
-use super::codes;
-use crate::tables::{MARKS, Mark, Tail};
+use super::cached::components_of;
+use crate::{
+    codes,
+    tables::{MARKS, Mark, Tail},
+};
 use bytes::Bytes;
 use outrigger_kernel::{AppName, Deadline, non_default_namespace, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, StoreFault, limits};
@@ -25,7 +28,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 /// How long a request that goes on in any case waits to learn of marks.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The marks, as the runtime of one app sees them.
 pub(crate) struct Marks {
@@ -82,7 +85,7 @@ pub fn marks(
     keys: &[String],
     saga: &str,
 ) -> Result<(Vec<Bytes>, Bytes), Fault> {
-    let (found, _) = super::operation::components_of(&host.components.load(), store)?;
+    let (found, _) = components_of(&host.components.load(), store)?;
     let store = &*found.name;
     let target = AppName::from_address(app, &host.namespace);
     if host.directory.is_across_border(&host.namespace, target) {
@@ -180,7 +183,7 @@ impl Pending {
             })
         };
         if !self.yields() {
-            let found = marks.space.unless_away(PATIENCE, marks.read(&keys)).await;
+            let found = marks.space.unless_away(LOOKUP_TIMEOUT, marks.read(&keys)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();
             found.iter().flatten().find(is_foreign).map(|it| self.seen.set(it.saga.clone()));
             return Ok(Default::default());

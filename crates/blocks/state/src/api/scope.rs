@@ -1,12 +1,12 @@
 //! [`Scope`]: keys of a state store that belong to another block, and that the state API cannot name.
 
 use super::{
-    StateComponent, codes,
+    StateComponent,
     operation::{StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
 use crate::{
-    AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, KeyPrefix, PARTITION_KEY, StoredKey,
+    AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, KeyPrefix, PARTITION_KEY, StoredKey, codes,
 };
 use bytes::Bytes;
 use outrigger_coordination::Fence;

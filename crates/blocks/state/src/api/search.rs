@@ -4,14 +4,13 @@
 //! ours may end inside one of the store's, and its token then carries the few keys that are left of that.
 
 use super::{
-    codes,
     inbox::{PREFIX, RECEIPT_PREFIX, is_marker},
     metadata::flag,
     operation::{StateStore, read_class},
 };
 use crate::{
     ANSWER_BYTES_MAX, AnyStore, Encryption, ExternalStore, Item, KEY_SEPARATOR, Listed, StoreQuery,
-    query::Query,
+    codes, query::Query,
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_kernel::Deadline;
@@ -271,7 +270,8 @@ impl<'a> Search<'a> {
             let mut entries = matching(entries)?;
             let count = entries.len();
             if count > room.saturating_add(CARRIED_MAX) && step > 1 {
-                (self.spent, step) = (before, (step * room / count).max(1));
+                self.spent = before;
+                step = (step * room / count).max(1);
                 continue;
             }
             entries.retain(|(key, _)| seen.insert(key.clone()));
@@ -284,7 +284,8 @@ impl<'a> Search<'a> {
                 return Err(too_many_bytes());
             }
             found.extend(entries);
-            (is_end, after) = (next.is_none(), next);
+            is_end = next.is_none();
+            after = next;
             let estimate =
                 step.saturating_mul(limit.saturating_sub(found.len())).checked_div(count);
             step = estimate.unwrap_or(step * 10).clamp(1, STEP_MAX);

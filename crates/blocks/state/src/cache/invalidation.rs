@@ -15,7 +15,8 @@ use std::{
 /// How long the log keeps an entry. A cache that has not read it for half as long evicts everything.
 const KEPT: Duration = Duration::from_secs(60);
 /// The shortest and the longest pause between two reads of the log.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+const READ_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const READ_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// The pauses, in seconds, after which a write of unknown outcome may have reached the store.
 const LATE_PAUSES: [u64; 6] = [1, 1, 2, 4, 8, 16];
 /// How long a write waits for the flush of its key, which may follow a crash.
@@ -97,7 +98,7 @@ impl Cache {
                         set_aside.map(|(key, _)| key.clone()),
                     ));
                 }
-                self.world().sleep(PAUSES.1).await;
+                self.world().sleep(READ_INTERVAL_MAX).await;
             }
         };
         let why = |_| {
@@ -174,8 +175,8 @@ impl Cache {
                 read = Some((revision, began, time));
                 self.trusted_until.store(began.plus(TRUSTED_FOR).0, SeqCst);
             }
-            world.sleep(PAUSES.0).await;
-            within(world, Deadline::after(world, PAUSES.1), changes.changed())
+            world.sleep(READ_INTERVAL_MIN).await;
+            within(world, Deadline::after(world, READ_INTERVAL_MAX), changes.changed())
                 .await
                 .unwrap_or_default();
         }

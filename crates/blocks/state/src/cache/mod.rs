@@ -12,19 +12,25 @@
 //! are seen within the lifetime of entries.
 
 mod invalidation;
+mod pending;
 mod queue;
-mod restored;
 mod unflushed;
 mod write_back;
 
 pub use invalidation::Writing;
+pub use pending::has_pending_write;
+pub(crate) use pending::{Owner, backlog, first_to_flush, flushers};
 pub use unflushed::is_flushed_within;
-pub use write_back::has_pending_write;
-pub(crate) use write_back::{backlog, first_to_flush, flushers};
 
-pub(crate) use queue::{Owner, QueueChoice};
+pub(crate) use queue::QueueChoice;
 
-use crate::{ANSWER_BYTES_MAX, AnyStore, EncryptionMark, GetError, Item, KEYS_PER_READ_MAX};
+use crate::{
+    any_store::AnyStore,
+    encryption_mark::EncryptionMark,
+    error::GetError,
+    item::Item,
+    limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX},
+};
 use futures_util::{StreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_keyspace::{Space, StoreFault};
@@ -197,7 +203,8 @@ impl Cache {
         let mut bytes = 0;
         for key in keys {
             let (item, began) = entries.cached(world, key, || self.loader(key))?.ok()?.value;
-            (age, bytes) = (age.max(now.since(began)), bytes + size(item.as_ref()));
+            age = age.max(now.since(began));
+            bytes += size(item.as_ref());
             items.push(item);
         }
         (bytes <= ANSWER_BYTES_MAX).then_some((items, age))

@@ -1,9 +1,12 @@
 //! Which queue of pending writes a cache uses. A new cache goes on with the queue of one that had the same store and that the files no
 //! longer have. So a rename leaves no write behind, and the flushes of runtimes with the old name replace no newer write.
 
-use super::{CacheSettings, write_back::location_hash};
+use super::{
+    CacheSettings,
+    pending::{Owner, location_hash},
+};
 use crate::{
-    AnyStore,
+    any_store::AnyStore,
     tables::{CACHE_QUEUES, CacheQueue, FLUSHED, PENDING, WRITTEN},
 };
 use outrigger_kernel::Deadline;
@@ -12,9 +15,6 @@ use outrigger_work::{Row, Scan};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// An app, and the name of a queue.
-pub(crate) type Owner = (String, String);
 
 /// What the choice of a cache's queue depends on.
 #[derive(Clone, Debug)]

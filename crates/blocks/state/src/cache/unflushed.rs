@@ -1,6 +1,6 @@
 //! Waits for write-back caches, for a command that reads the store behind them and must not miss an acknowledged write.
 
-use super::{Owner, flushers, write_back::backlog};
+use super::{Owner, flushers, pending::backlog};
 use crate::{AnyStore, tables::PENDING};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Level, Space, StoreFault};
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the writes and deletes that are pending now for `store`, which is called `name`, are flushed. Returns false
-/// after `patience`, or as soon as no runtime is there to flush one of them.
+/// after `timeout`, or as soon as no runtime is there to flush one of them.
 ///
 /// # Errors
 /// When the key space cannot be read.
@@ -18,14 +18,14 @@ pub fn is_flushed_within<'a>(
     space: &'a Space,
     name: &'a str,
     store: &'a AnyStore,
-    patience: Duration,
+    timeout: Duration,
 ) -> BoxFuture<'a, Result<bool, StoreFault>> {
     Box::pin(async move {
         let world = space.world();
         let begun = world.mono();
         for (queue, written) in queues(space, name, store).await? {
             while !has_flushed(space, &queue, written).await? {
-                if world.mono().since(begun) >= patience
+                if world.mono().since(begun) >= timeout
                     || flushers(space, &queue).member_count().await == 0
                 {
                     return Ok(false);

@@ -3,149 +3,34 @@
 //! A flush reads the store's etag, then the row, writes by that etag, and deletes the row if it is unchanged. A key that is
 //! absent has no etag to hold a late write off, so no flush begins while another one's write may be on its way.
 
-use super::{CLOSING_MAX, Cache, CacheSettings, Owner, TRUSTED_FOR};
+use super::{
+    CLOSING_MAX, Cache, CacheSettings,
+    pending::{BATCH, backlog, flushers, location_hash, of_own_store, pending_key},
+};
 use crate::{
-    AnyStore, ApplyError, Change, Concurrency, Delete, IllegalKey, Item, OPERATIONS_MAX, Refusal,
-    Set, Ttl,
-    apply::expiry,
-    tables::{FLUSHED, FLUSHING, Flushed, Flushing, PENDING, PendingWrite, Tail, WRITTEN},
+    IllegalKey,
+    any_store::AnyStore,
+    change::{Change, Concurrency, Delete, Set, Ttl},
+    error::{ApplyError, Refusal},
+    item::Item,
+    limits::OPERATIONS_MAX,
+    tables::{FLUSHED, FLUSHING, Flushed, Flushing, PENDING, PendingWrite, WRITTEN},
 };
 use bytes::Bytes;
 use outrigger_coordination::Fence;
-use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, sandbox::sleep_until_due, within};
+use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{
-    Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault, TransactError, Tx, Write,
-    limits,
+    Direction, KeyRange, Level, Record, StoreFault, TransactError, Tx, Write, limits,
 };
-use outrigger_work::{Limit, RETRY_DELAY, Scan, Slot, Slots, planted::Bug, until_done};
+use outrigger_work::{RETRY_DELAY, Scan, Slot, planted::Bug, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// What is written to the store at once.
-const BATCH: Limit = Limit { rows: 250, bytes: 4 << 20 };
 /// The timeout of each request of a flush.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// After this many keys of a batch in a row, the store is taken to be away.
+/// After this many keys of a batch in a row, the store is taken to be unreachable.
 const FAILURES_MAX: usize = 3;
 
-/// At most how many writes of `owner` are pending, and the result of its last flush.
-pub(crate) async fn backlog(
-    snapshot: &dyn Snapshot,
-    owner: &(String, String),
-) -> Result<(u64, Flushed), StoreFault> {
-    let mut found = snapshot.get_many(&[WRITTEN.key(owner), FLUSHED.key(owner)]).await?;
-    let flushed =
-        found.pop().flatten().map(|it| FLUSHED.decode(it.bytes)).transpose()?.unwrap_or_default();
-    let written =
-        found.pop().flatten().map(|it| WRITTEN.decode(it.bytes)).transpose()?.unwrap_or_default();
-    Ok((written.0.cast_unsigned().saturating_sub(flushed.writes), flushed))
-}
-
-/// The first `count` pending writes of `owner` that are not set aside, or fewer if they are large.
-pub(crate) async fn first_to_flush(
-    snapshot: &dyn Snapshot,
-    owner: &Owner,
-    count: usize,
-) -> Result<Vec<PendingWrite>, StoreFault> {
-    let mut range = PENDING.range(owner);
-    let mut limit = Limit { rows: count, ..BATCH };
-    loop {
-        let rows = Scan::new(snapshot, &PENDING, range.clone()).limit(limit).rows().await?;
-        let Some(last) = rows.last() else { return Ok(Vec::new()) };
-        range = range.after(&last.stored_key);
-        let writes = rows.into_iter().map(|row| row.value);
-        let found = Vec::from_iter(writes.filter(|it| !it.is_set_aside).take(count));
-        if !found.is_empty() {
-            return Ok(found);
-        }
-        // A restore sets many aside.
-        limit = BATCH;
-    }
-}
-
-/// Whether a cache has a pending write of a key with this `prefix`, whose value `is_wanted`.
-///
-/// # Errors
-/// When the key space cannot be read.
-pub async fn has_pending_write(
-    space: &Space,
-    prefix: &str,
-    is_wanted: impl Fn(&Item) -> bool,
-) -> Result<bool, StoreFault> {
-    let snapshot = space.snapshot(Level::Linearizable).await?;
-    let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&()));
-    while let Some(row) = rows.next().await? {
-        if row.key.2.0.starts_with(prefix)
-            && row.value.item(space.now()).is_some_and(|it| is_wanted(&it))
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// The runtimes that can flush the pending writes of `owner`.
-pub(crate) fn flushers(space: &Space, (app, name): &(String, String)) -> Slots {
-    Slots::new(space, "cache flushes", &format!("{app}/{name}"), 1)
-}
-
-pub(super) fn location_hash(store: &AnyStore) -> Option<u64> {
-    let AnyStore::External(store) = store else { return None };
-    store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
-}
-
-/// Says that a fault is not one of the cached store.
-fn of_own_store(fault: impl Into<StoreFault>) -> StoreFault {
-    let named = |why| format!("{why} (in Outrigger's own store, which has the pending writes)");
-    match fault.into() {
-        StoreFault::Unavailable(why) => StoreFault::Unavailable(named(why)),
-        StoreFault::Unknown(why) => StoreFault::Unknown(named(why)),
-        StoreFault::Full(why) => StoreFault::Full(named(why)),
-        other => other,
-    }
-}
-
-fn pending_key((app, name): &Owner, key: &str) -> Bytes {
-    PENDING.key(&(app.clone(), name.clone(), Tail(key.to_owned())))
-}
-
 impl Cache {
-    /// For each key that has a pending write, the value that this gives it.
-    pub(crate) async fn pending(
-        &self,
-        keys: &[String],
-    ) -> Result<Vec<Option<Option<Item>>>, StoreFault> {
-        let writes = self.pending_rows(keys).await?;
-        let now = self.space.now();
-        let value = |write: Option<PendingWrite>| {
-            write.filter(|it| !it.is_set_aside).map(|it| it.item(now))
-        };
-        Ok(writes.into_iter().map(value).collect())
-    }
-
-    /// The pending write of each key, even if it is set aside.
-    pub(super) async fn pending_rows(
-        &self,
-        keys: &[String],
-    ) -> Result<Vec<Option<PendingWrite>>, StoreFault> {
-        let reading = async {
-            let queue = self.queue().await?;
-            let rows = Vec::from_iter(keys.iter().map(|key| pending_key(queue, key)));
-            Ok::<_, StoreFault>(
-                self.space.snapshot(Level::Linearizable).await?.get_many(&rows).await?,
-            )
-        };
-        // Another runtime may write back, as during a deploy. Unless that is known, write-through goes on without the key space.
-        let rows = if self.settings.writes_back || self.has_backlog() {
-            reading.await.map_err(of_own_store)?
-        } else {
-            let patience = if self.is_trusted() { TRUSTED_FOR } else { Duration::ZERO };
-            let rows = within(self.world(), Deadline::after(self.world(), patience), reading).await;
-            rows.ok().and_then(Result::ok).unwrap_or_else(|| vec![None; keys.len()])
-        };
-        let rows = rows.into_iter().map(|row| row.map(|row| PENDING.decode(row.bytes)).transpose());
-        Ok(rows.collect::<Result<_, _>>()?)
-    }
-
     /// Commits `changes` as pending writes. Their conditions are ignored.
     ///
     /// # Errors
@@ -300,7 +185,7 @@ impl Cache {
         drop(snapshot);
         let mut left = 0;
         let mut cause = String::new();
-        let mut is_away = false;
+        let mut is_unreachable = false;
         let suspects = std::mem::take(failed);
         let mut postponed = Vec::new();
         while !range.is_empty() || !postponed.is_empty() {
@@ -310,11 +195,12 @@ impl Cache {
             } else {
                 postponed.extend(keys.extract_if(.., |key| suspects.contains(key)));
             }
-            if !is_away
+            if !is_unreachable
                 && !keys.is_empty()
                 && let Some((failure, is_of_store)) = self.flush_batch(&mut keys, fence).await?
             {
-                (cause, is_away) = (format!("{failure:.500}"), is_of_store);
+                cause = format!("{failure:.500}");
+                is_unreachable = is_of_store;
                 failed.extend(keys.iter().take(BATCH.rows - failed.len()).cloned());
             }
             left += keys.len() as u64;
@@ -355,7 +241,7 @@ impl Cache {
     }
 
     /// Flushes `keys`, together or else one by one, and leaves in it those that have failed. Returns why, and whether the store
-    /// seems to be away.
+    /// seems to be unreachable.
     async fn flush_batch(
         &self,
         keys: &mut Vec<String>,
@@ -377,7 +263,8 @@ impl Cache {
                     in_a_row = 0;
                     continue;
                 };
-                (cause, error) = (format!("{key:.100}: {own}"), own);
+                cause = format!("{key:.100}: {own}");
+                error = own;
                 in_a_row +=
                     usize::from(matches!(error, ApplyError::Store(_) | ApplyError::TooLate));
             }
@@ -504,42 +391,5 @@ impl Cache {
         };
         let result = self.space.transact(Deadline::after(self.world(), TIMEOUT), guarded).await;
         Ok(result.map_err(TransactError::into_error)?.0)
-    }
-}
-
-impl PendingWrite {
-    /// Whether it was accepted for `store`, which is called `name`.
-    pub(crate) fn is_for(&self, name: &str, store: &AnyStore) -> bool {
-        self.store.is_empty()
-            || self.store == name
-            || self.place.is_some() && self.place == location_hash(store)
-    }
-
-    fn of(change: Change, now: Wall) -> Self {
-        let Change::Set(Set { data, content_type, ttl, .. }) = change else {
-            return Self { at_ms: now.0, ..Self::default() };
-        };
-        Self {
-            data: Some(data),
-            content_type,
-            expires_at_ms: expiry(ttl, now).map(|at| at.0),
-            at_ms: now.0,
-            ..Self::default()
-        }
-    }
-
-    /// `None` for a delete, and once the value has expired.
-    fn item(self, now: Wall) -> Option<Item> {
-        let data = self.data?;
-        let content_type = self.content_type;
-        let expires_at = self.expires_at_ms.map(Wall);
-        let item = Item {
-            data,
-            content_type,
-            etag: String::new(),
-            expires_at,
-            stamp: HybridStamp::default(),
-        };
-        expires_at.is_none_or(|at| at > now).then_some(item)
     }
 }

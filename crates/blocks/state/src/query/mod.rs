@@ -2,13 +2,15 @@
 //! every store that can list its keys gives the same result.
 
 mod document;
+mod error;
 #[cfg(test)]
 mod tests;
 mod value;
 
 pub(crate) use value::Comparable;
 
-use crate::StoreQuery;
+use crate::any_store::StoreQuery;
+use error::QueryError;
 use outrigger_resources::json::{Json, without_bom};
 use outrigger_server::http::json::{check_unknown_field, why_unread};
 use std::{
@@ -48,12 +50,12 @@ enum Filter {
 struct Path(Vec<String>);
 
 impl Query {
-    /// The error says what is wrong.
-    pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, QueryError> {
         if text.len() > QUERY_BYTES_MAX {
-            return Err("it is larger than 1 MiB".to_owned());
+            return Err(QueryError::TooLarge);
         }
-        let json = serde_json::from_slice(without_bom(text)).map_err(|it| why_unread(text, &it))?;
+        let json = serde_json::from_slice(without_bom(text))
+            .map_err(|it| QueryError::Json(why_unread(text, &it)))?;
         let [filter, sort, page] = fields(json, "a query", ["filter", "sort", "page"])?;
         let [limit, token] = fields(page, "page", ["limit", "token"])?;
         let written_filter = only_member(filter.clone());
@@ -65,14 +67,10 @@ impl Query {
         let sort = match sort {
             Json::Array(keys) if keys.len() <= SORT_KEYS_MAX => keys,
             given if given.is_null() => Vec::new(),
-            _ => {
-                return Err(format!(
-                    "sort is a list of at most {SORT_KEYS_MAX} objects with key and order"
-                ));
-            }
+            _ => return Err(QueryError::Sort),
         };
         let limit = if limit.is_null() { Ok(0) } else { limit.to_string().parse() };
-        let limit = limit.map_err(|_| "page.limit is a whole number, 0 or more")?;
+        let limit = limit.map_err(|_| QueryError::Limit)?;
         Ok(Self {
             filter,
             written_filter,
@@ -119,31 +117,35 @@ impl Query {
 }
 
 /// The members of an object by their `names` in any case; null for those that it lacks.
-fn fields<const N: usize>(given: Json, what: &str, names: [&str; N]) -> Result<[Json; N], String> {
+fn fields<const N: usize>(
+    given: Json,
+    what: &'static str,
+    names: [&str; N],
+) -> Result<[Json; N], QueryError> {
     let members = match given {
         Json::Object(members) => members,
         given if given.is_null() => BTreeMap::new(),
-        _ => return Err(format!("{what} is an object with {}", names.join(", "))),
+        _ => return Err(QueryError::NotAnObject { what, fields: names.join(", ") }),
     };
     let mut found = [Json::NULL; N];
     for (name, value) in members {
         match names.iter().position(|known| known.eq_ignore_ascii_case(&name)) {
             Some(at) => found[at] = value,
-            None => check_unknown_field(&name, &names, &[&[]])?,
+            None => check_unknown_field(&name, &names, &[&[]]).map_err(QueryError::Json)?,
         }
     }
     Ok(found)
 }
 
-fn sort_key(given: Json) -> Result<(Path, bool), String> {
+fn sort_key(given: Json) -> Result<(Path, bool), QueryError> {
     let [key, order] = fields(given, "an item of sort", ["key", "order"])?;
     let Json::Plain(serde_json::Value::String(key)) = key else {
-        return Err("an item of sort needs a key, such as person.id".to_owned());
+        return Err(QueryError::SortWithoutKey);
     };
     let is_descending = match &*order.into_text().to_ascii_uppercase() {
         "NULL" | "" | "ASC" => false,
         "DESC" => true,
-        other => return Err(format!("order is ASC or DESC, not {other:.40}")),
+        other => return Err(QueryError::Order(other.to_owned())),
     };
     Ok((Path::parse(&key)?, is_descending))
 }
@@ -157,26 +159,19 @@ fn only_member(given: Json) -> Option<(String, Json)> {
 }
 
 impl Filter {
-    fn parse(given: Json, count: &mut usize) -> Result<Self, String> {
+    fn parse(given: Json, count: &mut usize) -> Result<Self, QueryError> {
         use Ordering::{Equal, Greater, Less};
         *count += 1;
         if *count > CONDITIONS_MAX {
-            return Err(format!(
-                "a filter has at most {CONDITIONS_MAX} conditions; IN takes many values"
-            ));
+            return Err(QueryError::TooManyConditions);
         }
-        let (operator, operand) = only_member(given).ok_or(
-            r#"a filter has one operator, as in {"EQ": {"state": "CA"}}; join several with AND"#,
-        )?;
+        let (operator, operand) = only_member(given).ok_or(QueryError::NotOneOperator)?;
+        let takes = |takes| QueryError::Operand { operator: operator.clone(), takes };
         let orders: &[Ordering] = match &*operator {
             "AND" | "OR" => {
                 let parts = match operand {
                     Json::Array(parts) if !parts.is_empty() => parts.into_iter(),
-                    _ => {
-                        return Err(format!(
-                            "{operator} takes a list of filters, with at least one"
-                        ));
-                    }
+                    _ => return Err(takes("a list of filters, with at least one")),
                 };
                 let parts = parts.map(|part| Self::parse(part, count)).collect::<Result<_, _>>()?;
                 return Ok(if operator == "AND" { Self::All(parts) } else { Self::Any(parts) });
@@ -186,26 +181,21 @@ impl Filter {
             "GTE" => &[Greater, Equal],
             "LT" => &[Less],
             "LTE" => &[Less, Equal],
-            other => {
-                return Err(format!(
-                    "the operators are EQ, NEQ, GT, GTE, LT, LTE, IN, AND and OR, not {other:.40}"
-                ));
-            }
+            other => return Err(QueryError::UnknownOperator(other.to_owned())),
         };
-        let (path, value) = only_member(operand).ok_or_else(|| {
-            format!("{operator} takes one path with its value; join several with AND")
-        })?;
+        let (path, value) = only_member(operand)
+            .ok_or_else(|| takes("one path with its value; join several with AND"))?;
         let path = Path::parse(&path)?;
         match (&*operator, Comparable::of(&value)) {
             ("EQ" | "NEQ", value) => Ok(Self::Among(path, [value].into(), operator == "EQ")),
             ("IN", Comparable::List(values)) => {
                 Ok(Self::Among(path, values.into_iter().collect(), true))
             }
-            ("IN", _) => Err("IN takes a list of values".to_owned()),
+            ("IN", _) => Err(takes("a list of values")),
             (_, value @ (Comparable::Number(_) | Comparable::Text(_))) => {
                 Ok(Self::Compares(path, value, orders))
             }
-            _ => Err(format!("{operator} takes a number or a text")),
+            _ => Err(takes("a number or a text")),
         }
     }
 
@@ -224,9 +214,9 @@ impl Filter {
 }
 
 impl Path {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, QueryError> {
         if text.split('.').any(str::is_empty) {
-            return Err(format!("{text:.100?} is no path: write names with dots between them"));
+            return Err(QueryError::Path(text.to_owned()));
         }
         Ok(Self(text.split('.').map(str::to_owned).collect()))
     }

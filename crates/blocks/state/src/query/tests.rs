@@ -80,7 +80,7 @@ fn mistakes_are_named() {
         (r#"{"page": {"limit": -1}}"#, "a whole number"),
         (&many, "at most 200"),
     ] {
-        let refusal = Query::parse(query.as_bytes()).unwrap_err();
+        let refusal = Query::parse(query.as_bytes()).unwrap_err().to_string();
         assert!(refusal.contains(expected), "{query}: {refusal}");
     }
 }

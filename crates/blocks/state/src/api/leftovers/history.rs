@@ -2,6 +2,8 @@
 //!
 //! The store shows which queues of the app have work. The [`History`] says which of them a runtime has left on purpose.
 
+pub use crate::tables::History;
+
 use super::{
     events::{self, searchable},
     writes::{self, sample, would_flush},
@@ -23,18 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How many released queues of an app are remembered.
 const RELEASED_MAX: usize = 128;
-
-/// What the runtimes of an app have recorded about their components.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct History {
-    /// The [ids](queues) of the queues that a runtime has left, and none has used since. The oldest comes first.
-    #[prost(string, repeated, tag = "1")]
-    pub released: Vec<String>,
-    /// The names of the default components that a declared one has replaced.
-    #[prost(string, repeated, tag = "2")]
-    pub replaced_defaults: Vec<String>,
-}
 
 impl History {
     /// Changes the history of the app with this storage name, and returns it. Without a change, nothing is written.

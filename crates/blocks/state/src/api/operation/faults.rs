@@ -1,7 +1,7 @@
 //! What the errors of a store mean: to the client as a [`Fault`], and to the store's resiliency policy as a [`Class`].
 
 use super::StateStore;
-use crate::{AnyStore, ApplyError, GetError, IllegalKey, StoreStatus, api::codes};
+use crate::{AnyStore, ApplyError, GetError, IllegalKey, StoreStatus, codes};
 use http::StatusCode;
 use outrigger_events::TopicLog;
 use outrigger_keyspace::StoreFault;

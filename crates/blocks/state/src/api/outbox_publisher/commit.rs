@@ -4,7 +4,7 @@ use super::{
     OutboxPublisher, PendingRecord,
     pointers::{INDEXED_MAX, Pointer},
 };
-use crate::{Change, OPERATIONS_MAX, api::codes};
+use crate::{Change, OPERATIONS_MAX, codes};
 use http::StatusCode;
 use outrigger_events::NewMessage;
 use outrigger_kernel::{Deadline, within};
@@ -16,7 +16,7 @@ use tokio::sync::MutexGuard;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The backoff after another instance was first.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(1), Duration::from_millis(16));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(1), Duration::from_millis(16));
 /// How long the first read of the pointers may take.
 const READ_WITHIN: Duration = Duration::from_secs(2);
 
@@ -50,7 +50,7 @@ impl OutboxPublisher {
             Ok(Ok(pointers)) => pointers,
             _ => keys.iter().cloned().map(Pointer::absent).collect(),
         };
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         loop {
             let (own_changes, pending) = self.prepare(events, sibling_key, &pointers)?;
             let Err(fault) = apply([changes, &own_changes].concat()).await else {
@@ -60,7 +60,7 @@ impl OutboxPublisher {
             let is_uncertain = fault.is_uncertain_conflict();
             let is_conflict = is_uncertain || fault.http() == StatusCode::CONFLICT;
             let read = if is_conflict && !keys.is_empty() {
-                pauses.wait(world).await;
+                backoff.wait(world).await;
                 let read = within(world, deadline, shared.read_pointers(&keys)).await;
                 if is_uncertain && !matches!(read, Ok(Ok(_))) {
                     return Err(fault);

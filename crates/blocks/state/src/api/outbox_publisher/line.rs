@@ -82,9 +82,8 @@ impl Line {
 
     /// Forgets the newest records if too many wait. Returns whether a scan has to bring any.
     pub(super) fn trim(&mut self, shared: &Shared) -> bool {
-        let (count_max, bytes_max) = QUEUED_MAX;
         let mut bytes: usize = self.waiting.values().map(Record::bytes).sum();
-        while (self.waiting.len() > count_max || bytes > bytes_max)
+        while (self.waiting.len() > QUEUED_MAX.rows || bytes > QUEUED_MAX.bytes)
             && let Some((_, record)) = self.waiting.pop_last()
         {
             bytes -= record.bytes();

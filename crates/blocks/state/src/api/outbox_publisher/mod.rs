@@ -42,7 +42,7 @@ use crate::{Encryption, ExternalStore, GetError, KeyPrefix, StoredKey};
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_keyspace::Space;
-use outrigger_work::Streak;
+use outrigger_work::{Limit, Streak};
 use record::Record;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -54,7 +54,7 @@ use tokio::sync::{Notify, OnceCell, SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Most records, and most bytes of them, that wait in memory; a scan finds the others.
-const QUEUED_MAX: (usize, usize) = (1_000, 32 * 1024 * 1024);
+const QUEUED_MAX: Limit = Limit { rows: 1_000, bytes: 32 * 1024 * 1024 };
 /// How long a transaction may take effect after its client has gone, or its answer was lost.
 const LATE_COMMIT: Duration = Duration::from_secs(5);
 /// How many locks the pointers share.
@@ -186,7 +186,7 @@ impl OutboxPublisher {
     pub(super) async fn has_records_from(&self, time: Wall) -> Result<bool, GetError> {
         let mut after = None;
         loop {
-            let page = self.0.list(after.as_deref(), task::PAGE).await?;
+            let page = self.0.list(after.as_deref(), shards::PAGE).await?;
             let has_one = page
                 .entries
                 .iter()
@@ -228,7 +228,7 @@ impl PendingRecord<'_> {
         let Some(record) = self.record.take() else { return };
         let mut backlog = self.shared.backlog();
         backlog.has_overflowed |=
-            backlog.queue.len() >= QUEUED_MAX.0 || backlog.queued_bytes >= QUEUED_MAX.1;
+            backlog.queue.len() >= QUEUED_MAX.rows || backlog.queued_bytes >= QUEUED_MAX.bytes;
         if backlog.has_overflowed {
             backlog.known.remove(&record.key);
             drop(backlog);

@@ -4,7 +4,10 @@
 //! sequence number, the scope (namespace and component), and a hash tag. So the keys of one publisher sort in the order of
 //! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
 
-use super::{Shared, shards::list_without, task::PAGE};
+use super::{
+    Shared,
+    shards::{PAGE, list_without},
+};
 use crate::{Change, Delete, ExternalStore, GetError, Set, StoredKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;

@@ -6,6 +6,8 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::StoreFault;
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
+/// How many keys are listed at once.
+pub(super) const PAGE: usize = 100;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shared {

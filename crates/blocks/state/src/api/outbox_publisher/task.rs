@@ -9,6 +9,7 @@ use super::{
     Backlog, Shared, TIMEOUT,
     line::Line,
     record::{Origin, Record},
+    shards::PAGE,
 };
 use crate::{Change, GetError, Item, Listed};
 use futures_util::future::join_all;
@@ -23,7 +24,8 @@ use std::{
 };
 
 /// A batch ends with the record that takes it to this many events, or bytes.
-const BATCH: (usize, usize) = (100, 1024 * 1024);
+const BATCH_EVENTS: usize = 100;
+const BATCH_BYTES: usize = 1024 * 1024;
 /// After this many failures in a row, about ten seconds, later records join a batch. The relay needs them to tell an outage from an
 /// event that the broker will never take.
 const EXTENDED_AFTER: u32 = 8;
@@ -31,15 +33,16 @@ const EXTENDED_AFTER: u32 = 8;
 const EXTENDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Most keys that a scan sorts at once.
 const SORTED_MAX: usize = 10_000;
-/// How many keys are listed at once.
-pub(super) const PAGE: usize = 100;
 /// How long the records of a publisher that is not listed are left alone: it may be about to join.
 const GRACE: Duration = Duration::from_secs(5);
-/// The pause before a scan: after one that left something, after a refusal, and otherwise.
-const SCAN_PAUSES: (Duration, Duration, Duration) =
-    (Duration::from_secs(2), Duration::from_secs(30), Duration::from_secs(600));
+/// The pause before a scan, if the last one has left something.
+const RESCAN_AFTER: Duration = Duration::from_secs(2);
+/// The same after a refusal.
+const RESCAN_REFUSED_AFTER: Duration = Duration::from_secs(30);
+/// The same otherwise.
+const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The first and the longest pause after a failure.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
 /// The pauses between looks at the predecessors of waiting records.
 const POLLS: Pauses = Pauses::new(Duration::from_millis(1), Duration::from_millis(100));
 /// How long a pointer outlasts its record. The etag of a deleted key may be used again, so that must not happen to a busy one.
@@ -154,7 +157,7 @@ impl Task<'_> {
                 let backlog = self.shared.backlog();
                 (backlog.scan_at, backlog.has_overflowed && !backlog.queue.is_empty())
             };
-            let wait = scan_at.map_or(SCAN_PAUSES.2, |at| at.since(world.mono()));
+            let wait = scan_at.map_or(SCAN_INTERVAL, |at| at.since(world.mono()));
             if wait.is_zero() && !is_behind && !closing.is_cancelled() {
                 drop(self.scan().await?);
             }
@@ -221,11 +224,11 @@ impl Task<'_> {
     /// Tries until the store is scanned: until then, any event might overtake one that an earlier publisher has left.
     async fn first_scan(&mut self) -> Result<(), GaveUp> {
         let Shared { world, closing, .. } = self.shared;
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         loop {
             let listed = within(&**world, self.deadline(), self.shared.list(None, 1));
             let why = match closing.run_until_cancelled(listed).await {
-                None if pauses.failures() == 0 => break,
+                None if backoff.failures() == 0 => break,
                 None => return Err(GaveUp),
                 Some(Ok(Ok(_))) => self.scan().await?.err(),
                 Some(Ok(Err(error))) => Some(error.to_string()),
@@ -236,7 +239,7 @@ impl Task<'_> {
                 self.may_scan = false;
                 break;
             }
-            self.pause(&mut pauses, &why).await?;
+            self.pause(&mut backoff, &why).await?;
         }
         Ok(())
     }
@@ -276,7 +279,8 @@ impl Task<'_> {
                 Err(error) => break Err(error.to_string()),
             };
             if after.is_empty() {
-                (self.blocked, self.inherited) = (BTreeSet::new(), inherited);
+                self.blocked = BTreeSet::new();
+                self.inherited = inherited;
                 self.line.rewind();
             }
             self.may_find_more = keys.len() >= SORTED_MAX;
@@ -318,7 +322,7 @@ impl Task<'_> {
             shared.scan_within(Duration::ZERO);
         }
         let is_idle = outcome.is_ok() && shared.backlog().scan_at.is_none();
-        shared.scan_within(if outcome.is_ok() { SCAN_PAUSES.2 } else { SCAN_PAUSES.0 });
+        shared.scan_within(if outcome.is_ok() { SCAN_INTERVAL } else { RESCAN_AFTER });
         self.idle_scan_at = if is_idle { shared.backlog().scan_at } else { None };
         Ok(outcome)
     }
@@ -344,7 +348,7 @@ impl Task<'_> {
     /// Appends the records whose turn would come after `batch`, unless that has enough.
     async fn extend(&mut self, batch: &mut Vec<Record>) {
         let bytes: usize = batch.iter().map(Record::bytes).sum();
-        if batch.len() >= BATCH.0 || bytes >= EXTENDED_BYTES_MAX {
+        if batch.len() >= BATCH_EVENTS || bytes >= EXTENDED_BYTES_MAX {
             return;
         }
         let next = if self.unread.is_empty() && !self.may_find_more {
@@ -374,7 +378,7 @@ impl Task<'_> {
         tracing::error!(topic, key, %error, "the events of a transaction {what}; they stay under this key of the state store");
         let cause = format!("the events under the key {key} {what}: {error}");
         shared.backlog().left.fail(shared.world.wall(), cause);
-        shared.scan_within(SCAN_PAUSES.1);
+        shared.scan_within(RESCAN_REFUSED_AFTER);
     }
 
     /// The first keys after `after` of own records up to the time `newest`, and of orphans if this publisher leads.
@@ -407,7 +411,7 @@ impl Task<'_> {
                 };
                 // It is left to the component with that topic. If none takes it, the topic was changed.
                 if !has_scope
-                    && world.wall().since(started) < SCAN_PAUSES.2
+                    && world.wall().since(started) < SCAN_INTERVAL
                     && record().is_some_and(|record| record.names_other_topic(&self.topic))
                 {
                     continue;
@@ -433,7 +437,7 @@ impl Task<'_> {
                         keys.extend(record.ordering_keys().cloned());
                     }
                     if is_orphan {
-                        self.shared.scan_within(SCAN_PAUSES.0);
+                        self.shared.scan_within(RESCAN_AFTER);
                     }
                 }
                 if found.len() > SORTED_MAX {
@@ -450,7 +454,7 @@ impl Task<'_> {
         let count = found.len();
         found.retain(|_, owner| *owner == id || !members.has(*owner));
         if found.len() < count || !inherited.is_empty() {
-            self.shared.scan_within(SCAN_PAUSES.0);
+            self.shared.scan_within(RESCAN_AFTER);
         }
         Ok((found.into_keys().collect(), &inherited - &chained))
     }
@@ -461,7 +465,7 @@ impl Task<'_> {
             self.line.add(self.shared, batch);
             batch = self.line.take_ready(self.shared).await;
             if self.line.trim(self.shared) {
-                self.shared.scan_within(SCAN_PAUSES.0);
+                self.shared.scan_within(RESCAN_AFTER);
             }
         }
         batch
@@ -485,7 +489,7 @@ impl Task<'_> {
             let subscribed = self.broker.until_subscribed();
             self.shared.closing.run_until_cancelled(subscribed).await.ok_or(GaveUp)?;
         }
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         loop {
             self.until_member().await?;
             batch.retain(|record| {
@@ -529,8 +533,8 @@ impl Task<'_> {
                 self.shared.backlog().failing.has_worked_since(self.shared.world.wall());
                 return Ok(());
             };
-            self.pause(&mut pauses, &failure).await?;
-            if pauses.failures() >= EXTENDED_AFTER {
+            self.pause(&mut backoff, &failure).await?;
+            if backoff.failures() >= EXTENDED_AFTER {
                 self.extend(&mut batch).await;
             }
         }
@@ -550,7 +554,7 @@ impl Task<'_> {
     /// Leaves `record`, and the later ones with its ordering keys, to the next scan.
     fn postpone(&mut self, record: &Record) {
         self.blocked.extend(record.ordering_keys().cloned());
-        self.shared.scan_within(SCAN_PAUSES.1);
+        self.shared.scan_within(RESCAN_REFUSED_AFTER);
     }
 
     fn is_own(&self, key: &str) -> bool {
@@ -568,7 +572,7 @@ impl Task<'_> {
     /// Those of a lost shard are kept for later.
     async fn store(&mut self, changes: Vec<Change>) -> Result<(), GaveUp> {
         let shared = self.shared;
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         self.unstored.extend(changes.into_iter().map(|change| (change.key().to_owned(), change)));
         let apply = |change: Change| async move {
             let key = change.key().to_owned();
@@ -593,23 +597,23 @@ impl Task<'_> {
                 }
             }
             let Some(failure) = failure else { return Ok(()) };
-            self.pause(&mut pauses, &failure).await?;
+            self.pause(&mut backoff, &failure).await?;
         }
     }
 
     /// Waits after one more failure, and logs the first.
     async fn pause(
         &self,
-        pauses: &mut Pauses,
+        backoff: &mut Pauses,
         why: &(dyn std::fmt::Display + Sync),
     ) -> Result<(), GaveUp> {
         let Shared { world, closing, .. } = self.shared;
         let topic = &self.topic;
         self.shared.backlog().failing.fail(world.wall(), why.to_string());
-        if pauses.failures() == 0 {
+        if backoff.failures() == 0 {
             tracing::warn!(topic, %why, "events of transactions wait: they could not be published yet");
         }
-        closing.run_until_cancelled(pauses.wait(&**world)).await.ok_or(GaveUp)
+        closing.run_until_cancelled(backoff.wait(&**world)).await.ok_or(GaveUp)
     }
 
     fn deadline(&self) -> Deadline {
@@ -618,6 +622,6 @@ impl Task<'_> {
 }
 
 fn is_full(batch: &[Record]) -> bool {
-    batch.iter().map(|record| record.events.len()).sum::<usize>() >= BATCH.0
-        || batch.iter().map(Record::bytes).sum::<usize>() >= BATCH.1
+    batch.iter().map(|record| record.events.len()).sum::<usize>() >= BATCH_EVENTS
+        || batch.iter().map(Record::bytes).sum::<usize>() >= BATCH_BYTES
 }

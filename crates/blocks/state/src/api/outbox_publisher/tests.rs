@@ -270,10 +270,10 @@ async fn an_instance_that_comes_back_repeats_no_event_that_another_has_taken_ove
 async fn more_events_than_memory_holds_keep_their_order() {
     let systems = Systems::new(1);
     let (publisher, _) = systems.start(true);
-    let texts: Vec<String> = (0..QUEUED_MAX.0 + 500).map(|n| n.to_string()).collect();
+    let texts: Vec<String> = (0..QUEUED_MAX.rows + 500).map(|n| n.to_string()).collect();
     for (n, text) in texts.iter().enumerate() {
         systems.commit(&publisher, ("k", text), true).await;
-        if n > QUEUED_MAX.0 + 200 && n % 20 == 0 {
+        if n > QUEUED_MAX.rows + 200 && n % 20 == 0 {
             systems.after(1).await;
         }
     }

@@ -1,12 +1,10 @@
 //! The innermost layer: the store itself, under its resiliency policy.
 
-use super::{Commit, Items, Layer, Read, StateStore};
+use super::{Commit, Items, Layer, Read};
 use crate::{
     AnyStore, ApplyError, Change,
-    api::{
-        codes,
-        operation::{TRANSACT, apply_class, read_class},
-    },
+    api::operation::{StateStore, TRANSACT, apply_class, read_class},
+    codes,
 };
 use outrigger_server::{errors::Fault, policies::OpenAttempts};
 use std::sync::atomic::Ordering;

@@ -1,12 +1,10 @@
 //! The layer of a request that names a `state.cached`.
 
-use super::{Commit, Items, Layer, Read, StateStore};
+use super::{Commit, Items, Layer, Read};
 use crate::{
     Cache, Change, Concurrency,
-    api::{
-        codes,
-        operation::{TRANSACT, read_class},
-    },
+    api::operation::{StateStore, TRANSACT, read_class},
+    codes,
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_server::errors::{Effect, Fault};

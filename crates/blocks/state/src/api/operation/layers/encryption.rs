@@ -1,9 +1,13 @@
 //! The layer that encrypts and decrypts values.
 
-use super::{Commit, Items, Layer, Read, StateStore, WriteKind};
+use super::{Commit, Items, Layer, Read};
 use crate::{
     Change, EncryptionError, Item,
-    api::{StateComponent, codes},
+    api::{
+        StateComponent,
+        operation::{StateStore, WriteKind},
+    },
+    codes,
 };
 use outrigger_server::errors::Fault;
 

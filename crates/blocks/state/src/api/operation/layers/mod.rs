@@ -8,13 +8,15 @@
 //! hold only ciphertext.
 
 mod backing;
+mod by_shard;
 mod cache;
 mod encryption;
 mod semantic_locks;
 
-use super::{StateStore, WriteKind, shards::ByShard};
-use crate::{Change, GetError, Item, api::codes, apply::Guard};
+use super::{StateStore, WriteKind};
+use crate::{Change, GetError, Item, apply::Guard, codes};
 use backing::Backing;
+use by_shard::ByShard;
 use cache::Cached;
 use encryption::Encrypted;
 use outrigger_coordination::Fence;

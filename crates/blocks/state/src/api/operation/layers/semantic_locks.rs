@@ -1,7 +1,7 @@
 //! The layer that lets a request wait or fail while a saga has marked one of its keys as pending.
 
-use super::{Commit, Items, Layer, Read, StateStore};
-use crate::{Change, api::codes};
+use super::{Commit, Items, Layer, Read};
+use crate::{Change, api::operation::StateStore, codes};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_server::errors::Fault;

@@ -4,9 +4,8 @@
 //! after them, which a flush would replace. Its values do not tell which is newer. So those writes are set aside for an operator.
 //! They keep their rows, so that the next write of the same key replaces them. A write that goes through deletes the row.
 
-use super::Cache;
 use crate::{
-    StateBlock,
+    block::StateBlock,
     tables::{PENDING, PendingWrite, Tail, WRITTEN},
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
@@ -41,25 +40,6 @@ async fn rule(tx: Tx, work: &Unfinished, ruling: Ruling) -> Result<(), TransactE
         }
     }
     Ok(())
-}
-
-impl Cache {
-    /// Deletes the writes of `keys` that are set aside, since the store has just taken newer ones.
-    pub(super) async fn drop_set_aside(&self, keys: &[String]) -> Result<(), StoreFault> {
-        let (app, name) = self.queue().await?;
-        let remove = |tx: Tx| async move {
-            for key in keys {
-                let key = (app.clone(), name.clone(), Tail(key.clone()));
-                if tx.get(&PENDING, &key).await?.is_some_and(|(write, _)| write.is_set_aside) {
-                    tx.delete(&PENDING, &key);
-                }
-            }
-            tx.making_room();
-            Ok::<_, TransactError<StoreFault>>(())
-        };
-        let removed = self.space.transact(Deadline::after(self.world(), TIMEOUT), remove).await;
-        removed.map(drop).map_err(TransactError::into_error)
-    }
 }
 
 impl Recovery for StateBlock {

@@ -1,6 +1,13 @@
 //! The interface that connectors implement for external state stores such as Redis.
 
-use crate::{AnyStore, ApplyError, Capabilities, Change, GetError, Guarded, Item, Listed, Listing};
+use super::AnyStore;
+use crate::{
+    capabilities::Capabilities,
+    change::{Change, Consistency},
+    error::{ApplyError, GetError},
+    guard::Guarded,
+    item::{Item, Listed, Listing},
+};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,18 +19,6 @@ pub const CONTEXT: &str = "outrigger-context";
 
 /// The metadata by which a [partitioned](ExternalStore::is_partitioned) store places a key.
 pub const PARTITION_KEY: &str = "partitionKey";
-
-/// The consistency that a request asks for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Consistency {
-    /// That of the store.
-    #[default]
-    Unspecified,
-    /// One replica is enough.
-    Eventual,
-    /// A store with replicas waits for them.
-    Strong,
-}
 
 /// A query that an external store evaluates itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
