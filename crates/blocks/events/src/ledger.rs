@@ -117,7 +117,8 @@ pub(crate) struct Ledger {
     deferred_until: BTreeMap<(Mono, Stamp), Pending>,
     /// The number and bytes of deferred messages that are not settled yet. They count as read ahead, so that failures
     /// cannot fill memory while the store is full.
-    deferred: (usize, usize),
+    deferred_count: usize,
+    deferred_bytes: usize,
     /// The number of the last verdict.
     verdict_count: u64,
     /// `None` until the first verdict that does more than move the cursor.
@@ -155,7 +156,8 @@ impl Ledger {
             parked: BTreeMap::new(),
             parked_until: BTreeSet::new(),
             deferred_until: BTreeMap::new(),
-            deferred: (0, 0),
+            deferred_count: 0,
+            deferred_bytes: 0,
             verdict_count: 0,
             changes: None,
             cursor_dirty: false,
@@ -270,10 +272,9 @@ impl Ledger {
     /// The number and bytes of messages that were read ahead and are not in flight.
     pub(crate) fn read_ahead(&self) -> (usize, usize) {
         let (changes, change_bytes) = self.changes.as_ref().map_or((0, 0), Changes::heavy);
-        let (deferred, deferred_bytes) = self.deferred;
         (
-            self.urgent.len() + self.waiting.len() + changes + deferred,
-            self.urgent.bytes() + self.waiting.bytes() + change_bytes + deferred_bytes,
+            self.urgent.len() + self.waiting.len() + changes + self.deferred_count,
+            self.urgent.bytes() + self.waiting.bytes() + change_bytes + self.deferred_bytes,
         )
     }
 
@@ -346,8 +347,8 @@ impl Ledger {
         self.settled.settle(ordinal, Span::of(message.stamp));
         self.settled_count += 1;
         if let Some(bytes) = message.deferred {
-            self.deferred.0 -= 1;
-            self.deferred.1 -= bytes;
+            self.deferred_count -= 1;
+            self.deferred_bytes -= bytes;
         }
     }
 

@@ -172,8 +172,10 @@ impl Consumers {
         next: Option<NextMessage<'_>>,
     ) {
         self.entries.iter_mut().for_each(|entry| entry.is_passed_over = false);
-        let is_shared = self.entries.len() > 1;
-        let mut apps = self.entries.iter().filter(|_| is_shared).map(|entry| &entry.subscriber);
+        if self.entries.len() <= 1 {
+            return;
+        }
+        let mut apps = self.entries.iter().map(|entry| &entry.subscriber);
         let split =
             apps.find_map(|it| Some((split_of(&it.options.instance_of.0)?, Arc::clone(it))));
         let Some(((split, first), next)) = split.zip(next) else { return };

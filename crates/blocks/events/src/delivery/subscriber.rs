@@ -69,7 +69,9 @@ impl Subscriber {
 
     /// See [`Survivor::forget`].
     pub(crate) fn forget(&self, stamps: Vec<Stamp>) {
-        if let Some(survivor) = self.survivor.as_ref().filter(|_| !stamps.is_empty()) {
+        if let Some(survivor) = &self.survivor
+            && !stamps.is_empty()
+        {
             survivor.forget(stamps);
         }
     }

@@ -79,7 +79,8 @@ struct Lane {
     /// In the order of the log.
     spilled: VecDeque<spilled::Spilled>,
     /// The number and bytes of held messages that are in memory.
-    here: (usize, usize),
+    in_memory_count: usize,
+    in_memory_bytes: usize,
 }
 
 struct HeldMessage {
@@ -229,10 +230,10 @@ impl Lanes {
 
 impl Lane {
     fn load(&self) -> Load {
-        let followers = if self.waits { self.here.0 } else { 0 };
+        let followers = if self.waits { self.in_memory_count } else { 0 };
         Load {
             messages: self.held.len(),
-            bytes: self.here.1,
+            bytes: self.in_memory_bytes,
             followers,
             spilled: self.spilled.len(),
         }
@@ -243,11 +244,11 @@ impl Lane {
         let bytes = message.value.len();
         let at = self.held.partition_point(|held| held.message.stamp < message.stamp);
         // The messages in memory are a prefix of the queue.
-        let follows = at < self.held.len() || self.here.0 == self.held.len();
+        let follows = at < self.held.len() || self.in_memory_count == self.held.len();
         let in_memory = room == usize::MAX || (bytes <= room && follows);
         if in_memory {
-            self.here.0 += 1;
-            self.here.1 += bytes;
+            self.in_memory_count += 1;
+            self.in_memory_bytes += bytes;
         } else {
             message.value = Bytes::new();
         }
@@ -267,8 +268,8 @@ impl Lane {
             return Err(Turn::Read(self.unread()));
         }
         let Some(held) = self.held.pop_front() else { return Err(Turn::Wait) };
-        self.here.0 -= 1;
-        self.here.1 -= held.bytes;
+        self.in_memory_count -= 1;
+        self.in_memory_bytes -= held.bytes;
         Ok(held.message)
     }
 
@@ -308,8 +309,8 @@ impl Lane {
         let held = self.held.get_mut(at)?;
         held.in_memory = true;
         held.message.value = value;
-        self.here.0 += 1;
-        self.here.1 += held.bytes;
+        self.in_memory_count += 1;
+        self.in_memory_bytes += held.bytes;
         None
     }
 }

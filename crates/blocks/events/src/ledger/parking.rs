@@ -188,8 +188,8 @@ impl Ledger {
             self.parked.remove(&message.stamp);
             if message.deferred.is_none() {
                 message.deferred = Some(message.value.len());
-                self.deferred.0 += 1;
-                self.deferred.1 += message.value.len();
+                self.deferred_count += 1;
+                self.deferred_bytes += message.value.len();
             }
             self.deferred_until.insert((due, message.stamp), message);
         } else {

@@ -69,7 +69,7 @@ impl Ledger {
             held_max
         };
         // A deferred message has failed, and is not parked.
-        let must_wait = self.is_spilling() || self.deferred.0 > 0;
+        let must_wait = self.is_spilling() || self.deferred_count > 0;
         if !self.spill.is_worth_a_look || must_wait || self.held() < limit.max(1) {
             return Vec::new();
         }
@@ -85,7 +85,7 @@ impl Ledger {
     /// Queues the copies of the chosen messages. A message whose value is missing from `values` stays in the log.
     pub(crate) fn spill(&mut self, mut values: Vec<Option<Bytes>>) {
         // A full store has meanwhile refused to park a failed message. The copies would overtake it after a restart, so all stay in the log.
-        if self.deferred.0 > 0 {
+        if self.deferred_count > 0 {
             values.clear();
         }
         let mut values = values.into_iter();

@@ -88,7 +88,7 @@ pub(crate) async fn serve(
         let last = Frame::Left(u64::try_from(abandoned).unwrap_or(u64::MAX));
         // The other process may be gone too.
         drop(within(&*world, Deadline::after(&*world, LEFT_WITHIN), sink.send(last)).await);
-    } else if let Some((peers, _)) = others.as_ref().filter(|_| survives) {
+    } else if survives && let Some((peers, _)) = &others {
         // Only the connection may have failed. The consumer's next one ends this subscription, and takes over its deliveries.
         drop((sink, frames));
         handle.0.pause();

@@ -364,7 +364,9 @@ impl Consumer for Forwarder {
                 return vec![Verdict::Release; count];
             }
             let scoped = batch.iter_mut().filter_map(|one| one.metadata.remove(SCOPED)).count();
-            if let Some(guest) = self.guest.as_ref().filter(|_| scoped > 0) {
+            if let Some(guest) = &self.guest
+                && scoped > 0
+            {
                 guest.cancel();
                 return vec![Verdict::retry("it is of another namespace".to_owned()); count];
             }
@@ -390,7 +392,9 @@ impl Consumer for Forwarder {
             };
             let error = results.iter().find_map(|result| result.as_ref().err());
             let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
-            if let Some(error) = error.filter(|_| !was_failing) {
+            if let Some(error) = error
+                && !was_failing
+            {
                 let topic = &self.topic;
                 tracing::warn!(target: log_scope::OUTBOX, %topic, %error, "committed events wait: they could not be published yet");
             }

@@ -313,9 +313,10 @@ impl Outgoing {
         loop {
             let _in_flight = self.batches.acquire().await;
             let mut batch = self.read(left.clone()).await?;
-            let Some(last) = batch.last().filter(|_| !slot.draining.is_cancelled()) else {
+            let Some(last) = batch.last() else { return outcome };
+            if slot.draining.is_cancelled() {
                 return outcome;
-            };
+            }
             let last_key = last.value.key.clone();
             left = left.after(&last.stored_key);
             batch.sort_by_key(|row| row.key.3);

@@ -23,8 +23,9 @@ use std::{
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
-const ADD: WriteKind = WriteKind("add", &codes::STATE_SAVE, "change a counter in state store");
-const ADD_ATOMICALLY: WriteKind = WriteKind(TRANSACT.0, ADD.1, ADD.2);
+const ADD: WriteKind =
+    WriteKind { name: "add", code: &codes::STATE_SAVE, what: "change a counter in state store" };
+const ADD_ATOMICALLY: WriteKind = WriteKind { name: TRANSACT.name, ..ADD };
 /// How many locks the counters of an app share.
 const TURNS: usize = 1_024;
 
@@ -180,7 +181,7 @@ impl StateStore<'_> {
             result
         };
         let result: Result<Result<(), ApplyError>, _> =
-            self.run(ADD.0, shard, deadline, apply_class, adding).await;
+            self.run(ADD.name, shard, deadline, apply_class, adding).await;
         self.written(ADD, result).map_err(|fault| attempts.overall(fault))?;
         // Another request may have made the commit. Any revision from then on shows the addition.
         if let Some(space) = self.space()

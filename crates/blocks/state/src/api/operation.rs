@@ -94,22 +94,30 @@ pub(super) struct WriteOptions {
     pub(super) metadata: BTreeMap<String, String>,
 }
 
-/// The kind of write: its name in metrics, its error code, and the start of its error message.
+/// The kind of write.
 #[derive(Clone, Copy)]
-pub(super) struct WriteKind(
-    pub(super) &'static str,
-    pub(super) &'static Entry,
-    pub(super) &'static str,
-);
+pub(super) struct WriteKind {
+    /// Its name in metrics.
+    pub(super) name: &'static str,
+    pub(super) code: &'static Entry,
+    /// What follows "could not" in its error message.
+    pub(super) what: &'static str,
+}
 
 pub(super) const SAVE: WriteKind =
-    WriteKind("set", &codes::STATE_SAVE, "save state in state store");
+    WriteKind { name: "set", code: &codes::STATE_SAVE, what: "save state in state store" };
 pub(super) const DELETE: WriteKind =
-    WriteKind("delete", &codes::STATE_DELETE, "delete state in state store");
-pub(super) const BULK_DELETE: WriteKind =
-    WriteKind("bulk_delete", &codes::STATE_BULK_DELETE, "delete state in state store");
-pub(super) const TRANSACT: WriteKind =
-    WriteKind("transaction", &codes::STATE_TRANSACTION, "execute the transaction on");
+    WriteKind { name: "delete", code: &codes::STATE_DELETE, what: "delete state in state store" };
+pub(super) const BULK_DELETE: WriteKind = WriteKind {
+    name: "bulk_delete",
+    code: &codes::STATE_BULK_DELETE,
+    what: "delete state in state store",
+};
+pub(super) const TRANSACT: WriteKind = WriteKind {
+    name: "transaction",
+    code: &codes::STATE_TRANSACTION,
+    what: "execute the transaction on",
+};
 
 /// Finds the store called `name`.
 pub(super) fn find<'a>(
@@ -499,7 +507,7 @@ impl StateStore<'_> {
     /// The result of a write, with the error that the app gets.
     pub(super) fn written<T>(
         &self,
-        WriteKind(_, entry, what): WriteKind,
+        WriteKind { code: entry, what, .. }: WriteKind,
         result: Result<Result<T, ApplyError>, GaveUp>,
     ) -> Result<T, Fault> {
         let what = || format!("could not {what} {}", self.name());

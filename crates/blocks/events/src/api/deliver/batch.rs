@@ -51,7 +51,9 @@ pub(super) async fn deliver(
             for (index, key) in places {
                 let verdict = answers.next().unwrap_or_else(|| Verdict::retry(NO_STATUS));
                 // Even a dropped event may come again, as it does for a projection.
-                halted_keys.extend(key.filter(|_| verdict != Verdict::Ack));
+                if verdict != Verdict::Ack {
+                    halted_keys.extend(key);
+                }
                 if !matches!(verdict, Verdict::Ack | Verdict::Drop { .. }) {
                     // Some brokers keep a whole topic in order, without keys.
                     halted_keys.extend(run.drain(..).filter_map(|entry| entry.key));

@@ -309,7 +309,9 @@ impl Context {
     }
 
     fn activated(&self, part: Part, applies: bool) {
-        if let Some(watch) = self.watch.as_ref().filter(|_| applies && !self.leaving.is_cancelled())
+        if let Some(watch) = &self.watch
+            && applies
+            && !self.leaving.is_cancelled()
         {
             watch.activated(part);
         }
@@ -319,7 +321,11 @@ impl Context {
     fn log_failure(&self, events: &[Event], verdicts: &[Verdict]) {
         let mut failed = events.iter().zip(verdicts);
         let failed = failed.find_map(|(event, verdict)| Some((event, verdict.reason()?)));
-        let Some((event, reason)) = failed.filter(|_| !self.leaving.is_cancelled()) else { return };
+        let Some((event, reason)) = failed else { return };
+        // An app that shuts down fails often.
+        if self.leaving.is_cancelled() {
+            return;
+        }
         let now = self.world().mono();
         let mut last = self.failure_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_none_or(|last| now.since(last) >= FAILURE_LOG_INTERVAL) {
@@ -363,7 +369,9 @@ impl Context {
     /// The request headers: the trace context, and the message's metadata.
     fn headers(&self, span: &Span, events: &[Event]) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        if let Some(event) = events.first().filter(|_| !self.bulk) {
+        if !self.bulk
+            && let Some(event) = events.first()
+        {
             attach(&mut headers, &event.delivery.metadata);
         }
         if let Ok(name) = HeaderValue::try_from(&*self.pubsub) {

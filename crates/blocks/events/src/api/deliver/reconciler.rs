@@ -520,7 +520,9 @@ impl Reconciler {
                 listeners: None,
             });
             // The wait would count against a policy's timeout.
-            if let Some(limit) = limit.filter(|_| component.inbound.timeout.is_none()) {
+            if let Some(limit) = limit
+                && component.inbound.timeout.is_none()
+            {
                 consumer = Arc::new(SlowStart { limit, leaving: leaving.clone(), consumer });
             }
             let deadline = Deadline::after(&*world, OPEN_WAIT);

@@ -265,8 +265,12 @@ impl Subscriptions {
     pub(crate) fn without_port(host: &Host) -> Vec<pb::PubsubSubscription> {
         let components = host.components.load();
         let streams = &Self::of(host).shared.streams;
-        let declared = components.subscriptions.iter().filter(|_| host.app.is_none());
-        declared
+        if host.app.is_some() {
+            return Vec::new();
+        }
+        components
+            .subscriptions
+            .iter()
             .filter(|one| one.head.applies_to(&host.app_id, None))
             .map(Subscription::declared)
             .filter(|one| streams.listeners(&one.key()).is_none())

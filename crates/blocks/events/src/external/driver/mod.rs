@@ -414,9 +414,10 @@ impl Driver {
     // Settling and heartbeats.
 
     fn start_settling(&mut self) {
-        let Some(reader) = self.source.reader.as_ref().filter(|_| self.settling.is_none()) else {
+        let Some(reader) = &self.source.reader else { return };
+        if self.settling.is_some() {
             return;
-        };
+        }
         if self.source.subscriber.options.dead_letter_topic.is_none() {
             for (receipt, cause) in self.source.messages.given_up_to_settle() {
                 reader.give_up(receipt, cause);
@@ -424,7 +425,9 @@ impl Driver {
         }
         let (ids, mut receipts): (_, Vec<_>) = self.source.messages.take_done().into_iter().unzip();
         let late = self.source.messages.take_late();
-        receipts.extend(late.into_iter().filter(|_| reader.takes_earlier_receipts()));
+        if reader.takes_earlier_receipts() {
+            receipts.extend(late);
+        }
         if receipts.is_empty() {
             return;
         }
@@ -437,9 +440,10 @@ impl Driver {
     }
 
     fn start_heartbeat(&mut self, now: Mono) {
-        let Some(reader) = self.source.reader.as_ref().filter(|_| self.heartbeat.is_none()) else {
+        let Some(reader) = &self.source.reader else { return };
+        if self.heartbeat.is_some() {
             return;
-        };
+        }
         if self.heartbeat_at.is_none_or(|at| at > now) {
             return;
         }
@@ -456,9 +460,9 @@ impl Driver {
     fn set_timer(&mut self, now: Mono) {
         let ready = self.source.ready();
         let batch = self.machine.next_due(ready);
-        let connect =
-            Some(self.connect_at).filter(|_| self.idle_since.is_none() || self.must_rejoin);
-        let connect = connect.filter(|_| self.source.reader.is_none() && self.connecting.is_none());
+        let wants_reader = self.idle_since.is_none() || self.must_rejoin;
+        let lacks_reader = self.source.reader.is_none() && self.connecting.is_none();
+        let connect = (wants_reader && lacks_reader).then_some(self.connect_at);
         let rest = self.idle_since.map(|since| since.plus(IDLE_TIMEOUT)).filter(|at| *at > now);
         let keep = self.heartbeat_at.filter(|_| self.heartbeat.is_none());
         let due = [self.source.messages.next_due(), batch, connect, rest, keep];

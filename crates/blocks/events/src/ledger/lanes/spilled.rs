@@ -179,8 +179,8 @@ impl Lane {
             std::mem::take(&mut self.held).into_iter().partition(is_wanted);
         self.held = kept;
         for held in removed.iter().filter(|held| held.in_memory) {
-            self.here.0 -= 1;
-            self.here.1 -= held.bytes;
+            self.in_memory_count -= 1;
+            self.in_memory_bytes -= held.bytes;
         }
         removed
     }

@@ -24,13 +24,13 @@ impl Layer for Backing {
     async fn write(&self, store: &StateStore<'_>, commit: Commit) -> Result<(), Fault> {
         let Commit { kind, mut changes, fences, guard, mut also, deadline } = commit;
         let backend = store.store();
-        if kind.0 == TRANSACT.0 && !backend.is_transactional() {
+        if kind.name == TRANSACT.name && !backend.is_transactional() {
             let name = &store.component.name;
             let message = format!("state store {name} doesn't support transactions");
             let fault = Fault::new(&codes::STATE_NO_TRANSACTIONS, message);
             return Err(fault.about("state", name, false));
         }
-        let operation = kind.0;
+        let operation = kind.name;
         let shard = store.shard_policy(changes.iter().map(Change::key));
         let once = store.component.outbound.is_idle();
         let attempts = &OpenAttempts::default();
@@ -57,7 +57,7 @@ impl Layer for Backing {
                         let applying = backend.apply_guarded(changes, conditions, also, deadline);
                         Box::pin(applying).await.map(|applied| applied.revision)
                     }
-                    AnyStore::External(backend) if is_plain && operation != TRANSACT.0 => {
+                    AnyStore::External(backend) if is_plain && operation != TRANSACT.name => {
                         backend.apply_bulk(changes, deadline).await.map(|()| 0)
                     }
                     _ => backend.apply_with(changes, fences, also, deadline).await,

@@ -82,7 +82,7 @@ impl<L: Layer> Cached<L> {
         let writing = cache.write_through(keys, deadline).await;
         let writing = store.written(kind, Ok(writing.map_err(Into::into)))?;
         let is_atomic =
-            commit.changes.len() == 1 || kind.0 == TRANSACT.0 || store.space().is_some();
+            commit.changes.len() == 1 || kind.name == TRANSACT.name || store.space().is_some();
         let result = self.0.write(store, commit).await;
         match &result {
             Err(fault) if fault.effect() == Some(Effect::Unknown) => drop(writing),
@@ -101,7 +101,7 @@ impl<L: Layer> Cached<L> {
 fn is_plain(commit: &Commit) -> bool {
     let is_conditional =
         |it: &Change| it.etag().is_some() || it.concurrency() != Concurrency::LastWrite;
-    commit.kind.0 != TRANSACT.0
+    commit.kind.name != TRANSACT.name
         && commit.fences.is_empty()
         && !commit.changes.iter().any(is_conditional)
 }

@@ -53,7 +53,7 @@ impl StateStore<'_> {
     /// Turns the values of `changes` into their stored form.
     pub(in crate::api) fn encrypt(
         &self,
-        WriteKind(_, entry, what): WriteKind,
+        WriteKind { code: entry, what, .. }: WriteKind,
         changes: &mut [Change],
     ) -> Result<(), Fault> {
         self.component.encryption.encrypt(changes).map_err(|error| {
