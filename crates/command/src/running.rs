@@ -2,6 +2,7 @@
 //!
 //! Every runtime keeps one small file with its apps and ports; each reader of the folder removes files whose process is
 //! gone. A file names the start time of its process beside the id, because ids are reused.
+//! The operating system is asked, not the registry: these runtimes may have different stores, or none.
 
 use crate::{Environment, client::Address};
 use outrigger_kernel::AppName;

@@ -1,4 +1,4 @@
-//! Leader election on a Lease.
+//! Leader election on a Lease. The replicas of the controller have no store, and share only the API server.
 //!
 //! The clocks of replicas are never compared. A replica takes the Lease when it has seen it unchanged for [`DURATION`], and the
 //! holder steps down when it has not renewed it for the shorter [`TERM`].

@@ -15,6 +15,7 @@
 //! - an acknowledged commit is as durable as the server promises. After a lost connection, the revision in the database
 //!   shows whether the last transaction was committed;
 //! - a holder is replaced when it has left, or has not renewed its claim for five seconds of the database's clock.
+//!   Heartbeats between runtimes have no say in that, since holder and standby may share nothing but the database.
 //!
 //! What it is not: a way to use one database from several runtimes at once. Those of one machine share the holder's engine
 //! (`engine-remote`), and those of other hosts reach that machine.

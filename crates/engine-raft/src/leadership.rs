@@ -1,4 +1,7 @@
 //! Leader tracking, quorum detection and leadership transfer.
+//!
+//! Raft's own heartbeats and elections decide whether the leader is alive. The heartbeats between runtimes cannot: they start from the
+//! registry, which is in the store that needs a leader first.
 
 use crate::{Cluster, messages::Verdict, records::Types};
 use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver};

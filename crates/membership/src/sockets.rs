@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use outrigger_engine_remote::SocketPath;
 use outrigger_events::Connection;
 use outrigger_kernel::World;
-use outrigger_platform::{FULL_BACKLOG_REFUSES, SocketFolder};
+use outrigger_platform::{FULL_BACKLOG_REFUSES, SocketFolder, has_no_listener};
 use std::{
     collections::BTreeSet,
     fs::{self, Permissions},
@@ -194,10 +194,10 @@ impl PeerSockets {
 
     /// Tries the socket of `process` in this folder.
     pub(crate) async fn probe(&self, process: &str) -> Probe {
-        match self.try_connect(process).await.map_err(|error| error.kind()) {
+        match self.try_connect(process).await {
             Ok(()) => Probe::Open,
-            Err(io::ErrorKind::NotFound) => Probe::Missing,
-            Err(io::ErrorKind::ConnectionRefused) => Probe::Refused,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Probe::Missing,
+            Err(error) if has_no_listener(&error) => Probe::Refused,
             Err(_) => Probe::Unknown,
         }
     }

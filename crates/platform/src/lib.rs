@@ -21,6 +21,7 @@
 //! data in the drive's cache, so `clippy.toml` bans it.
 #![forbid(unsafe_code)]
 
+mod closed_socket;
 mod disk_room;
 mod group_tie;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
@@ -38,6 +39,7 @@ use linux as system;
 use portable as system;
 use std::fmt;
 
+pub use closed_socket::has_no_listener;
 pub use disk_room::DiskRoom;
 pub use group_tie::GroupTie;
 pub use socket_folder::SocketFolder;

@@ -1,4 +1,6 @@
 //! The connections between sites: TLS in which both ends prove that they know the store's secret, with a length before each message.
+//!
+//! Another site has a store of its own, and is in no registry here. So only the connection tells whether it is there.
 
 use crate::{Link, Message, Site, SiteError, tables::ACKNOWLEDGED};
 use bytes::{Buf, BytesMut};
@@ -17,8 +19,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 /// The pause before a connection is made again, or a port is tried again.
 const RETRY: Duration = Duration::from_millis(500);
-/// After this silence an end sends an empty message, and after that one it gives the other up.
-const SILENCE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));
+/// After this silence an end sends an empty message.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// After this silence of the other end, the connection is given up.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A peer that has acknowledged nothing for this long does not follow this site.
 const SERVED_WITHIN: Duration = Duration::from_secs(5);
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -125,7 +129,7 @@ impl Network {
         let mut ended = site.space.now();
         loop {
             if !follows && is_served(ended).await {
-                world.sleep(SILENCE.0).await;
+                world.sleep(KEEP_ALIVE_INTERVAL).await;
                 continue;
             }
             let connecting = async {
@@ -223,9 +227,12 @@ async fn read(
             }
             _ => {
                 buffer.reserve(16 << 10);
-                let count =
-                    within(world, Deadline::after(world, SILENCE.1), reader.read_buf(&mut buffer))
-                        .await;
+                let count = within(
+                    world,
+                    Deadline::after(world, IDLE_TIMEOUT),
+                    reader.read_buf(&mut buffer),
+                )
+                .await;
                 if count.map_err(|_| io::Error::other("it has fallen silent"))?? == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
@@ -240,9 +247,10 @@ async fn write(
     world: &dyn World,
 ) -> io::Result<()> {
     let mut writer = pin!(writer);
-    while let Some(message) = within(world, Deadline::after(world, SILENCE.0), unsent.recv())
-        .await
-        .unwrap_or(Some(Message::default()))
+    while let Some(message) =
+        within(world, Deadline::after(world, KEEP_ALIVE_INTERVAL), unsent.recv())
+            .await
+            .unwrap_or(Some(Message::default()))
     {
         let mut frame =
             u32::try_from(message.encoded_len()).map_err(io::Error::other)?.to_be_bytes().to_vec();

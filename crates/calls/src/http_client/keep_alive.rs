@@ -10,6 +10,8 @@
 //! written, and for many minutes after that. The kernel of a hung process even keeps acknowledging data. So a silent
 //! peer is pinged, but only while calls are in flight. Calls on a connection that is closed this way fail at once, and
 //! the next ones go elsewhere.
+//!
+//! This judges one connection. Its peer may be any server, which sends no heartbeats.
 
 use super::stream::Traffic;
 use h2::{Ping, PingPong};

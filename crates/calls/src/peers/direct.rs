@@ -1,6 +1,7 @@
 //! The direct route to a runtime of another host that shares the store: HTTP/2 over mutual TLS.
 //!
 //! Its apps can also be reached through a socket, which the store's host relays. Probes decide which way a call takes.
+//! They judge the route, not the runtime: one behind a firewall is alive, and its heartbeats arrive through the relay.
 
 use crate::{
     CallError, ChannelSettings, ClientTls, PeerAddress, Timeouts, body,

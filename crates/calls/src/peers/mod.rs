@@ -41,7 +41,7 @@ use outrigger_kernel::{
 };
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use std::{
-    fmt, io,
+    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -202,9 +202,7 @@ impl PeerApp {
     /// Whether `error` shows that the process is gone; if so, runs `on_gone`.
     pub(crate) fn is_gone(&self, error: &CallError) -> bool {
         let CallError::Connect { source, .. } = error else { return false };
-        // A closed or missing socket is proof; other errors (a full backlog, no file descriptors) are not.
-        let gone =
-            matches!(source.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound);
+        let gone = outrigger_platform::has_no_listener(source);
         if gone {
             (self.on_gone)();
         }

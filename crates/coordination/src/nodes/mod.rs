@@ -38,6 +38,9 @@ use std::{collections::BTreeMap, time::Duration};
 /// cost per node does not grow with their number, and a failure is detected later.
 pub const SENT_PER_INTERVAL_MAX: usize = 16;
 
+/// How long a suspected node is silent before others stop waiting for it.
+pub const GIVE_UP_AFTER: Duration = Duration::from_secs(5);
+
 /// The settings of heartbeats and failure detection.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HeartbeatSettings {
@@ -70,6 +73,15 @@ pub struct NodeStatus {
     pub silence: Duration,
     /// The offset of its clock from this node's, once measured.
     pub skew: Option<Skew>,
+}
+
+impl NodeStatus {
+    /// Whether it is suspected, and has sent no heartbeat for `time`. The silence alone says little, since heartbeats are rarer among
+    /// many nodes.
+    #[must_use]
+    pub fn is_silent_for(&self, time: Duration) -> bool {
+        self.suspected && self.silence >= time
+    }
 }
 
 /// A node became suspected, or recovered.

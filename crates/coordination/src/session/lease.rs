@@ -12,6 +12,8 @@
 //!
 //! A process that suspects itself (it was paused, its clock jumped, or it is isolated) shortens its leases: a session
 //! that the store does not confirm soon counts as lost.
+//!
+//! A lease does not go by [heartbeats](crate::nodes). Two processes can disagree about those, but must never both hold a lock.
 
 use super::Sessions;
 use outrigger_kernel::{Deadline, Mono, Wall, sandbox, within};

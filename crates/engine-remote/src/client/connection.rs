@@ -2,6 +2,8 @@
 //!
 //! A caller writes its request to the socket itself. The connection's task hands each answer to the caller that waits for it and
 //! sends heartbeats: once a second while there are calls, and more seldom while there are none.
+//!
+//! These heartbeats carry the store's time and status, and never replace a holder. Only its exit does, which releases the folder's lock.
 
 use super::FollowerState;
 use crate::{

@@ -2,8 +2,8 @@
 //!
 //! | verdict | evidence | what follows |
 //! |---|---|---|
-//! | *suspected* | its heartbeats are overdue (`heartbeats.rs`, with the detector of [`outrigger_coordination::nodes`]) | calls prefer other instances |
-//! | *silent* | it is suspected, and has sent nothing for [`SILENT_AFTER`] | it may lose its part in consumer groups |
+//! | *suspected* | its heartbeats are overdue (`heartbeats.rs`, with the detector of [`outrigger_coordination::nodes`]) | calls prefer other instances; the registry shows it as `silent` |
+//! | *given up* | it is suspected, and has sent nothing for [`GIVE_UP_AFTER`] | it may lose its part in consumer groups; an operator's request stops waiting for it |
 //! | *gone* | its socket is missing or refuses connections, here and on every other host (`remote/locate.rs`) | it is removed from the registry (`members.rs`) |
 //!
 //! The first two are estimates, which the next heartbeat undoes. None of the three lets a process write in place of another: that
@@ -11,25 +11,23 @@
 
 use super::routes::Routes;
 use crate::sockets::Probe;
-use outrigger_coordination::nodes::NodeStatus;
+use outrigger_coordination::nodes::{GIVE_UP_AFTER, NodeStatus};
 use outrigger_kernel::{Deadline, World};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// How long a suspected process is silent before it may lose its part in consumer groups.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// The time between two probes while somebody waits for the end of a process.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct Liveness {
     routes: Arc<Routes>,
-    silent: watch::Sender<BTreeSet<String>>,
+    given_up: watch::Sender<BTreeSet<String>>,
     world: Arc<dyn World>,
 }
 
 impl Liveness {
     pub(super) fn new(routes: Arc<Routes>, world: Arc<dyn World>) -> Arc<Self> {
-        Arc::new(Self { routes, silent: watch::Sender::default(), world })
+        Arc::new(Self { routes, given_up: watch::Sender::default(), world })
     }
 
     /// Whether `process` is gone. If that cannot be found out, it is not.
@@ -60,25 +58,26 @@ impl Liveness {
         }
     }
 
-    /// Notes which of the registered processes are silent. One that is removed from the registry meanwhile stays so.
+    /// Notes which of the registered processes are given up. One that is removed from the registry meanwhile stays so.
     pub(super) fn record_silence(&self, statuses: Vec<NodeStatus>) {
-        for NodeStatus { id, suspected, silence, .. } in statuses {
-            let is_silent = suspected && silence >= SILENT_AFTER;
+        for status in statuses {
+            let is_given_up = status.is_silent_for(GIVE_UP_AFTER);
+            let id = status.id;
             let record = |all: &mut BTreeSet<String>| {
-                if is_silent { all.insert(id) } else { all.remove(&id) }
+                if is_given_up { all.insert(id) } else { all.remove(&id) }
             };
-            self.silent.send_if_modified(record);
+            self.given_up.send_if_modified(record);
         }
     }
 
-    /// Returns while `process` is silent.
-    pub(super) async fn until_silent(&self, process: &str) {
-        drop(self.silent.subscribe().wait_for(|all| all.contains(process)).await);
+    /// Returns while `process` is given up.
+    pub(super) async fn until_given_up(&self, process: &str) {
+        drop(self.given_up.subscribe().wait_for(|all| all.contains(process)).await);
     }
 
-    /// Returns the silent processes as soon as there are any.
-    pub(super) async fn until_any_silent(&self) -> BTreeSet<String> {
-        let mut silent = self.silent.subscribe();
-        silent.wait_for(|all| !all.is_empty()).await.map(|all| all.clone()).unwrap_or_default()
+    /// Returns the processes that are given up, as soon as there are any.
+    pub(super) async fn until_any_given_up(&self) -> BTreeSet<String> {
+        let mut given_up = self.given_up.subscribe();
+        given_up.wait_for(|all| !all.is_empty()).await.map(|all| all.clone()).unwrap_or_default()
     }
 }

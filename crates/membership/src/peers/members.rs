@@ -152,7 +152,7 @@ impl Members {
     /// registry of its own range.
     async fn until_silent_is_gone(&self) -> String {
         while self.parts.routes.remote().is_some() {
-            let processes = self.parts.liveness.until_any_silent().await;
+            let processes = self.parts.liveness.until_any_given_up().await;
             self.parts.process.world.sleep(REPROBE_DELAY).await;
             for process in processes {
                 let is_registered = self.published.iter().any(|it| it.instance.id == process);

@@ -14,7 +14,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `liveness.rs`, `heartbeats.rs` | whether another process is suspected, silent or gone |
+//! | `liveness.rs`, `heartbeats.rs` | whether another process is suspected, given up or gone |
 //! | `members.rs`, `neighbours.rs` | the registry, and the channels to the apps in it |
 //! | `routes.rs`, `direct.rs` | the ways to a process: a socket, and between hosts a port of its own |
 //! | `socket_server.rs`, `forwarding.rs`, `relay_drain.rs` | what this process serves at its socket |
@@ -33,6 +33,8 @@ mod resumable;
 mod routes;
 mod socket_server;
 mod subscriptions;
+#[cfg(test)]
+mod tests;
 mod timer;
 
 pub use direct::DirectPort;

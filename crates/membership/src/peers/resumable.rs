@@ -6,6 +6,7 @@
 //! ```
 //!
 //! A record without data is a confirmation and a keep-alive. The length [`END`] ends the stream.
+//! Missing keep-alives mean that a connection is broken. Whether the other process is down is for `liveness.rs` to say.
 
 use bytes::{Buf, Bytes, BytesMut};
 use outrigger_kernel::{Deadline, Mono, World, within};

@@ -17,6 +17,7 @@ use crate::sockets::{connect, is_process};
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
+use outrigger_platform::has_no_listener;
 use std::{
     collections::HashMap,
     io,
@@ -253,7 +254,7 @@ impl Peers for Subscriptions {
     }
 
     fn until_silent<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(self.liveness.until_silent(name))
+        Box::pin(self.liveness.until_given_up(name))
     }
 
     fn until_gone<'a>(&'a self, name: &'a str, may_move: bool) -> BoxFuture<'a, ()> {
@@ -265,17 +266,15 @@ impl Peers for Subscriptions {
     }
 
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
-        use io::ErrorKind::{ConnectionRefused, NotFound};
         Box::pin(async move {
             if !self.range.may_have(name) {
-                return Err(NotFound.into());
+                return Err(io::ErrorKind::NotFound.into());
             }
             match self.open(name).await {
                 // One of another host is also missing while it attaches, or when only the way to it is cut.
                 Err(error)
                     if self.has_hosts()
-                        && (matches!(error.kind(), NotFound | ConnectionRefused)
-                            || self.liveness.is_gone(name).await) =>
+                        && (has_no_listener(&error) || self.liveness.is_gone(name).await) =>
                 {
                     Err(io::ErrorKind::HostUnreachable.into())
                 }

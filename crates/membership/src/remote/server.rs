@@ -392,8 +392,7 @@ async fn pass_on(
 
 fn failed(error: io::Error) -> Response<Body> {
     tracing::debug!(%error, "a runtime of another host was not served");
-    // The errors that the kernel returns for the socket of a dead process.
-    let gone = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused].contains(&error.kind());
+    let gone = outrigger_platform::has_no_listener(&error);
     status(if gone { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY })
 }
 

@@ -4,7 +4,8 @@
 //!   record = process (16 characters) ++ length (2 bytes, little endian) ++ heartbeat
 //! ```
 //!
-//! A record without a heartbeat is a keep-alive of the host.
+//! A record without a heartbeat is a keep-alive of the host. It shows that the attachment works, also while no process has a heartbeat to
+//! send. When keep-alives stay out, the host closes the sockets that it keeps for the process, which then counts as gone.
 
 use crate::sockets::{NAME_BYTES, is_process};
 use bytes::{Buf, BufMut, Bytes, BytesMut};

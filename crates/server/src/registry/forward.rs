@@ -17,14 +17,13 @@ use crate::{
 use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, header};
 use outrigger_calls::body;
+use outrigger_coordination::nodes::GIVE_UP_AFTER;
 use outrigger_kernel::{Deadline, within};
 use serde::de::DeserializeOwned;
 use std::{io, sync::Arc, time::Duration};
 
 /// How long a request to all runtimes waits for the slowest.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A request stops waiting for a process that has been silent for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Serves `request` with the one of `hosts` that it names.
 pub async fn serve_forwarded(hosts: &[Arc<Host>], request: ForwardedRequest) -> ForwardedResponse {
@@ -84,11 +83,11 @@ pub async fn forward(
     ForwardedResponse::refusal(&no_runtime(&request.app, &why))
 }
 
-/// Waits until `node` has sent no heartbeats for [`SILENCE_MAX`], or has left the registry.
+/// Waits until `node` has sent no heartbeats for [`GIVE_UP_AFTER`], or has left the registry.
 async fn until_silent(host: &Host, node: &RegisteredNode) {
     let is_heard = |now: &RegisteredNode| {
         now.instance.id == node.instance.id
-            && now.status.as_ref().is_none_or(|it| !it.suspected || it.silence < SILENCE_MAX)
+            && now.status.as_ref().is_none_or(|it| !it.is_silent_for(GIVE_UP_AFTER))
     };
     loop {
         host.world.sleep(GATHER_TIMEOUT).await;

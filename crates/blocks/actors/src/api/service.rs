@@ -21,7 +21,8 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How long a host has sent no heartbeat when it counts as silent.
+/// How long a host has sent no heartbeat when it counts as silent. That is sooner than other callers give up, since a message is only
+/// given up when its host has also lost its slots.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The most types of an app.
 const TYPES_MAX: usize = 256;
@@ -306,9 +307,6 @@ impl Peers for Runtimes {
         let is_own =
             Service::of(&host).is_some_and(|own| parts_of(&own.actors.shared.member)[0] == process);
         let other = other_processes(&host).into_iter().find(|node| node.instance.id == process);
-        !is_own
-            && other.is_none_or(|node| {
-                node.status.is_some_and(|it| it.suspected && it.silence >= SILENCE)
-            })
+        !is_own && other.is_none_or(|node| node.status.is_some_and(|it| it.is_silent_for(SILENCE)))
     }
 }
