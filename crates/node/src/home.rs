@@ -3,20 +3,14 @@
 //! A process has one range for its whole life. So its brokers, traces, registry and console need not tell ranges apart. If the range of
 //! its namespace changes, the process ends.
 
-use crate::{
-    Node, Notice, OnShutdown,
-    settings::node::{DataLocation, NodeSettings},
-};
 use bytes::Bytes;
 use outrigger_calls::{Border, CallGrant, Directory};
-use outrigger_command::Environment;
 use outrigger_credentials::pod::PodIdentity;
-use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Deadline, World, namespace_or_default, within};
-use outrigger_keyspace::{Hold, Prefixed, Space, Watch};
+use outrigger_kernel::{DEFAULT_NAMESPACE, namespace_or_default};
+use outrigger_keyspace::{Prefixed, Space, Watch};
 use outrigger_membership::peers::OwnRange;
 use outrigger_namespaces::{
     NamespaceError,
-    api::problems::shared_ids,
     catalog::{self, Catalog},
     pods::{self, app_namespace},
     tables::{COMMON, Namespace, Phase, prefix_of},
@@ -27,23 +21,19 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 use tokio::sync::{SetOnce, watch};
-
-/// How long a start waits to learn its range from a store that it has reached.
-const KNOWN_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct Home {
     /// The identity of its Kubernetes pod, if that decides the namespace.
     pub(crate) pod: Option<Arc<PodIdentity>>,
     /// The store's names for the namespaces of its apps.
-    namespaces: BTreeSet<String>,
+    pub(crate) namespaces: BTreeSet<String>,
     /// None is needed for the default namespace, which always has the common range.
     view: OnceLock<Arc<Prefixed>>,
     /// The range that was found first.
-    range: OnceLock<u32>,
+    pub(crate) range: OnceLock<u32>,
     pub(crate) placement: watch::Sender<Placement>,
     /// Why the process can no longer use its range.
     pub(crate) lost: SetOnce<NamespaceError>,
@@ -99,7 +89,7 @@ impl Home {
         }
     }
 
-    async fn follow(
+    pub(crate) async fn follow(
         &self,
         store: &Space,
         directory: &Directory,
@@ -159,7 +149,7 @@ impl Home {
         rows
     }
 
-    fn lose(&self, why: NamespaceError) {
+    pub(crate) fn lose(&self, why: NamespaceError) {
         if let Some(view) = self.view.get() {
             view.close(why.to_string());
         }
@@ -212,123 +202,4 @@ fn neighbours(store: &Space, rows: &Catalog) -> Vec<Neighbour> {
         neighbour.grants.push(calls);
     }
     neighbours.into_values().collect()
-}
-
-impl Node {
-    /// As [`Node::open`], for apps in `namespaces`: one that is isolated, or any number that are not.
-    pub fn open_in(
-        namespaces: &[&str],
-        settings: NodeSettings,
-        environment: Environment,
-        world: Arc<dyn World>,
-        on_shutdown: OnShutdown,
-    ) -> Arc<Self> {
-        Self::open_at(Home::new(namespaces), settings, environment, world, on_shutdown)
-    }
-
-    /// Finds the range of this process, and follows the grants of its namespaces from now on.
-    pub(crate) async fn follow_home(&self) -> Result<(), NamespaceError> {
-        let Ok(Some(space)) = self.engines.durable() else { return Ok(()) };
-        let home = &self.engines.home;
-        let following = Arc::clone(home);
-        let directory = Arc::clone(&self.directory);
-        let store = space.whole();
-        let is_remote = matches!(self.settings.data, DataLocation::Host(_));
-        self.spawn_until_closed("namespace", async move {
-            let Err(why) = following.follow(&store, &directory, is_remote).await;
-            following.lose(why);
-        });
-        let has_reached_store = space.hold() != Hold::Unknown;
-        if !has_reached_store {
-            return Ok(());
-        }
-        within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), home.until_known())
-            .await
-            .unwrap_or(Ok(()))
-    }
-
-    /// A standby has no store until it takes over, so it reads its namespace from the database if a component of `host` needs that.
-    /// `None` if that is not needed, or not possible.
-    #[cfg(feature = "postgres")]
-    pub(crate) async fn place_standby(&self, host: &outrigger_server::Host) -> Option<()> {
-        use outrigger_engine_postgres::read_as_standby;
-        use outrigger_keyspace::Record;
-        use outrigger_server::scoping::{Scoping, Undecided};
-
-        let is_waiting = |it: &Arc<Scoping>| it.applies() == Err(Undecided::StoreUnreached);
-        if !host.components.load().of::<Scoping>().values().any(is_waiting) {
-            return None;
-        }
-        let home = &self.engines.home;
-        let name = host.name().namespace();
-        let stored = read_as_standby(&self.engines.database()?, &*self.world, &catalog::key(name))
-            .await
-            .ok()?;
-        let row = Namespace::decode_record(stored.unwrap_or_default().into()).ok()?;
-        let range = row.usable_range(name).ok()?;
-        home.range.set(range).ok()?;
-        let isolation = match range {
-            COMMON => Isolation::Shared,
-            _ => Isolation::Isolated { was_in_use: row.was_in_use },
-        };
-        home.placement.send_modify(|it| it.isolation = isolation);
-        Some(())
-    }
-
-    /// Refuses an app that does not belong into the range of this process.
-    pub(crate) async fn check_home(
-        &self,
-        namespace: &str,
-        app_id: &str,
-    ) -> Result<(), NamespaceError> {
-        let namespace = namespace_or_default(namespace);
-        let home = &self.engines.home;
-        let Ok(Some(space)) = self.engines.durable() else { return Ok(()) };
-        if let Some(pod) = &home.pod {
-            let own = app_namespace(&pod.bound_to);
-            return if own == namespace {
-                Ok(())
-            } else {
-                Err(NamespaceError::Bound(own.to_owned()))
-            };
-        }
-        // The store refuses such an app too, but only once it registers, and without ending it.
-        if matches!(self.settings.data, DataLocation::Host(_))
-            && space.hold() != Hold::Unknown
-            && home.placement.borrow().isolation == Isolation::Shared
-        {
-            let store = space.whole();
-            let checking = pods::check_not_among_pods(&store, AppName::new(namespace, app_id));
-            let checked =
-                within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), checking);
-            if let Ok(Err(refusal @ NamespaceError::AmongPods { .. })) = checked.await {
-                return Err(refusal);
-            }
-        }
-        if home.namespaces.contains(namespace) {
-            return Ok(());
-        }
-        for name in home.sole_namespace().into_iter().chain([namespace]) {
-            if catalog::get(&space.whole(), name).await?.usable_range(name)? != COMMON {
-                return Err(NamespaceError::Mixed(name.to_owned()));
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until this process has to end because of its namespace, and returns why.
-    pub async fn until_namespace_changes(&self) -> NamespaceError {
-        self.engines.home.lost.wait().await.clone()
-    }
-
-    /// Warns of each app here whose id also runs in another namespace of the common range.
-    pub(crate) fn notice_shared_ids(&self) {
-        for host in self.local_hosts() {
-            let own = shared_ids(&host).into_iter().filter(|it| it.app == host.storage_name());
-            self.notice(own.map(|it| Notice {
-                code: Some("OUTR-0048"),
-                text: format!("{}. To keep them apart: {}", it.what, it.next),
-            }));
-        }
-    }
 }

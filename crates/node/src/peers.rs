@@ -5,6 +5,7 @@ pub use outrigger_membership::{peers::running, sockets::connect};
 use crate::{Node, feed::siblings, stop_request, topic_tail};
 use outrigger_coordination::App;
 use outrigger_events::Broker;
+use outrigger_locks::api::LockComponent;
 use outrigger_membership::peers::{LocalApps, ThisProcess};
 use outrigger_server::{Host, Upgrade};
 use std::sync::{Arc, Weak};
@@ -19,6 +20,19 @@ impl Node {
             protocols: Arc::new(move |protocol| handler(node.clone(), protocol)),
             grace: self.settings.grace,
             world: Arc::clone(&self.world),
+        }
+    }
+
+    /// Marks the sessions of all apps as suspect after a pause or clock jump of this process: each must be confirmed or
+    /// given up.
+    fn suspect_sessions(&self) {
+        for sidecar in self.sidecars().iter() {
+            let components = sidecar.host().components.load();
+            let embedded = components
+                .of::<LockComponent>()
+                .values()
+                .flat_map(|store| store.locks.embedded("sessions"));
+            embedded.for_each(|locks| locks.sessions().suspect());
         }
     }
 }
@@ -47,7 +61,7 @@ impl LocalApps for Node {
     }
 
     fn on_peers_changed(&self) {
-        self.registry_changed();
+        self.registered.send_modify(|number| *number += 1);
     }
 
     fn on_own_fault(&self) {

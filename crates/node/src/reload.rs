@@ -19,7 +19,6 @@ use super::{
     components::{self, backend::is_late_addition, plugged::Plugged},
     resolution::Resolution,
     resources::Loaded,
-    sidecar,
 };
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use outrigger_command::failure::Failure;
@@ -357,7 +356,7 @@ async fn refresh(
     loaded.check()?;
     known.declared.extend(known.loaded.component_names(false).map(str::to_owned));
     refuse_losses(known, &loaded)?;
-    let (configuration, issues) = sidecar::configuration(node, settings)?;
+    let (configuration, issues) = crate::resources::configuration(node, settings)?;
     refuse_cut_files(known, &loaded, &configuration)?;
     let is_own = |issue: &&Issue| {
         settings

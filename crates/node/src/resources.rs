@@ -1,13 +1,16 @@
 //! Finds and loads an app's resource files, with default components where there are none.
 
 use crate::{
+    BLOCKS, Node,
     feed::Feed,
     settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings},
 };
 use outrigger_command::Environment;
 use outrigger_command::failure::{Exit, Failure, source};
 use outrigger_connectors::pluggable::companion;
-use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity, codes};
+use outrigger_resources::{
+    Body, Component, Configuration, Issue, Origin, Resource, Severity, codes,
+};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -219,6 +222,24 @@ impl Loaded {
             .filter(move |resource| resource.applies_to(app_id, namespace))
             .map(|resource| &resource.body)
     }
+}
+
+/// Loads the configuration of an app, with its warnings.
+pub(crate) fn configuration(
+    node: &Node,
+    settings: &AppSettings,
+) -> Result<(Configuration, Vec<Issue>), Failure> {
+    let env = |name: &str| node.environment.get(name).map(ToOwned::to_owned);
+    let (mut configuration, issues) =
+        outrigger_resources::load_configuration(&settings.configuration, &env, BLOCKS.api_names());
+    if node.settings.paths_as_labels {
+        configuration.metrics.increased_cardinality.get_or_insert(true);
+    }
+    check(&issues, |count| {
+        let what = format!("the configuration cannot be used: {count} mistakes");
+        Failure::new("OUTR-0016", Exit::Usage, what)
+    })?;
+    Ok((configuration, issues))
 }
 
 /// Fails if there are errors among `issues`. A single error is returned as it is; several are listed under `heading`,

@@ -3,8 +3,7 @@
 use super::{
     Node,
     components::{self, backend::Backend},
-    resources::Loaded,
-    sidecar,
+    resources::{self, Loaded},
 };
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
@@ -191,7 +190,7 @@ impl Node {
         name: &str,
         mut loaded: Loaded,
     ) -> Result<OpenStateStore, Failure> {
-        let (configuration, _) = sidecar::configuration(self, app)?;
+        let (configuration, _) = resources::configuration(self, app)?;
         if loaded.resources.iter().any(|it| {
             is_cache(&it.body) && matches!(&it.body, Body::Component(it) if it.head.name == name)
         }) {

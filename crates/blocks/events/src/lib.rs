@@ -19,6 +19,7 @@
 //! | `api/` | routes and methods; `operation.rs` turns a request into messages |
 //! | `api/deliver/` | calling the app, and what its response means; `in_process.rs` serves pull, triggers and saga replies |
 //! | `pull.rs` | a consumer that asks for its messages |
+//! | `tail.rs` | the consumer behind `topic tail` |
 //!
 //! | other systems' brokers | |
 //! |---|---|
@@ -149,6 +150,7 @@ mod subscription;
 mod survey;
 mod sweep;
 mod tables;
+pub mod tail;
 mod text_search;
 mod topic_log;
 mod writes;

@@ -25,7 +25,6 @@ use crate::{
         cluster::ClusterSettings,
         node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},
     },
-    topic_tail,
 };
 use fence::MoveFence;
 use futures_util::future::join_all;
@@ -398,7 +397,15 @@ impl Engines {
         broker.set_grants(Arc::new(grants));
         let swept = Arc::clone(&broker);
         let peers = peers.cloned();
-        let sweep = async move { topic_tail::forget_tails(&swept, peers.as_deref()).await };
+        let sweep = async move {
+            let peers = peers.as_deref();
+            let is_gone = |process: String| async move {
+                // Without peers, every other process was an earlier start of this one.
+                let Some(peers) = peers else { return true };
+                peers.is_gone(&process).await
+            };
+            outrigger_events::tail::forget_abandoned(&swept, is_gone).await;
+        };
         drop(self.world.spawn("forgotten tails", Box::pin(sweep)));
         opened.brokers.insert(key, Arc::clone(&broker));
         Ok(broker)

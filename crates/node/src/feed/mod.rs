@@ -22,7 +22,6 @@ use crate::{
     resolution::Resolution,
     resources::{self, Loaded},
     settings::{app::AppSettings, feed::FeedSettings},
-    sidecar,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::companion::HOW_TO_INSTALL;
@@ -189,7 +188,7 @@ impl Feed {
         {
             return Err(error.into());
         }
-        let (configuration, issues) = sidecar::configuration(node, app)?;
+        let (configuration, issues) = resources::configuration(node, app)?;
         Resolution::read(&configuration, &node.world)?;
         Ok(Staged { loaded, configuration, issues })
     }

@@ -14,6 +14,7 @@ const ALIASES: &[Alias] = &[
     Alias { module: "outrigger_changes", known_as: "outrigger_node" },
     Alias { module: "outrigger_credentials::apps", known_as: "outrigger_node::identity" },
     Alias { module: "outrigger_credentials::pod", known_as: "outrigger_node::pod_identity" },
+    Alias { module: "outrigger_events::tail", known_as: "outrigger_node::topic_tail" },
     Alias {
         module: "outrigger_membership::locations",
         known_as: "outrigger_node::cluster::locations",
@@ -29,6 +30,9 @@ const ALIASES: &[Alias] = &[
     },
     Alias { module: "outrigger_membership::remote", known_as: "outrigger_node::peers::remote" },
     Alias { module: "outrigger_membership", known_as: "outrigger_node" },
+    Alias { module: "outrigger_node::reports", known_as: "outrigger_node" },
+    Alias { module: "outrigger_node::shutdown", known_as: "outrigger_node" },
+    Alias { module: "outrigger_node::start", known_as: "outrigger_node" },
     Alias { module: "outrigger_telemetry::traces", known_as: "outrigger_node::telemetry" },
 ];
 
