@@ -1,13 +1,13 @@
 //! Starts the web console of a node.
 
-use crate::{
-    Node, Notice,
-    ports::{WhenTaken, bind},
-    settings::app::Port,
-};
+use crate::{Node, Notice};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_console::{Console, tls_config};
 use outrigger_server::{Listener, serve_browsers};
+use outrigger_settings::{
+    app::Port,
+    ports::{WhenTaken, bind},
+};
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,

@@ -8,17 +8,16 @@ pub mod seal_file {
     pub use outrigger_membership::cluster_file::seal_key as load_or_create;
 }
 
-use crate::{
-    BLOCKS, Node, Notice, Sidecar,
-    components::backend::Backend,
-    ports::{WhenTaken, bind},
-};
+use crate::{BLOCKS, Node, Notice, Sidecar, components::backend::Backend};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_credentials::apps::IdentitiesBuilder;
 use outrigger_identity::{AuthoritySettings, SealKey};
 use outrigger_keyspace::Space;
 use outrigger_membership::cluster_file::seal_key;
-use outrigger_settings::node::{DataLocation, IdentitySource};
+use outrigger_settings::{
+    node::{DataLocation, IdentitySource},
+    ports::{WhenTaken, bind},
+};
 use std::{sync::Arc, time::Duration};
 
 impl Node {

@@ -1,14 +1,14 @@
 //! The listeners of one app, all bound before any is served, so that a port in use stops the start cleanly.
 
-use crate::{
-    ports::{Bound, ReservedPorts, WhenTaken, bind},
-    settings::app::{AppSettings, Port},
-};
 use outrigger_command::{
     failure::{Exit, Failure},
     running::socket_name,
 };
 use outrigger_server::Listener;
+use outrigger_settings::{
+    app::{AppSettings, Port},
+    ports::{Bound, ReservedPorts, WhenTaken, bind},
+};
 use std::{net::IpAddr, os::unix::fs::PermissionsExt, path::Path};
 
 /// Where an app's APIs are served.

@@ -1,16 +1,15 @@
 //! Finds and loads an app's resource files, with default components where there are none.
 
-use crate::{
-    BLOCKS, Node,
-    feed::Feed,
-    settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings},
+use crate::{BLOCKS, Node, feed::Feed};
+use outrigger_command::{
+    Environment,
+    failure::{Exit, Failure, source},
 };
-use outrigger_command::Environment;
-use outrigger_command::failure::{Exit, Failure, source};
 use outrigger_connectors::pluggable::companion;
 use outrigger_resources::{
     Body, Component, Configuration, Issue, Origin, Resource, Severity, codes,
 };
+use outrigger_settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},

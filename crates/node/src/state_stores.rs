@@ -5,14 +5,13 @@ use super::{
     components::{self, backend::Backend},
     resources::{self, Loaded},
 };
-use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::Relay;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
-use outrigger_server::Adopts;
-use outrigger_server::scoping::Scoping;
+use outrigger_server::{Adopts, scoping::Scoping};
+use outrigger_settings::app::AppSettings;
 use outrigger_state::{
     AnyStore, Capability, Encryption, KeyPrefix, Store, StoredKey,
     api::{

@@ -7,8 +7,8 @@ use crate::{
 use clap::{Args, Command, FromArgMatches};
 use outrigger_command::{Environment, failure::Failure};
 use outrigger_kernel::TokioWorld;
-use outrigger_node::{ports::WhenTaken, settings::flags::Flags};
 use outrigger_server::Shutdown;
+use outrigger_settings::{flags::Flags, ports::WhenTaken};
 
 /// A runtime embedded in this program, which is its app. It runs on the program's tokio runtime.
 ///

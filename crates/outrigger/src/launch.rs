@@ -5,22 +5,16 @@ use outrigger_command::{
     failure::{Exit, Failure},
     supervise::Command,
 };
-use outrigger_node::{
-    Notice,
-    check::{Strictness, Subject},
-    find_resources,
-    left_out::node_settings,
-    resources,
-    settings::{
-        Layers, Origin,
-        app::AppSettings,
-        node::{ComponentsMode, NodeSettings},
-        read_environment, row,
-    },
-};
+use outrigger_node::{Notice, check::Subject, find_resources, left_out::node_settings, resources};
 use outrigger_resources::{
     run_file::{self, App, LogDestination, RunFile},
     system::Extent,
+};
+use outrigger_settings::{
+    Layers, Origin, Strictness,
+    app::AppSettings,
+    node::{ComponentsMode, NodeSettings},
+    read_environment, row,
 };
 use std::{
     collections::BTreeMap,

@@ -5,7 +5,7 @@ use crate::{
     runtime::{address_variables, withheld_variables},
 };
 use outrigger_command::running::{Announcement, Running, RunningApp};
-use outrigger_node::settings::{catalogue::CATALOGUE, row};
+use outrigger_settings::{catalogue::CATALOGUE, row};
 use std::{collections::BTreeMap, fs, io, sync::OnceLock};
 use tempfile::TempDir;
 

@@ -1,13 +1,13 @@
 //! Opens the store in a PostgreSQL database. One process holds the database, and the others share it or stand by.
 
 use super::{Engines, block_on, database_seal};
-use crate::settings::node::{IdentitySource, NodeSettings, StoreDatabase};
 use outrigger_connectors::postgres;
 use outrigger_credentials::seal_file;
 use outrigger_engine_postgres::{self as postgres_engine, Postgres};
 use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
 use outrigger_kernel::{World, markers::Marker};
 use outrigger_keyspace::Space;
+use outrigger_settings::node::{IdentitySource, NodeSettings, StoreDatabase};
 use std::{
     fs::DirBuilder,
     os::unix::fs::DirBuilderExt,

@@ -3,10 +3,10 @@
 //! It cannot tell that from the sudden loss of all those hosts. But a new holder has lost none, so the database moves only once.
 
 use super::{Engines, database::connector};
-use crate::settings::node::DataLocation;
 use outrigger_connectors::postgres::Server;
 use outrigger_credentials::seal_file;
 use outrigger_engine_postgres::{Connect, STANDBY_INTERVAL, announce_standby, has_standby};
+use outrigger_settings::node::DataLocation;
 use std::{future::pending, time::Duration};
 
 /// How often the holder looks for a standby. One that is started later is no reason to give way.

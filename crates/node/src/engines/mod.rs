@@ -19,13 +19,7 @@ use super::{
     deleted_folder::failing_if_deleted,
     home::Home,
 };
-use crate::{
-    BLOCKS, api_server, ports,
-    settings::{
-        cluster::ClusterSettings,
-        node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},
-    },
-};
+use crate::{BLOCKS, api_server};
 use fence::MoveFence;
 use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
@@ -50,6 +44,11 @@ use outrigger_membership::{
 use outrigger_namespaces::SenderGrants;
 use outrigger_platform as platform;
 use outrigger_server::metrics::FolderReport;
+use outrigger_settings::{
+    cluster::ClusterSettings,
+    node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},
+    ports,
+};
 use std::{
     collections::BTreeMap,
     fs,

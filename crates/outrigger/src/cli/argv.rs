@@ -2,7 +2,7 @@
 //! command.
 
 use outrigger_command::ProgramName;
-use outrigger_node::settings::catalogue::{CATALOGUE, Setting, ValueType};
+use outrigger_settings::catalogue::{CATALOGUE, Setting, ValueType};
 use std::ffi::OsString;
 
 /// Rewrites the command line for clap. `daprd` becomes `outrigger sidecar`, and Go-style runtime flags with one dash

@@ -1,7 +1,7 @@
 //! `outrigger backup` and `verify`.
 
 use super::store::{CommonArgs, DataArgs};
-use outrigger_backups::{Archive, Client, Keys};
+use outrigger_backups::{Archive, Client, Error, Keys, Source};
 use outrigger_buckets::folder_of;
 use outrigger_calls::without_secrets;
 use outrigger_command::{
@@ -10,10 +10,7 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_engine_local::{self as store, BackupError, OpenError};
-use outrigger_node::{
-    backups::{self, Error, Source},
-    settings::flags::Flags,
-};
+use outrigger_settings::flags::Flags;
 use serde_json::json;
 use std::{
     path::{PathBuf, absolute},
@@ -57,11 +54,12 @@ pub(super) async fn backup(
     let is_database = common.data.held_database(&context)?.is_some();
     let taking = common.data.with_store(&context, async |space| {
         let taken = if recipient.is_empty() && !Archive::is_at(&location) {
-            backups::to_folder(space, location.as_ref(), is_database, &client(&context)).await
+            outrigger_backups::to_folder(space, location.as_ref(), is_database, &client(&context))
+                .await
         } else {
             let archive = Archive::open(&location, client(&context), keys)
                 .map_err(|error| failed(&location, WHAT).why(error))?;
-            backups::to_archive(space, &archive).await
+            outrigger_backups::to_archive(space, &archive).await
         };
         taken.map_err(|error| failed(&location, WHAT).why(error))
     });
@@ -124,7 +122,7 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
         None => args.data.folder(&context)?.display().to_string(),
     };
     let verified = match args.key.source(&location, WHAT, &context)? {
-        Source::Folder(folder) if folder.join(backups::FORMAT_FILE).exists() => {
+        Source::Folder(folder) if folder.join(outrigger_backups::FORMAT_FILE).exists() => {
             store::verify(&folder).map(|it| (it, 0, Vec::new())).map_err(Error::from)
         }
         source => source.verify().await,

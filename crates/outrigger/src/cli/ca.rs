@@ -21,7 +21,7 @@ use outrigger_identity::{
 use outrigger_kernel::{TokioWorld, Wall, World};
 use outrigger_keyspace::{KeySpace, Space};
 use outrigger_membership::cluster_file::seal_key;
-use outrigger_node::settings::{
+use outrigger_settings::{
     flags::Flags,
     node::{StoreDatabase, authority_at},
 };

@@ -18,7 +18,7 @@ use outrigger_engine_raft::{self as raft, Command, tls::HostKey};
 use outrigger_identity::HostList;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_membership::cluster_file::ClusterFile;
-use outrigger_node::settings::cluster;
+use outrigger_settings::cluster;
 use serde_json::json;
 use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 

@@ -6,7 +6,7 @@ use outrigger_command::{
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use outrigger_configuration::command::values;
-use outrigger_node::settings::{
+use outrigger_settings::{
     catalogue::{CATALOGUE, Setting, ValueType},
     data_dir,
     flags::Flags,

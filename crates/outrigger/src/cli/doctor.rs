@@ -17,14 +17,18 @@ use outrigger_command::{
 use outrigger_connectors::build_features;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_membership::cluster_file::ClusterFile;
-use outrigger_node::{
-    logging::{Sink, coloured},
-    ports::{ReservedPorts, WhenTaken, bind},
-    resolution::{Resolution, format_endpoint},
-    settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
-};
 use outrigger_platform as platform;
+use outrigger_policies::resolution::{Resolution, format_endpoint};
 use outrigger_resources::{Body, Resource, Severity};
+use outrigger_settings::{
+    Layers,
+    app::AppSettings,
+    data_dir,
+    flags::Flags,
+    node::StoreDatabase,
+    ports::{ReservedPorts, WhenTaken, bind},
+};
+use outrigger_telemetry::logging::{Sink, coloured};
 use serde_json::json;
 use std::{collections::BTreeSet, path::Path, process::ExitCode, sync::Arc};
 

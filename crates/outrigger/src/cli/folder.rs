@@ -20,14 +20,12 @@ use outrigger_configuration::{
 use outrigger_kernel::{BoxFuture, World, namespace_or_default};
 use outrigger_keyspace::{KeySpace, Space};
 use outrigger_namespaces::{catalog, tables::prefix_of};
-use outrigger_node::{
-    resource_paths, resources,
-    settings::{Layers, data_dir, flags},
-};
+use outrigger_node::{resource_paths, resources};
 use outrigger_resources::{Body, Configuration};
 use outrigger_server::{
     Components, Host, HostParts, Settings, Surface, handle, metrics::Metrics, trace::NoTelemetry,
 };
+use outrigger_settings::{Layers, data_dir, flags};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,

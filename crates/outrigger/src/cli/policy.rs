@@ -9,12 +9,8 @@ use outrigger_command::{
     running::RunningApp,
     target::TargetArgs,
 };
-use outrigger_node::{
-    Notice, ineffective,
-    policies::{Policies, PolicyPart},
-    resource_paths, resources,
-    settings::{Layers, app::AppSettings, flags::Flags},
-};
+use outrigger_node::{Notice, ineffective, resource_paths, resources};
+use outrigger_policies::resiliency::{Policies, PolicyPart};
 use outrigger_resources::{
     Body, ComponentBlock, Direction, PolicyKind, Resource, SettingRow, Severity, policy_settings,
     resiliency_schema,
@@ -27,6 +23,7 @@ use outrigger_server::{
         messages::{BreakerStatus, CacheStatus, FaultsStatus, PolicyStatus},
     },
 };
+use outrigger_settings::{Layers, app::AppSettings, flags::Flags};
 use serde_json::{Value, json};
 use std::{path::Path, process::ExitCode};
 
@@ -393,7 +390,7 @@ fn print(format: OutputFormat, rows: &[Value]) {
 #[cfg(test)]
 mod tests {
     use super::{Policies, PolicyPart, call_rows, out_of_scope};
-    use outrigger_node::settings::{Layers, app::AppSettings};
+    use outrigger_settings::{Layers, app::AppSettings};
     use std::path::Path;
 
     #[test]

@@ -9,13 +9,10 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, Column, OutputArgs, OutputFormat},
 };
-use outrigger_node::{
-    logging::{LineFormat, Sink},
-    ports::WhenTaken,
-    resources, route_table,
-    settings::flags::Flags,
-};
+use outrigger_node::{resources, route_table};
 use outrigger_server::middleware::MiddlewareContext;
+use outrigger_settings::{flags::Flags, ports::WhenTaken};
+use outrigger_telemetry::logging::{LineFormat, Sink};
 use std::{process::ExitCode, sync::Arc};
 
 /// Serve the routes of the resource files to clients from outside.

@@ -8,12 +8,9 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output,
 };
-use outrigger_node::{
-    Notice,
-    logging::{LineFormat, Sink},
-    ports::WhenTaken,
-    settings::flags::Flags,
-};
+use outrigger_node::Notice;
+use outrigger_settings::{flags::Flags, ports::WhenTaken};
+use outrigger_telemetry::logging::{LineFormat, Sink};
 use std::path::PathBuf;
 
 /// Run an app, or all apps of a run file, with the runtime beside them.

@@ -7,11 +7,8 @@ use crate::{
 };
 use outrigger_command::{Context, Outcome, ProgramName, output};
 use outrigger_kernel::TokioWorld;
-use outrigger_node::{
-    logging::{self, LineFormat, LogSettings, Sink},
-    ports::WhenTaken,
-    settings::{Layers, flags::Flags},
-};
+use outrigger_settings::{Layers, flags::Flags, ports::WhenTaken};
+use outrigger_telemetry::logging::{self, LineFormat, LogSettings, Sink};
 use std::{process::ExitCode, sync::Arc};
 
 /// Run the runtime alone, next to an app that is started elsewhere.

@@ -1,6 +1,7 @@
 //! The store that an operator's command works on. The command joins the processes that share it, or else opens it.
 
 use super::restored::store_failed;
+use outrigger_backups::{FORMAT_FILE, refuse_unfinished_restore};
 use outrigger_command::{
     Context,
     failure::{Exit, Failure},
@@ -9,11 +10,8 @@ use outrigger_command::{
 use outrigger_coordination::{RegisteredProcess, Registry};
 use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
-use outrigger_node::{
-    backups::{FORMAT_FILE, refuse_unfinished_restore},
-    left_out::store_database,
-    settings::{data_dir, flags::Flags, node::StoreDatabase},
-};
+use outrigger_node::left_out::store_database;
+use outrigger_settings::{data_dir, flags::Flags, node::StoreDatabase};
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 /// How long a runtime that takes the folder over from this process waits for the handover.

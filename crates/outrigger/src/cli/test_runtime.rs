@@ -6,10 +6,8 @@ use crate::{
     lifecycle::app_environment::with_settings,
 };
 use outrigger_command::{Context, Outcome, failure::Failure, output, signals::Signals};
-use outrigger_node::{
-    logging::{self, LineFormat, Sink},
-    settings::{Layers, Origin, flags::Flags, row},
-};
+use outrigger_settings::{Layers, Origin, flags::Flags, row};
+use outrigger_telemetry::logging::{self, LineFormat, Sink};
 use outrigger_testkit::runtime::{self, AppPlan, Plan, SandboxArgs, seconds_or_span};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 

@@ -7,12 +7,10 @@ use outrigger_command::{
     supervise::{Command, LogForwarder, Prefix},
 };
 use outrigger_kernel::World;
-use outrigger_node::{
-    Sidecar,
-    logging::{Sink, coloured},
-    settings::app::AppSettings,
-};
+use outrigger_node::Sidecar;
 use outrigger_resources::run_file::LogDestination;
+use outrigger_settings::app::AppSettings;
+use outrigger_telemetry::logging::{Sink, coloured};
 use std::{fs::File, sync::Arc};
 
 /// ANSI colour codes for app names.

@@ -6,10 +6,8 @@ use outrigger_command::dapr_output::{Mark, print};
 use outrigger_console::Console;
 use outrigger_kernel::World;
 use outrigger_membership::cluster_file::ClusterFile;
-use outrigger_node::{
-    FolderRole, Node, Ports, Sidecar,
-    settings::{data_dir, node::DataLocation},
-};
+use outrigger_node::{FolderRole, Node, Ports, Sidecar};
+use outrigger_settings::{data_dir, node::DataLocation};
 use std::{
     fmt::Write,
     io::{IsTerminal, Write as _, stderr},

@@ -28,12 +28,11 @@ use outrigger_command::{
     supervise,
 };
 use outrigger_kernel::{Deadline, Mono, TokioWorld, World, within};
-use outrigger_node::{
-    Node, Ports, Sidecar, logging::NOTICE, ports::WhenTaken, settings::node::DataLocation,
-    topic_tail,
-};
+use outrigger_node::{Node, Ports, Sidecar, topic_tail};
 use outrigger_platform as platform;
 use outrigger_server::Shutdown;
+use outrigger_settings::{node::DataLocation, ports::WhenTaken};
+use outrigger_telemetry::logging::NOTICE;
 use processes::{ProcessEvent, Processes};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;

@@ -13,8 +13,10 @@ use outrigger_command::{
     supervise::{AppPort, Command, ExitInfo, LogForwarder, Process, wait_for_port},
 };
 use outrigger_kernel::{TokioWorld, World};
-use outrigger_node::{Node, Sidecar, logging::NOTICE, settings::catalogue::withheld_variables};
+use outrigger_node::{Node, Sidecar};
 use outrigger_server::note_restart;
+use outrigger_settings::catalogue::withheld_variables;
+use outrigger_telemetry::logging::NOTICE;
 use outrigger_work::Pauses;
 use std::{
     pin::pin,

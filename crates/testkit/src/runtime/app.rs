@@ -15,12 +15,12 @@ use nix::{
 use outrigger_calls::{AppChannel, AppProtocol, AppTarget, Body, ChannelSettings, Timeouts};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::World;
-use outrigger_node::{
-    Sidecar,
-    ports::WhenTaken,
-    settings::app::{AppSettings, Port},
-};
+use outrigger_node::Sidecar;
 use outrigger_server::{AppConnection, Surface, names};
+use outrigger_settings::{
+    app::{AppSettings, Port},
+    ports::WhenTaken,
+};
 use std::{
     collections::BTreeSet,
     net::Ipv4Addr,

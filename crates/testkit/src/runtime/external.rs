@@ -1,8 +1,9 @@
 //! The external systems of a test: which name a URL has, and which systems are real.
 
 use http::Uri;
-use outrigger_node::{BINDING_DOMAIN, resources, settings::app::AppSettings};
+use outrigger_node::{BINDING_DOMAIN, resources};
 use outrigger_resources::{Body, ValueSource};
+use outrigger_settings::app::AppSettings;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,

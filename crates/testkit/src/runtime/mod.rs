@@ -38,18 +38,15 @@ use outrigger_command::{
 use outrigger_gateway::Gateway;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
-use outrigger_node::{
-    Node,
-    check::Subject,
-    settings::{
-        Layers, Origin,
-        app::AppSettings,
-        catalogue,
-        node::{ComponentsMode, NodeSettings},
-        row,
-    },
-};
+use outrigger_node::{Node, check::Subject};
 use outrigger_resources::{json::Json, spellings};
+use outrigger_settings::{
+    Layers, Origin,
+    app::AppSettings,
+    catalogue,
+    node::{ComponentsMode, NodeSettings},
+    row,
+};
 use std::{
     net::Ipv4Addr,
     sync::{Arc, Mutex},

@@ -16,9 +16,9 @@ use http::{Response, StatusCode, request::Parts};
 use outrigger_calls::{Body, body};
 use outrigger_kernel::{Wall, World, sandbox};
 use outrigger_keyspace::StoreFault;
-use outrigger_node::settings::{Layers, app::AppSettings};
 use outrigger_resources::json::{Json, without_bom};
 use outrigger_server::{clock, http::Query};
+use outrigger_settings::{Layers, app::AppSettings};
 use serde::{
     Deserialize, Deserializer,
     de::{DeserializeOwned, Error as _},

@@ -8,8 +8,8 @@ use outrigger_membership::{
     cluster::{is_listed_at, status_of},
     cluster_file::ClusterFile,
 };
-use outrigger_node::settings::cluster::address;
 use outrigger_server::registry::versions;
+use outrigger_settings::cluster::address;
 use serde_json::{Value, json};
 use std::{io, time::Duration};
 

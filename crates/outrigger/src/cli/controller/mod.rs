@@ -9,7 +9,7 @@ use outrigger_command::{
 };
 use outrigger_controller::{Api, Settings};
 use outrigger_kubernetes::names::METRICS_PORT;
-use outrigger_node::logging::{self, LineFormat, LogSettings, Sink};
+use outrigger_telemetry::logging::{self, LineFormat, LogSettings, Sink};
 use std::{fmt::Display, process::ExitCode};
 
 const SECRET_VARIABLE: &str = "OUTRIGGER_CLUSTER_SECRET";

@@ -2,8 +2,8 @@
 
 use super::invalid;
 use outrigger_command::failure::Failure;
-use outrigger_node::settings::{Layers, Origin, catalogue::ValueType, row};
 use outrigger_resources::spellings;
+use outrigger_settings::{Layers, Origin, catalogue::ValueType, row};
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Display};
 

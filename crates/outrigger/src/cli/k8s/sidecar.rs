@@ -6,8 +6,8 @@ use outrigger_kubernetes::{
     connection::variable,
     names::{HEALTH_PORT, HTTP_PORT, SIDECAR_CONTAINER},
 };
-use outrigger_node::settings::{Layers, app::AppSettings};
 use outrigger_resources::spellings;
+use outrigger_settings::{Layers, app::AppSettings};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 

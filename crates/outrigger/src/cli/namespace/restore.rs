@@ -7,7 +7,10 @@ use crate::cli::{
     restored::store_failed,
     store::{audit, check_confirmed},
 };
-use outrigger_backups::tables::{self, RESTORE, STATUS};
+use outrigger_backups::{
+    RestoreOptions, Staged,
+    tables::{self, RESTORE, STATUS},
+};
 use outrigger_command::{Context, Outcome, failure::Failure, output};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_namespaces::{
@@ -16,10 +19,7 @@ use outrigger_namespaces::{
     tables::{Granted, Phase, prefix_of},
     transfer,
 };
-use outrigger_node::{
-    BLOCKS,
-    backups::{RestoreOptions, Staged},
-};
+use outrigger_node::BLOCKS;
 use std::{fs, path::PathBuf};
 
 const WHAT: &str = "restored from";

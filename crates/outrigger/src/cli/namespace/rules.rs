@@ -15,8 +15,8 @@ use outrigger_namespaces::{
     receiver::{check_no_duplicates, forget_missed, missed},
     tables::{EVERY_APP, Grant, Granted, Phase},
 };
-use outrigger_node::settings::flags::Flags;
 use outrigger_resources::spellings;
+use outrigger_settings::flags::Flags;
 
 /// The runtime's own rows and leases need this much.
 const BYTES_MIN: u64 = 64 << 10;

@@ -6,12 +6,8 @@ use outrigger_command::{
     failure::{Exit, Failure},
 };
 use outrigger_kernel::{Deadline, World};
-use outrigger_node::{
-    Node,
-    left_out::node_settings,
-    settings::{app::AppSettings, flags::Flags, node::ComponentsMode},
-    state_stores::OpenStateStore,
-};
+use outrigger_node::{Node, left_out::node_settings, state_stores::OpenStateStore};
+use outrigger_settings::{app::AppSettings, flags::Flags, node::ComponentsMode};
 use outrigger_state::{
     AnyStore, ApplyError, Change, Concurrency, EncryptionMark, Item, Listed, Listing, Set, Ttl,
 };

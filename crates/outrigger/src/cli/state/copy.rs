@@ -27,10 +27,8 @@ use outrigger_command::{
 };
 use outrigger_kernel::{AppName, Mono, TokioWorld, World};
 use outrigger_keyspace::Space;
-use outrigger_node::{
-    settings::{app::AppSettings, flags::Flags},
-    state_stores::{Manifest, OpenStateStore},
-};
+use outrigger_node::state_stores::{Manifest, OpenStateStore};
+use outrigger_settings::{app::AppSettings, flags::Flags};
 use outrigger_state::{AnyStore, AppKeys, KeyPrefix, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;

@@ -14,11 +14,8 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_kernel::World;
-use outrigger_node::{
-    Node,
-    settings::{app::AppSettings, flags::Flags},
-    state_stores::OpenStateStore,
-};
+use outrigger_node::{Node, state_stores::OpenStateStore};
+use outrigger_settings::{app::AppSettings, flags::Flags};
 use outrigger_state::{
     AnyStore, Encryption, Item, Listed, StoredKey, api::OutboxPublisher, has_pending_write,
 };

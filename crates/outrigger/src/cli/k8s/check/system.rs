@@ -10,13 +10,11 @@ use outrigger_command::{
     failure::{Exit, Failure},
 };
 use outrigger_kubernetes::feed::SECRET_STORE;
-use outrigger_node::{
-    check::{Subject, check, unsupported_type, written_settings},
-    resolution::Resolution,
-    settings::{Layers, app::AppSettings},
-};
+use outrigger_node::check::{Subject, check, unsupported_type, written_settings};
+use outrigger_policies::resolution::Resolution;
 use outrigger_resources::{Body, Issue, Severity, codes, system::Extent};
 use outrigger_server::middleware::MiddlewareContext;
+use outrigger_settings::{Layers, app::AppSettings};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
