@@ -7,6 +7,7 @@
 //!
 //! Nothing is exported, and no task runs, unless that is configured ([`targets`]).
 
+mod error;
 mod otlp;
 mod target;
 mod transport;
@@ -14,6 +15,7 @@ mod zipkin;
 
 use crate::logging::NOTICE;
 use arc_swap::ArcSwapOption;
+use error::ExportError;
 use futures_util::future::join_all;
 use otlp::Otlp;
 use outrigger_calls::OutboundClient;
@@ -143,7 +145,7 @@ impl Sender {
     }
 
     /// Exports the spans of one app.
-    async fn send(&mut self, app: &Arc<str>, spans: &[FinishedSpan]) -> Result<(), String> {
+    async fn send(&mut self, app: &Arc<str>, spans: &[FinishedSpan]) -> Result<(), ExportError> {
         match self {
             Self::Otlp(collector) => collector.send(app, spans).await,
             Self::Zipkin(zipkin) => zipkin.send(app, spans).await,
@@ -208,13 +210,13 @@ impl Task {
                 match sender.send(&app, &spans).await {
                     Ok(()) => *failed_before = false,
                     Err(error) if *failed_before => {
-                        tracing::debug!(count, error, "spans were not exported")
+                        tracing::debug!(count, %error, "spans were not exported")
                     }
                     Err(error) => {
                         *failed_before = true;
                         tracing::warn!(
                             count,
-                            error,
+                            %error,
                             "spans were not exported; further failures are not repeated here"
                         );
                     }

@@ -1,6 +1,7 @@
 //! OTLP, the protocol of OpenTelemetry, over gRPC or HTTP. Its own exporter encodes, retries, and logs rejected spans.
 
 use super::{
+    error::{ExportError, unusable},
     target::{Collector, EXPORT_TIMEOUT},
     transport::{HttpContext, HttpTransport, channel},
 };
@@ -18,7 +19,7 @@ use opentelemetry_sdk::{
     trace::{SpanData, SpanExporter as _, SpanLinks},
 };
 use outrigger_calls::{OutboundClient, ServiceUrl, split_login, without_secrets};
-use outrigger_command::failure::{Exit, Failure};
+use outrigger_command::failure::Failure;
 use outrigger_kernel::TraceContext;
 use outrigger_server::trace::{self, AttributeValue, FinishedSpan, SpanStatus};
 use std::{
@@ -34,11 +35,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 /// How the library words a gRPC connection that broke during a call; its errors are only text. gRPC specifies `UNAVAILABLE`
 /// for that, which would be retried. The `UNKNOWN` of a collector has no cause after it.
 const CONNECTION_LOST: &str = "gRPC code: Unknown: ";
-
-pub(super) fn unusable(reason: impl ToString) -> Failure {
-    Failure::new("OUTR-0026", Exit::Usage, "traces cannot be exported as configured")
-        .why(reason.to_string())
-}
 
 /// The export to one collector.
 pub(super) struct Otlp {
@@ -81,23 +77,23 @@ impl Otlp {
         &mut self,
         app: &Arc<str>,
         spans: &[FinishedSpan],
-    ) -> Result<(), String> {
+    ) -> Result<(), ExportError> {
         if !self.exporters.contains_key(app) {
-            let made = self.exporter(app).map_err(|error| error.to_string())?;
+            let made = self.exporter(app)?;
             self.exporters.insert(Arc::clone(app), made);
         }
         let Some(exporter) = self.exporters.get(app) else { return Ok(()) };
         let batch = || spans.iter().cloned().map(converted).collect::<Vec<_>>();
         let Err(error) = exporter.export(batch()).await else { return Ok(()) };
-        let error = error.to_string();
         match &self.transport {
-            Transport::Grpc(..) if error.contains(CONNECTION_LOST) => {
-                exporter.export(batch()).await.map_err(|error| error.to_string())
+            Transport::Grpc(..) if error.to_string().contains(CONNECTION_LOST) => {
+                Ok(exporter.export(batch()).await?)
             }
-            Transport::Grpc(..) => Err(error),
-            Transport::Http(http) => {
-                Err(http.take_failure().unwrap_or_else(|| format!("{}: {error}", http.url)))
-            }
+            Transport::Grpc(..) => Err(error.into()),
+            Transport::Http(http) => Err(match http.take_failure() {
+                Some(cause) => ExportError::NoResponse(cause.into()),
+                None => ExportError::OtlpHttp { url: http.url.to_string(), error },
+            }),
         }
     }
 

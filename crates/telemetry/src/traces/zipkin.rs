@@ -1,6 +1,10 @@
 //! Zipkin: spans as JSON, version 2 of its API.
 
-use super::{otlp::unusable, target::EXPORT_TIMEOUT, transport::HttpContext};
+use super::{
+    error::{ExportError, unusable},
+    target::EXPORT_TIMEOUT,
+    transport::HttpContext,
+};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, header};
 use outrigger_calls::{ServiceUrl, body};
@@ -25,7 +29,7 @@ impl Zipkin {
     }
 
     /// Sends a batch, and again while the collector says that it is busy.
-    pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), String> {
+    pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), ExportError> {
         let Self { url, http_context: (world, outbound) } = self;
         let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
         let content = Bytes::from(Value::from(spans).to_string());
@@ -36,13 +40,14 @@ impl Zipkin {
             let kind = HeaderValue::from_static("application/json");
             request.headers_mut().insert(header::CONTENT_TYPE, kind);
             let response = url.ask(outbound, &**world, request, EXPORT_TIMEOUT).await;
-            let response = response.map_err(|error| error.to_string())?;
+            let response = response.map_err(ExportError::NoResponse)?;
             let status = response.status();
             if status.is_success() {
                 return Ok(());
             }
             let pause = pauses.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
-            let pause = pause.ok_or_else(|| format!("{url} answered {status}"))?;
+            let pause =
+                pause.ok_or_else(|| ExportError::Refused { url: url.to_string(), status })?;
             let asked = response.headers().get(header::RETRY_AFTER);
             let asked =
                 asked.and_then(|it| it.to_str().ok()?.parse().ok()).map(Duration::from_secs);
