@@ -11,7 +11,7 @@ const LINES_MAX: usize = 800;
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
-const FOREIGN_WORD_HOMES: [&str; 28] = [
+const FOREIGN_WORD_HOMES: &[&str] = &[
     "crates/server/",
     "crates/policies/",
     "crates/settings/",
