@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     App, Folder, Node, Start,
     cluster::{self, Member},
-    components::component,
+    components::{component, plan},
     orders::outrigger,
     servers::Redis,
     wait,
@@ -311,5 +311,36 @@ fn a_reload_that_renames_a_store_and_drops_its_keys_is_refused() -> Result<()> {
     node.home
         .write("resources/changing.yaml", &system.in_redis("new", &[("keyPrefix", "other")]))?;
     wait::within(wait::SOON * 4, "the reload", || node.log().find("resources reloaded"));
+    Ok(())
+}
+
+#[test]
+fn the_plan_gives_the_verdict_of_a_start_and_publishes_nothing() -> Result<()> {
+    let mut system = System::new()?;
+    let old = system.in_redis("old", &OUTBOX);
+    let folder = Folder::new("plan")?;
+    let data = system.data.path().to_owned();
+    let bus = redis_component("bus", "pubsub.redis", &system.broker.address(), &[]);
+    let plan_of = |store: &str| {
+        let file = folder.write("wanted.yaml", &[&*bus, store].join("\n---\n"))?;
+        plan("shop", &file, &data)
+    };
+    let mut running = system.start(&old).ready()?;
+    wait::eventually("the records", || plan_of(&old).ok()?.1.is_empty().then_some(()));
+    running.stop()?;
+    system.leave_event(&old)?;
+    assert_eq!(plan_of(&old)?, (0, Vec::new()));
+
+    let (code, steps) = plan_of(&system.in_redis("new", &OUTBOX))?;
+    assert_eq!(code, 10);
+    assert_eq!(steps[0], "refuse: events of the outbox are left behind under the name old");
+    ensure!(steps[1].starts_with("apply: new is added as state.redis"), "{steps:?}");
+    ensure!(steps[2].starts_with("apply: old is removed"), "{steps:?}");
+
+    let heir = system.in_redis("new", &[OUTBOX[0], OUTBOX[1], ("adopts", "old")]);
+    assert_eq!(plan_of(&heir)?.0, 0);
+    ensure!(published(&system.broker).is_empty());
+    let _node = system.start(&heir).ready()?;
+    system.until_published();
     Ok(())
 }

@@ -15,9 +15,8 @@
 //! | add each app | `start/app.rs` reads its `resources`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
 //! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials` |
 //! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer commands |
+//! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner |
 //! | stop | `shutdown` |
-//!
-//! - Refusals: `check/` for `outrigger check`, `leftovers.rs` for a start, `reload/handover.rs` for a postponed reload.
 //!
 //! The invariant: this crate chooses the engine. What is built here is handed down as a key space, a world, a directory;
 //! nothing below looks back up.
@@ -26,20 +25,22 @@
 mod api_server;
 pub mod backups;
 mod blocks;
+mod changes;
 pub mod check;
 pub mod cluster;
 mod components;
 mod console;
 mod deleted_folder;
+mod dry_run;
 mod engines;
 mod feed;
 mod home;
 pub mod identity;
 pub mod left_out;
-mod leftovers;
 mod listeners;
 mod namespace;
 mod notices;
+mod other_runtimes;
 pub mod peers;
 pub mod pod_identity;
 mod reload;

@@ -7,9 +7,8 @@
 //! All that a reload applies is from one version of the files: it waits until they are at rest, and starts over if one has changed
 //! by the time it has read them.
 
+pub(crate) mod change;
 mod fed;
-pub(crate) mod handover;
-mod queue_definitions;
 mod trial;
 mod unfinished;
 
@@ -20,14 +19,17 @@ use super::{
     resolution::Resolution,
     resources::Loaded,
 };
+use change::Change;
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
+use outrigger_changes::{POSTPONED, handover, leftovers};
 use outrigger_command::failure::Failure;
 use outrigger_gateway::Gateway;
 use outrigger_kernel::World;
 use outrigger_resources::{Body, Configuration, FilesVersion, Issue, Resource, type_catalog};
 use outrigger_server::{
-    Components, Host, Queue,
+    Components, Host,
     problems::{self, ListedProblem, Reported, Severity},
+    queues::OpenQueue,
 };
 use outrigger_work::Pauses;
 use std::{
@@ -300,7 +302,7 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
             Err(_) if !version.is_current() => continue,
             Ok(Some(changes)) => Notice::plain(format!("resources reloaded: {changes}")),
             Err(failure) => {
-                is_postponed |= failure.code() == handover::POSTPONED;
+                is_postponed |= failure.code() == POSTPONED;
                 let last_error = failure.to_string();
                 if known.last_error.as_ref().is_some_and(|(known, _)| *known == last_error) {
                     continue;
@@ -413,7 +415,7 @@ struct Prepared {
     configuration: Configuration,
     built: components::Built,
     referred: FilesVersion,
-    queues: Vec<Box<dyn Queue>>,
+    queues: Vec<OpenQueue>,
 }
 
 /// Builds the new resources, and makes sure that they can take over. `issues` are the warnings about `configuration`.
@@ -426,35 +428,24 @@ async fn prepare(
 ) -> Result<Prepared, Failure> {
     let previous = known.sidecar.host().components.load_full();
     let app = known.sidecar.settings();
-    queue_definitions::refuse_change(
-        &previous.registered,
-        known.loaded.applying(&app.id, &app.namespace),
-        loaded.applying(&app.id, &app.namespace),
-    )?;
+    let change = Change { node, host: known.sidecar.host(), loaded: &loaded };
+    change.admit_documents(&known.declared)?;
     let secrets = known.sidecar.secrets();
     let building =
         components::build(node, app, &configuration, &loaded, Some((&*previous, &*secrets)));
     let mut built = Box::pin(building).await?;
-    if !node.settings.allows_leftovers {
-        let host = known.sidecar.host();
-        Box::pin(crate::leftovers::renamed_sagas::refuse_reload(node, host, &built.components))
-            .await?;
-    }
     let referred = FilesVersion::of(&referred_files(&built.components));
-    let queues =
-        Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
-            .await?;
-    let occasion = components::moves::Occasion::Reload;
-    components::moves::record_external(node, &built.unrecorded, occasion).await?;
+    let queues = Box::pin(change.admit_components(&built.components)).await?;
+    components::moves::record_external(node, &built.unrecorded, change.occasion()).await?;
     built.issues.extend(issues);
     Ok(Prepared { loaded, configuration, built, referred, queues })
 }
 
 async fn commit(node: &Node, known: &mut Applied, prepared: Prepared) {
     let Prepared { loaded, configuration, built, referred, queues } = prepared;
-    handover::keep_until_empty(known.sidecar.host(), queues);
+    handover::linger(known.sidecar.host(), queues);
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
-    crate::leftovers::note_reload(known.sidecar.host());
+    leftovers::note_reload(known.sidecar.host());
     known.referred = referred;
     known.loaded = loaded;
     known.configuration = configuration;

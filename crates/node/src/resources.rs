@@ -1,6 +1,7 @@
 //! Finds and loads an app's resource files, with default components where there are none.
 
 use crate::{BLOCKS, Node, feed::Feed};
+use outrigger_changes::Documents;
 use outrigger_command::{
     Environment,
     failure::{Exit, Failure, source},
@@ -194,6 +195,21 @@ impl Loaded {
         found
             .map(|path| format!("{} is in use, since no flag names another", path.display()))
             .collect()
+    }
+
+    /// What the planner needs of these resources for an app.
+    pub(crate) fn documents<'a>(&'a self, app_id: &'a str, namespace: &'a str) -> Documents<'a> {
+        // A pod's built-in secret store has no data, so it may always take over.
+        let is_listed = |name: &&str| DEFAULTS.iter().any(|(default, _)| default == name);
+        let declared = self.written().filter_map(|resource| match &resource.body {
+            Body::Component(component) => Some(&**component),
+            _ => None,
+        });
+        Documents {
+            applying: self.applying(app_id, namespace).collect(),
+            defaults: self.component_names(true).filter(is_listed).collect(),
+            declared: declared.collect(),
+        }
     }
 
     /// The components that apply to an app.

@@ -111,7 +111,7 @@ impl Node {
         store: &OpenStateStore,
     ) -> Result<Option<String>, Failure> {
         // Only in another system can components with different names have the same entries.
-        if !matches!(&store.store, AnyStore::External(system) if system.location().is_some()) {
+        if store.store.location().is_none() {
             return Ok(None);
         }
         let loaded = self.resources.read(&app.resources);

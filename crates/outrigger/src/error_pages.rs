@@ -239,13 +239,13 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0039",
         "a reload has to wait",
-        "A changed component does not reach its system while the old one does, or the change would leave events of an outbox or pending writes behind.",
+        "A changed component does not reach its system while the old one does, or the change would leave events of an outbox, pending writes or locks of sagas behind.",
         "The runtime's log names the component and what to do. The old resources stay in force, and the reload is tried again every few seconds.",
     ),
     page(
         "OUTR-0040",
         "a start would leave work behind",
-        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events. Or a trigger has the consumer group of saga replies. Or a component is leaving the embedded store, and has waiting events, or a copy that is incomplete or out of date.",
+        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events. Or a trigger has the consumer group of saga replies. Or a component is leaving the embedded store, and has waiting events, or a copy that is incomplete or out of date. Or the actors of a pod would get another store.",
         "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. For a saga, follow the steps under Renaming a saga in the manual. For a move from the embedded store, do as the message says. --allow-leftovers starts all the same.",
     ),
     page(

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | [`Block`], [`Blocks`] | how a block describes itself, and the list of them |
 //! | [`roles`] | the traits through which the runtime calls a block: lifecycle, storage, diagnostics and more |
+//! | [`queues`], [`Adopts`] | the acknowledged work that waits in components, and how a successor takes it over |
 //! | [`Host`], [`Components`] | the state of one app, from which its requests are served |
 //! | `listener` | connections, limits and drain |
 //! | `setup.rs`, `base.rs` | how a host and the list of blocks are joined with the features that every runtime has |
@@ -42,6 +43,7 @@
 #![forbid(unsafe_code)]
 
 mod access_log;
+mod adopts;
 mod app_service;
 pub mod backlog;
 mod base;
@@ -61,7 +63,6 @@ mod host;
 pub mod http;
 pub mod idempotency;
 pub mod key_prefix;
-mod leftover;
 mod listed_runtime;
 mod listener;
 pub mod metadata;
@@ -76,7 +77,7 @@ pub mod placement;
 pub mod policies;
 mod problem;
 pub mod problems;
-mod queue;
+pub mod queues;
 pub mod quotes;
 mod random_id;
 pub mod recovery;
@@ -91,6 +92,7 @@ mod type_map;
 mod unsupported;
 
 pub use self::http::Surface;
+pub use adopts::Adopts;
 pub use block::{Block, Blocks, Description};
 pub use body_memory::BodyMemory;
 pub use callbacks::FoldedPath;
@@ -109,7 +111,6 @@ pub use host::{
     settings::{AdminToken, AppConnection, AppHealthCheck, Settings},
     storage_name,
 };
-pub use leftover::{Adopts, Leftover, Waits};
 pub use listener::{
     BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade,
@@ -118,7 +119,6 @@ pub use listener::{
 };
 pub use peer_status::HostStatus;
 pub use pipeline::http::handle;
-pub use queue::Queue;
 pub use random_id::fresh_id;
 pub use roles::lifecycle::HealthWatch;
 pub use telemetry::{metrics, observation, trace};

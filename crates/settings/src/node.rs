@@ -41,6 +41,8 @@ pub struct NodeSettings {
     pub strictness: Strictness,
     /// Whether to start although work waits for a component that is gone.
     pub allows_leftovers: bool,
+    /// Whether the node only looks at its store, and changes nothing there. A command sets it, and no flag.
+    pub is_dry_run: bool,
     /// Whether the backlog of another namespace needs a token.
     pub has_private_backlog: bool,
     /// Whether readiness waits for the store.
@@ -215,6 +217,7 @@ impl NodeSettings {
             paths_as_labels: false,
             strictness: Strictness::of(layers),
             allows_leftovers: layers.switch("resources.allow-leftovers"),
+            is_dry_run: false,
             has_private_backlog: layers.switch("cluster.private-backlog"),
             is_ready_with_store: layers.switch("data.ready-with-store"),
             has_strict_app_ids: layers.switch("peer.strict-app-ids"),

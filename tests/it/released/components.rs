@@ -2,7 +2,11 @@
 
 use super::unpack;
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{App, Folder, Start, components::component, eventually};
+use outrigger_tests::{
+    App, Folder, Start,
+    components::{component, plan},
+    eventually,
+};
 
 const ENCRYPTION_KEY: &str = "000102030405060708090a0b0c0d0e0f";
 
@@ -69,5 +73,18 @@ fn a_renamed_cache_flushes_the_pending_write() -> Result<()> {
         node.get("/v1.0/state/statestore/cart").ok().filter(|it| it.status == 200)
     });
     assert_eq!(flushed.json(), "pending");
+    Ok(())
+}
+
+#[test]
+fn the_plan_finds_the_work_of_a_release_that_has_written_no_records() -> Result<()> {
+    let folder = unpack("components/data")?;
+    let file = folder.write("wanted.yaml", &store("statestore", &[]))?;
+    let (code, steps) = plan("shop", &file, &folder.join("data"))?;
+    assert_eq!(code, 10);
+    for work in ["pending writes are", "delayed events are", "events of the outbox are"] {
+        let is_refused = |step: &String| step.starts_with(&format!("refuse: {work} left behind"));
+        ensure!(steps.iter().any(is_refused), "{work}: {steps:?}");
+    }
     Ok(())
 }

@@ -16,6 +16,8 @@ const FOREIGN_WORD_HOMES: &[&str] = &[
     "crates/policies/",
     "crates/settings/",
     "crates/telemetry/",
+    "crates/changes/src/tests/",
+    "crates/changes/src/wording.rs",
     "crates/command/",
     "crates/credentials/src/pod/reviews.rs",
     "crates/node/",

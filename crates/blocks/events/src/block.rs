@@ -10,17 +10,20 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_kernel::{AppName, BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
-    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Leftover, Queue,
+    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host,
     factory::Factory,
     hold::held_store,
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem},
-    roles::{Callbacks, ComponentTypes, Diagnostics, Lifecycle, Queues, Roles, Scaling, Storage},
+    queues::{Backlog, OpenQueue},
+    roles::{
+        Callbacks, ComponentTypes, Diagnostics, Lifecycle, Queues, Roles, Scaling, Search, Storage,
+    },
 };
 use std::{sync::Arc, time::Duration};
 
@@ -145,17 +148,17 @@ impl Callbacks for EventsBlock {
 }
 
 impl Queues for EventsBlock {
-    fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
-        api::queues::abandoned(old, new)
+    fn open_queues<'a>(
+        &self,
+        _: AppName<'a>,
+        space: Option<&'a Space>,
+        components: &'a Components,
+    ) -> BoxFuture<'a, Vec<OpenQueue>> {
+        Box::pin(async move { api::queues::open(space, components) })
     }
 
-    fn leftovers<'a>(
-        &self,
-        host: &'a Arc<Host>,
-        components: &'a Components,
-        _: Deadline,
-    ) -> FromStore<'a, Leftover> {
-        Box::pin(api::leftovers::find(host, components))
+    fn search<'a>(&self, search: Search<'a>) -> FromStore<'a, Backlog> {
+        Box::pin(api::leftovers::find(search))
     }
 }
 

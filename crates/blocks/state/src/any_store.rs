@@ -118,21 +118,6 @@ impl AnyStore {
         self.capabilities().has(Capability::Transactions)
     }
 
-    /// Whether it is known to keep its keys where `other` does.
-    #[must_use]
-    pub fn is_same_place(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Embedded(one), Self::Embedded(other)) => {
-                Arc::ptr_eq(one.space().engine(), other.space().engine())
-                    && one.region().key("") == other.region().key("")
-            }
-            (Self::External(one), Self::External(other)) => {
-                one.location().is_some_and(|it| Some(it) == other.location())
-            }
-            _ => false,
-        }
-    }
-
     /// Whether its values have etags.
     #[must_use]
     pub fn has_etags(&self) -> bool {

@@ -10,15 +10,18 @@ use crate::api::{
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_events::api::factory::Brokers;
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{AppName, BoxFuture};
 use outrigger_keyspace::{Corrupt, Space};
 use outrigger_server::{
-    Block, Components, Description, FromStore, Host, Leftover, Queue,
+    Block, Components, Description, FromStore, Host,
     factory::{Assembly, Factory},
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem},
-    roles::{ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Roles, Scaling, Storage},
+    queues::{self, Content, OpenQueue, Queue},
+    roles::{
+        ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Roles, Scaling, Search, Storage,
+    },
 };
 use std::sync::Arc;
 
@@ -90,24 +93,26 @@ impl Lifecycle for StateBlock {
 }
 
 impl Queues for StateBlock {
-    fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
-        api::queues::abandoned(old, new)
-    }
-
-    fn leftovers<'a>(
+    fn open_queues<'a>(
         &self,
-        host: &'a Arc<Host>,
+        app: AppName<'a>,
+        space: Option<&'a Space>,
         components: &'a Components,
-        deadline: Deadline,
-    ) -> FromStore<'a, Leftover> {
-        Box::pin(api::leftovers::find(space(host), host, components, deadline))
+    ) -> BoxFuture<'a, Vec<OpenQueue>> {
+        Box::pin(api::queues::open(app, space, components))
     }
 
-    fn pass_on<'a>(&self, host: &'a Arc<Host>, leftover: &'a Leftover) -> BoxFuture<'a, ()> {
+    fn search<'a>(&self, search: Search<'a>) -> FromStore<'a, queues::Backlog> {
+        Box::pin(api::leftovers::find(search))
+    }
+
+    fn pass_on<'a>(&self, host: &'a Arc<Host>, queue: &'a Queue) -> BoxFuture<'a, ()> {
         Box::pin(async {
-            if let Some(space) = space(host) {
-                // The leftover stays listed, and the next search tries again.
-                drop(drain::drain(space, host, &host.components.load_full(), &leftover.name).await);
+            if let Some(space) = space(host)
+                && matches!(queue.content, Content::Outbox(_))
+            {
+                // The work stays listed, and the next search tries again.
+                drop(drain::drain(space, host, &host.components.load_full(), &queue.name).await);
             }
         })
     }

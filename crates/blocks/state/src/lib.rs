@@ -21,6 +21,7 @@
 //! | `cache/` | how old a cached value can be, and how a pending write is flushed |
 //! | `counter.rs`, `encryption.rs` | counters that many write at once; how values are encrypted |
 //! | `any_store.rs`, `capabilities.rs` | a store of either kind, and the trait of connectors; what each feature needs of a store |
+//! | `place.rs` | whether two components are the same store |
 //! | `store.rs`, `read.rs`, `list.rs`, `apply.rs` | the embedded store; `apply.rs` turns changes into one commit |
 //! | `change.rs`, `item.rs`, `error.rs`, `codes.rs`, `limits.rs` | what goes into a store, and what comes out |
 //! | `tables.rs`, `stored_key.rs` | what is stored under which key |
@@ -90,6 +91,7 @@ mod limits;
 mod list;
 mod metrics;
 mod ownership;
+mod place;
 mod query;
 mod read;
 mod recovery;

@@ -213,7 +213,7 @@ pub(crate) struct Entry {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct History {
-    /// The [ids](crate::api::history::queues) of the queues that a runtime has left, and none has used since. The oldest comes first.
+    /// The ids of the queues that a runtime has left, and none has used since. The oldest comes first.
     #[prost(string, repeated, tag = "1")]
     pub released: Vec<String>,
     /// The names of the default components that a declared one has replaced.

@@ -26,9 +26,9 @@ fn names_of_metrics_are_lower_snake_case_and_unique() {
 
 #[test]
 fn no_table_number_belongs_to_two_blocks() {
-    // Probes of the store, `coordination`, `identity` and the choice of stand-ins.
+    // Probes of the store, `coordination`, `identity`, the choice of stand-ins and the records of components.
     let mut taken: BTreeSet<u16> =
-        (0..=0xff).chain(0x0300..=0x04ff).chain(0x1500..=0x1501).collect();
+        (0..=0xff).chain(0x0300..=0x04ff).chain(0x1500..=0x1502).collect();
     for block in BLOCKS.descriptions() {
         assert!(
             block.tables.into_iter().flatten().all(|table| taken.insert(table)),

@@ -4,7 +4,6 @@ use super::{Files, Group, VARIABLE_NOT_SET};
 use crate::{
     blocks::BLOCKS,
     components::{backend, pipelines},
-    settings::app::AppSettings,
 };
 use outrigger_command::Environment;
 use outrigger_connectors::{
@@ -18,6 +17,7 @@ use outrigger_resources::{
 };
 use outrigger_secrets::api::factory::ENV_SECRETS;
 use outrigger_server::middleware::{self, MiddlewareContext, Spec};
+use outrigger_settings::app::AppSettings;
 use std::collections::BTreeMap;
 
 /// Stands for a value that only a server, or the environment of the real start, can give.

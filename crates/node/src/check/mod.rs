@@ -18,7 +18,6 @@ use crate::{
         gateway::{NO_ROUTES, compile_routes},
     },
     resources::{Cache, Loaded},
-    settings::app::AppSettings,
 };
 use futures_util::FutureExt;
 use outrigger_command::Environment;
@@ -28,6 +27,7 @@ use outrigger_resources::{
 };
 use outrigger_secrets::{Metadata, Secret, api::factory::open_local};
 use outrigger_server::middleware::MiddlewareContext;
+use outrigger_settings::app::AppSettings;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs::DirEntry,

@@ -19,7 +19,7 @@
 //! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is reported at the
 //! start, and to every caller.
 
-use crate::{blocks::BLOCKS, resources::is_in_dapr_home, settings::node::ComponentsMode};
+use crate::{blocks::BLOCKS, resources::is_in_dapr_home};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::{
     build_features,
@@ -31,6 +31,7 @@ use outrigger_resources::{
 };
 pub(crate) use outrigger_server::factory::Backend;
 use outrigger_server::factory::EMBEDDED;
+use outrigger_settings::node::ComponentsMode;
 
 /// The types with a connector that releases before 0.4 did not serve.
 const LATE_CONNECTORS: [&str; 2] = ["pubsub.rabbitmq", "bindings.rabbitmq"];

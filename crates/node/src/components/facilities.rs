@@ -1,12 +1,6 @@
 //! What a node offers to the factories of blocks.
 
-use crate::{
-    Engines, Node,
-    check::Strictness,
-    policies::Policies,
-    resources::is_default,
-    settings::{Environment, app::AppSettings},
-};
+use crate::{Engines, Node, check::Strictness, policies::Policies, resources::is_default};
 use http::Extensions;
 use outrigger_command::failure::Failure;
 use outrigger_engine_raft::tls::{Credentials, SERVER_NAME};
@@ -19,6 +13,7 @@ use outrigger_server::{
     Components,
     factory::{Backend, Facilities},
 };
+use outrigger_settings::{Environment, app::AppSettings};
 use outrigger_sites::api::factory::SecretTls;
 use std::{path::Path, sync::Arc};
 

@@ -4,11 +4,12 @@
 //! topics are plain queues. Also refuses triggers and replies on a direct exchange of RabbitMQ, where they would miss events.
 
 use super::plugged::Plugged;
-use crate::{check::Strictness, settings::app::AppSettings};
+use crate::check::Strictness;
 use outrigger_command::failure::Failure;
 use outrigger_events::api::{PubsubComponent, ReservedTopics};
 use outrigger_resources::{Component, saga::Trigger};
 use outrigger_server::{Components, factory::unusable};
+use outrigger_settings::app::AppSettings;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

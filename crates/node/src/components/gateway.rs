@@ -4,12 +4,12 @@ use super::Builder;
 use crate::{
     Notice,
     resources::{self, Loaded},
-    settings::app::AppSettings,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_gateway::{Gateway, GatewaySettings, Table};
 use outrigger_resources::{Body, Issue, Origin, Severity, codes, gateway::GatewayResource};
 use outrigger_server::middleware::MiddlewareContext;
+use outrigger_settings::app::AppSettings;
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
 /// The notice of a gateway without routes.

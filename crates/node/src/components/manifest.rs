@@ -8,7 +8,7 @@
 //! has seen that it is gone.
 
 use super::{backend::Backend, moves::is_state_store, stand_in};
-use crate::{Node, settings::app::AppSettings};
+use crate::Node;
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, Wall};
@@ -17,6 +17,7 @@ use outrigger_keyspace::{
 };
 use outrigger_resources::{Body, Component};
 use outrigger_server::{factory::unusable, idempotency::digest};
+use outrigger_settings::app::AppSettings;
 use outrigger_state::{AnyStore, ApplyError, CopyMark, EncryptionMark, Row};
 use std::{slice, time::Duration};
 
@@ -123,19 +124,11 @@ impl Node {
     }
 }
 
-/// The server and the database of `store`, if it names them.
-fn address_of(store: &AnyStore) -> &str {
-    match store {
-        AnyStore::External(store) => store.location().unwrap_or_default(),
-        AnyStore::Embedded(_) => "",
-    }
-}
-
 impl Manifest {
     /// The location is the address of `target`, until [`Self::locate`] has found a mark.
     pub(super) fn of(space: &Space, component: &Component, target: &AnyStore) -> Self {
         let (name, type_name) = stand_in::key(component);
-        let location = address_of(target).to_owned();
+        let location = target.location().unwrap_or_default().to_owned();
         Self {
             space: space.clone(),
             name,

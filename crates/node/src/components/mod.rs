@@ -22,12 +22,11 @@ pub(crate) mod sandbox;
 pub(super) mod served_externally;
 pub(crate) mod stand_in;
 
-use crate::{
-    Node, blocks::BLOCKS, policies::Policies, resources::Loaded, settings::app::AppSettings,
-};
+use crate::{Node, blocks::BLOCKS, policies::Policies, resources::Loaded};
 use backend::{Backend, Choice, Lookups};
 use facilities::AppFacilities;
 use outrigger_calls::{HttpEndpoint, Inbound};
+use outrigger_changes::Setup;
 use outrigger_command::failure::Failure;
 use outrigger_configuration::api::ConfigurationComponent;
 use outrigger_connectors::{
@@ -37,13 +36,14 @@ use outrigger_connectors::{
 };
 use outrigger_resources::{
     Body, Component, Configuration, Head, Issue, Other, Settings, Severity, Templates,
-    type_catalog::{self, HostPort},
+    type_catalog::{self, Block, HostPort},
 };
 use outrigger_server::{
     Components, Probe, Registered,
     factory::{Assembly, EMBEDDED, OnUse, Spec},
     middleware,
 };
+use outrigger_settings::app::AppSettings;
 use plugged::Plugged;
 pub(super) use references::Fetched;
 use std::{
@@ -113,6 +113,7 @@ pub(super) async fn build(
     let mut assembly = Assembly::new(&app.id, &app.namespace, &facilities, &components);
     assembly.names_in_files = loaded.component_names(false).collect();
     assembly.parts = components.iter().copied().flat_map(parts_of).collect();
+    assembly.is_dry_run = node.settings.is_dry_run;
     assembly.previous = previous.map(|(components, _)| components);
     assembly.built = call_policies::components(&policies, &*node.world)?;
     assembly.notices = loaded.home_folder_notices(app);
@@ -151,6 +152,9 @@ pub(super) async fn build(
     }
     fixed_groups::check(&components, &mut builder.assembly.built, app, node.settings.strictness)?;
     builder.add_gateway(loaded)?;
+    let documents = loaded.documents(&app.id, &app.namespace);
+    let space = node.engines.space(Backend::Engine).ok();
+    Setup::attach(&mut builder.assembly.built, &documents, space.as_ref());
     let Builder { assembly, endpoints, fetched, unrecorded, .. } = builder;
     let Assembly { built: components, notices, warnings, issues, on_use, .. } = assembly;
     let inbound = policies.inbound_calls(&app.id, &*node.world)?;
@@ -308,10 +312,19 @@ impl Builder<'_> {
     }
 
     async fn add(&mut self, component: &Component, backend: Backend) -> Result<(), Failure> {
-        let values = self.resolve(component)?;
         self.ping = Arc::default();
+        self.plugged = None;
+        let block = Block::of(&component.type_name);
+        // A dry run connects only to what it has to read. Another connection could take the session of the running app.
+        let is_unconnected =
+            self.assembly.is_dry_run && !matches!(block, Some(Block::State | Block::SecretStores));
+        if is_unconnected && block != Some(Block::Pubsub) {
+            self.register(component, Vec::new(), (backend == Backend::External).then(Vec::new));
+            return Ok(());
+        }
+        let values = self.resolve(component)?;
         self.plugged = match backend {
-            Backend::External => Box::pin(self.plug(component, &values)).await?,
+            Backend::External if !is_unconnected => Box::pin(self.plug(component, &values)).await?,
             _ => None,
         };
         let connectors = self.connector_context(component).into_connectors();
@@ -321,7 +334,9 @@ impl Builder<'_> {
             Backend::External | Backend::Local => ServedBy::Connector,
             Backend::Engine | Backend::Memory => ServedBy::Embedded,
         };
-        self.check_keys(component, &spec.settings, served)?;
+        if !is_unconnected {
+            self.check_keys(component, &spec.settings, served)?;
+        }
         spec.settings.switch(EMBEDDED)?;
         let Some(factory) = BLOCKS.factory(&component.type_name) else { return Ok(()) };
         let capabilities = factory.build(&mut self.assembly, &spec)?;

@@ -6,23 +6,29 @@
 
 use super::{
     backend::{self, Choice},
-    left_behind::{LeftBehind, Stage, copy_command},
+    left_behind,
     stand_in::{
-        DataError, RecordError, asks_to_move, choose_external, folder_line, moved_line,
-        wait_for_store,
+        DataError, RecordError, asks_to_move, choose_external, folder_line, is_embedded,
+        moved_line, wait_for_store,
     },
 };
 use crate::{
     Node,
     engines::{FOLDER_HELD, fence::has_moved},
-    leftovers::any_runs_elsewhere,
+    other_runtimes::any_runs_elsewhere,
+};
+use outrigger_changes::{
+    Facts, Occasion, Plan, Setup,
+    moves::{Move, Obstacle, Stage},
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::RegistryError;
+use outrigger_kernel::AppName;
 use outrigger_keyspace::{CommitError, Space, StoreFault, TransactError};
 use outrigger_resources::{Component, type_catalog::Block};
-use outrigger_server::factory::{Backend, EMBEDDED, unusable};
+use outrigger_server::factory::{Backend, unusable};
 use outrigger_state::{AnyStore, AppKeys};
+use outrigger_telemetry::logging::NOTICE;
 use std::{collections::BTreeSet, time::Duration};
 
 /// How long a registered runtime must be silent before a move goes ahead without it.
@@ -36,13 +42,6 @@ impl Node {
             .why("it was served from the embedded store, which has refused this runtime since the move")
             .help("start this runtime again, with the same resource files as the others")
     }
-}
-
-/// When an app begins to use its components.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Occasion {
-    Start,
-    Reload,
 }
 
 /// A component whose external system an app is about to use, as the store or the app's folder does not know yet.
@@ -135,9 +134,7 @@ impl Recording<'_> {
                     tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
                     return Ok(());
                 }
-                Err(Setback::Store(error))
-                    if matches!(occasion, Occasion::Reload) || is_damage(&error) =>
-                {
+                Err(Setback::Store(error)) if occasion != Occasion::Start || is_damage(&error) => {
                     return Err(unusable(component, &error));
                 }
                 // After a move without a record, the nodes that start later would be refused.
@@ -148,13 +145,15 @@ impl Recording<'_> {
 
     async fn attempt(&mut self) -> Result<(), Setback> {
         let Unrecorded { component, app, .. } = self.unrecorded;
-        let may_move = matches!(self.occasion, Occasion::Start) && asks_to_move(component);
+        let may_move = self.occasion == Occasion::Start && asks_to_move(component);
         let mut choice = self.choose_external(false).await?;
         if matches!(choice, Choice::Embedded) && may_move {
             choice = self.move_if_alone().await?;
         }
         if matches!(choice, Choice::Embedded) {
-            return Err(Setback::Refused(not_moved(component, app)));
+            let obstacle =
+                if asks_to_move(component) { Obstacle::AppsRun } else { Obstacle::NotAsked };
+            return self.admit(obstacle).map(drop).map_err(Setback::Refused);
         }
         if self.is_leaving {
             Box::pin(self.check_after_move()).await?;
@@ -186,52 +185,59 @@ impl Recording<'_> {
 
     /// Fails if the move, which is not recorded yet, would leave something behind.
     async fn check_before_move(&self) -> Result<(), Failure> {
-        let Self { node, space, unrecorded, .. } = *self;
-        let found = LeftBehind::find(space, unrecorded, Stage::BeforeMove).await;
-        match found.map_err(|error| unusable(&unrecorded.component, &error))? {
-            Some(left) if left.is_refused_by(node, Stage::BeforeMove) => {
-                Err(left.refusal(unrecorded, Stage::BeforeMove))
-            }
-            _ => Ok(()),
+        let found = left_behind::find(self.space, self.unrecorded, Stage::BeforeMove).await;
+        match found.map_err(|error| unusable(&self.unrecorded.component, &error))? {
+            Some(left) => self.admit(Obstacle::Leaves(left, Stage::BeforeMove)).map(drop),
+            None => Ok(()),
         }
     }
 
     /// The same once the move is recorded: a missed runtime could write until then, and another app may have made the move.
     async fn check_after_move(&self) -> Result<(), Setback> {
-        let Self { node, space, unrecorded, .. } = *self;
-        let found = LeftBehind::find(space, unrecorded, Stage::AfterMove).await;
+        let found = left_behind::find(self.space, self.unrecorded, Stage::AfterMove).await;
         let Some(left) = found.map_err(Setback::Store)? else { return Ok(()) };
-        if left.is_refused_by(node, Stage::AfterMove) {
-            return Err(Setback::Refused(left.refusal(unrecorded, Stage::AfterMove)));
+        let plan =
+            self.admit(Obstacle::Leaves(left, Stage::AfterMove)).map_err(Setback::Refused)?;
+        for step in &plan.steps {
+            tracing::warn!(target: NOTICE, "{step}");
         }
-        left.warn(unrecorded);
         Ok(())
+    }
+
+    /// Asks the planner whether the move may go ahead despite `obstacle`.
+    fn admit(&self, obstacle: Obstacle) -> Result<Plan, Failure> {
+        let app = self.node.changing(AppName::from_storage_name(&self.unrecorded.app), None);
+        let facts = Facts { moves: vec![self.unrecorded.as_move(obstacle)], ..app.facts() };
+        let plan = outrigger_changes::plan(&Setup::default(), &Setup::default(), &facts);
+        plan.admit(app.name.id(), self.occasion).map_err(|step| step.failure(self.occasion))?;
+        Ok(plan)
     }
 }
 
-/// `app` is a storage name.
-fn not_moved(component: &Component, app: &str) -> Failure {
-    let name = &component.head.name;
-    let reason = if asks_to_move(component) {
-        "it cannot leave the embedded store while an app of that store is running"
-    } else {
-        "`outrigger run` keeps its data in the embedded store"
-    };
-    let failure = unusable(component, &reason)
-        .help(format!("to use the embedded data, set the entry {EMBEDDED}: \"true\""));
-    let last = "and start them with that entry set to \"false\"";
-    if is_state_store(component) {
-        failure
-            .help(format!("to move, stop all apps, run `{}`, {last}", copy_command(name, app)))
-            .help("if their runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each during the copy")
-    } else {
-        failure
-            .help(format!(
-                "to move, let the subscribers handle the waiting events, stop all apps, {last}"
-            ))
-            .help(format!(
-                "if delayed events are waiting, also add the entries adopts: \"embedded:{name}\" and waitForSubscribers: \"2m\""
-            ))
+impl Unrecorded {
+    fn as_move(&self, obstacle: Obstacle) -> Move {
+        Move { component: self.component.clone(), app: self.app.clone(), obstacle }
+    }
+
+    /// What a start would find in the way of a move, if the component needs one. It writes nothing.
+    pub(crate) async fn preview(&self, node: &Node) -> Result<Option<Move>, Failure> {
+        let component = &self.component;
+        let space = node.engines.space(Backend::Engine)?;
+        let stage = match is_embedded(&space, component).await? {
+            true if !asks_to_move(component) => return Ok(Some(self.as_move(Obstacle::NotAsked))),
+            true => Stage::BeforeMove,
+            false if self.has_left_stand_in => Stage::AfterMove,
+            false => return Ok(None),
+        };
+        if stage == Stage::BeforeMove {
+            let has_others = any_runs_elsewhere(node, &|_| true, GONE_AFTER).await;
+            if has_others.map_err(|error| unusable(component, &error))? {
+                return Ok(Some(self.as_move(Obstacle::AppsRun)));
+            }
+        }
+        let found = Box::pin(left_behind::find(&space, self, stage)).await;
+        let left = found.map_err(|error| unusable(component, &error))?;
+        Ok(left.map(|left| self.as_move(Obstacle::Leaves(left, stage))))
     }
 }
 

@@ -28,6 +28,8 @@ pub(super) const FILE: &str = "served-outside.txt";
 pub(crate) struct ServedExternally {
     /// `None` if the data is in memory.
     file: Option<PathBuf>,
+    /// Whether new lines are kept only in memory.
+    is_read_only: bool,
     here: Mutex<BTreeSet<String>>,
 }
 
@@ -39,7 +41,11 @@ impl ServedExternally {
             DataLocation::Database(database) => Some(database.folder.join(FILE)),
             DataLocation::Memory => None,
         };
-        Self { file, here: Mutex::default() }
+        Self { file, is_read_only: false, here: Mutex::default() }
+    }
+
+    pub(crate) fn read_only(self, is_read_only: bool) -> Self {
+        Self { is_read_only, ..self }
     }
 
     /// Whether the component `name` was served externally, by this process or an earlier one.
@@ -58,7 +64,7 @@ impl ServedExternally {
             return;
         }
         self.here.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
-        let Some(file) = &self.file else { return };
+        let (Some(file), false) = (&self.file, self.is_read_only) else { return };
         let opened = OpenOptions::new().create(true).append(true).open(file);
         // One write, so that lines of several processes do not mix.
         let written = opened.and_then(|mut file| file.write_all(format!("{name}\n").as_bytes()));

@@ -13,10 +13,7 @@ use super::{
     listens,
     moves::{Successor, Unrecorded},
 };
-use crate::{
-    Node, engines::fence::IS_EXTERNAL, logging::NOTICE, resources::is_in_dapr_home,
-    settings::node::ComponentsMode,
-};
+use crate::{Node, engines::fence::IS_EXTERNAL, resources::is_in_dapr_home};
 use outrigger_command::failure::Failure;
 use outrigger_events::{api::adopts_embedded_broker, is_broker_used};
 use outrigger_kernel::{AppName, Deadline};
@@ -29,7 +26,9 @@ use outrigger_server::{
     factory::{Assembly, Backend, unusable},
     scoping::Scoping,
 };
+use outrigger_settings::node::ComponentsMode;
 use outrigger_state::{AppKeys, ApplyError, GetError, KEY_SEPARATOR, Store, api::StateComponent};
+use outrigger_telemetry::logging::NOTICE;
 use std::{fmt::Display, time::Duration};
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,6 +12,7 @@ pub(crate) mod fence;
 #[cfg(feature = "postgres")]
 mod giving_way;
 mod governed;
+mod read_only;
 mod reports;
 
 use super::{
@@ -82,6 +83,7 @@ pub(crate) struct Engines {
     limits: OnceLock<Arc<SharedLimits>>,
     served_externally: ServedExternally,
     pub(crate) fence: Arc<MoveFence>,
+    is_dry_run: bool,
 }
 
 /// The engine of the data folder.
@@ -142,7 +144,7 @@ impl Engines {
         }
         let location = settings.data.clone();
         let cluster = settings.cluster.clone();
-        let served_externally = ServedExternally::of(&location);
+        let served_externally = ServedExternally::of(&location).read_only(settings.is_dry_run);
         let folder = match &location {
             DataLocation::Folder(folder) => Some(folder.clone()),
             // One folder per process; it contains only sockets.
@@ -178,6 +180,7 @@ impl Engines {
             limits,
             served_externally,
             fence: Arc::default(),
+            is_dry_run: settings.is_dry_run,
         }
     }
 
@@ -253,7 +256,10 @@ impl Engines {
             );
         }
         let durable = shared.map(|shared| {
-            let engine = self.fence.around(shared.clone());
+            let mut engine = self.fence.around(shared.clone());
+            if self.is_dry_run {
+                engine = Arc::new(read_only::ReadOnly(engine));
+            }
             let space = self.home.space_in(StoreTime::attach(&self.world, engine));
             Durable { shared, space, local }
         });

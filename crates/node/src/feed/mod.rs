@@ -2,14 +2,14 @@
 //!
 //! `receive.rs` keeps the newest set that the controller offers. `start.rs`, and later `plan.rs` with `reload/fed.rs`, choose a
 //! version of each resource. That choice is *staged*: written into a folder in memory, where the loader and the checks read it like
-//! any other. Only the task that reads the folder writes it, so no file is ever seen half written. `records.rs` keeps the
-//! choices of an app's pods from leaving data behind, and `siblings.rs` asks the running pods what no record can tell.
+//! any other. Only the task that reads the folder writes it, so no file is ever seen half written. The planner keeps the
+//! choices of an app's pods from leaving data behind, and `siblings.rs` asks the running pods what the store cannot tell it.
 
 mod folder;
 pub(crate) mod plan;
 mod receive;
-pub(crate) mod records;
 mod redact;
+pub(crate) mod saga_names;
 pub(crate) mod siblings;
 pub(crate) mod start;
 #[cfg(test)]
@@ -17,12 +17,10 @@ mod tests;
 
 use crate::{
     Node,
-    leftovers::LEFT_BEHIND,
-    reload::handover::POSTPONED,
     resolution::Resolution,
     resources::{self, Loaded},
-    settings::{app::AppSettings, feed::FeedSettings},
 };
+use outrigger_changes::{LEFT_BEHIND, POSTPONED, ledger::Unchecked};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::companion::HOW_TO_INSTALL;
 use outrigger_kubernetes::feed::{self, Report, SECRET_STORE, Set, Version};
@@ -30,6 +28,7 @@ use outrigger_resources::{
     Body, Component, Configuration, Issue, NamedValue, Origin, Severity, ValueSource,
 };
 use outrigger_server::Components;
+use outrigger_settings::{app::AppSettings, feed::FeedSettings};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -92,9 +91,11 @@ impl Rejection {
     pub(crate) fn of(key: &str, reason: impl Into<String>) -> Self {
         Self { key: Some(key.to_owned()), reason: reason.into(), cause: Cause::Failure }
     }
+}
 
-    fn objection(key: &str, reason: String) -> Self {
-        Self { cause: Cause::Objection, ..Self::of(key, reason) }
+impl From<Unchecked> for Rejection {
+    fn from(error: Unchecked) -> Self {
+        Self { key: None, reason: error.to_string(), cause: Cause::Failure }
     }
 }
 

@@ -4,23 +4,19 @@
 //! one [`Question`] as JSON, and then `true` or `false`.
 
 use super::{Feed, component_key};
-use crate::{
-    Node,
-    blocks::BLOCKS,
-    components::backend::Backend,
-    reload::handover::{drain, ping},
-};
+use crate::Node;
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt, future::try_join_all, stream::FuturesUnordered};
+use futures_util::{SinkExt, StreamExt, stream::FuturesUnordered};
+use outrigger_changes::{OtherRuntimes, handover::is_drained, ping};
 use outrigger_coordination::{Registry, RegistryError};
-use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
 use outrigger_kubernetes::feed::{Version, line};
-use outrigger_server::{Adopts, Components, idempotency::digest, storage_name};
-use outrigger_state::api::history::queues;
+use outrigger_server::{Host, idempotency::digest, storage_name};
 use serde::{Deserialize, Serialize};
 use std::{
+    future::ready,
     io,
-    sync::{Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::{
@@ -116,6 +112,26 @@ impl<'a> Siblings<'a> {
     }
 }
 
+impl OtherRuntimes for Siblings<'_> {
+    /// They count even if they are silent, since a waiting pod asks again and again.
+    fn any_runs(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(!self.is_empty()))
+    }
+
+    fn let_go<'a>(&'a self, name: &'a str, id: &'a str, is_released: bool) -> BoxFuture<'a, bool> {
+        let name = name.to_owned();
+        let id = id.to_owned();
+        Box::pin(async move {
+            if is_released {
+                // Pods without hot reload go on filling a queue that has been released for them.
+                self.ask(&Question::HasWork { name, id }).await == Some(false)
+            } else {
+                self.ask(&Question::MayLeave { name, id }).await == Some(true)
+            }
+        })
+    }
+}
+
 fn framed<S: AsyncRead + AsyncWrite>(stream: S) -> Framed<S, LengthDelimitedCodec> {
     LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_framed(stream)
 }
@@ -127,9 +143,8 @@ pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, 
         let Some(Ok(frame)) = frames.next().await else { return };
         let Ok(question) = serde_json::from_slice::<Question>(&frame) else { return };
         let Some(node) = node.upgrade() else { return };
-        let components = node.local_hosts().first().map(|it| it.components.load_full());
-        let response = match node.feed().zip(components) {
-            Some((feed, components)) => respond(&node, feed, &components, question).await,
+        let response = match node.feed().zip(node.local_hosts().pop()) {
+            Some((feed, host)) => Box::pin(respond(&node, feed, &host, question)).await,
             None => false,
         };
         // The other pod may have stopped waiting.
@@ -137,12 +152,11 @@ pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, 
     })
 }
 
-async fn respond(node: &Node, feed: &Feed, components: &Components, question: Question) -> bool {
-    let keeps_queue = |id: &str| {
-        let space = node.engines.space(Backend::Engine);
-        feed.ignores_changes.load(Relaxed)
-            && space.is_ok_and(|it| queues(&it, components).contains(id))
-    };
+async fn respond(node: &Node, feed: &Feed, host: &Arc<Host>, question: Question) -> bool {
+    let components = host.components.load_full();
+    let app = node.changing(AppName::new(&host.namespace, &host.app_id), Some(host));
+    // A pod with hot reload leaves its queues by itself, and then releases them.
+    let keeps_queues = feed.ignores_changes.load(Relaxed);
     match question {
         Question::WorksOtherwise { name, salt, digest } => {
             let own = feed.in_force(&component_key(&name));
@@ -151,23 +165,10 @@ async fn respond(node: &Node, feed: &Feed, components: &Components, question: Qu
                 && ping(&*node.world, components.probes.get(&name)).await.is_ok()
         }
         Question::MayLeave { name, id } => {
-            keeps_queue(&id) && is_drained(node, components, &name).await
+            keeps_queues && is_drained(&app, &components, &name, &id).await == Some(true)
         }
         Question::HasWork { name, id } => {
-            keeps_queue(&id) && !is_drained(node, components, &name).await
+            keeps_queues && is_drained(&app, &components, &name, &id).await == Some(false)
         }
     }
-}
-
-/// Waits a moment for the work that is stored under the component name `name`.
-async fn is_drained(node: &Node, components: &Components, name: &str) -> bool {
-    let none = Components::default();
-    let mut own =
-        Vec::from_iter(BLOCKS.queues().flat_map(|it| it.abandoned_queues(components, &none)));
-    own.retain(|queue| {
-        let adopted = components.of::<Adopts>().get(queue.component());
-        queue.component() == name || adopted.is_some_and(|it| it.name == name)
-    });
-    let drains = Vec::from_iter(own.iter().map(|queue| drain(&*node.world, &**queue)));
-    !drains.is_empty() && try_join_all(drains).await.is_ok()
 }

@@ -1,33 +1,39 @@
 //! The first resources of a sidecar.
 //!
 //! A restarted container goes on with its copy. A new pod takes the newest version of each resource that works, and that the
-//! [records](super::records) and its [siblings](super::siblings) allow. From an older version it then reloads, like any other pod. If a resource has
+//! planner and its [siblings](super::siblings) allow. From an older version it then reloads, like any other pod. If a resource has
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
 use super::{
-    Feed, Rejection, Selection, Staged, component_key, default_name, left_out, receive,
-    records::{ALLOW_LEFTOVERS, Records, Verdict},
+    COMPONENT, Cause, Feed, Rejection, Selection, Staged, component_key, default_name, is_of_kind,
+    left_out, receive,
+    saga_names::refuse_both_names,
     siblings::{Question, Siblings},
 };
 use crate::{
     Node,
     components::{self, Built},
-    leftovers::{is_revoked, renamed_sagas},
-    logging::NOTICE,
-    reload::handover::{POSTPONED, ping},
-    settings::app::AppSettings,
 };
 use futures_util::future::join_all;
-use outrigger_kernel::Deadline;
+use outrigger_changes::{
+    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Plan, Rule,
+    ledger::{Ledger, Unchecked},
+    ping,
+    review::{self, Outside},
+};
+use outrigger_kernel::{AppName, Deadline, within};
 use outrigger_kubernetes::feed::{Set, Version};
 use outrigger_resilience::Pauses;
 use outrigger_server::Components;
+use outrigger_settings::app::AppSettings;
+use outrigger_telemetry::logging::NOTICE;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Pods that do not respond for this long are taken to have crashed.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why components do not respond, by name.
 type Failures = BTreeMap<String, String>;
@@ -39,7 +45,7 @@ pub(crate) async fn first_build(
     app: &AppSettings,
 ) -> (Staged, Built) {
     node.spawn_until_closed("feed", receive::run(Arc::clone(feed), Arc::clone(&node.world)));
-    let mut starter = Starter { feed, node, app, patience: None };
+    let mut starter = Starter { feed, node, app, silence_ends: None };
     let copy = feed.staged();
     let mut sets = feed.received.subscribe();
     let mut pauses = Pauses::new(FIRST_PAUSE, LONGEST_PAUSE);
@@ -79,7 +85,7 @@ struct Starter<'a> {
     node: &'a Node,
     app: &'a AppSettings,
     /// Until when it waits for other pods that are silent.
-    patience: Option<Deadline>,
+    silence_ends: Option<Deadline>,
 }
 
 impl Starter<'_> {
@@ -93,17 +99,15 @@ impl Starter<'_> {
     }
 
     async fn start(&mut self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
-        let records = Records::of(self.node, self.app);
-        if self.node.settings.allows_leftovers {
-            records.restore_defaults(&choice.set.defaults).await?;
+        let app = self.node.changing(AppName::new(&self.app.namespace, &self.app.id), None);
+        let ledger = Ledger(&app);
+        if app.allows_leftovers {
+            ledger.restore_defaults(&choice.set.defaults).await?;
         }
-        choice.replaced_defaults = records.history().await?.replaced_defaults;
-        let (staged, built) = Box::pin(self.choose(choice, &records)).await?;
-        if self.node.settings.allows_leftovers {
-            records.give_up_leftovers(&built.components).await?;
-        }
+        choice.replaced_defaults = ledger.history().await?.replaced_defaults;
+        let (staged, built) = Box::pin(self.choose(choice, &app)).await?;
         for name in choice.set.defaults.iter().filter(|it| choice.replaced_defaults.contains(it)) {
-            tracing::warn!(target: NOTICE, "the app has no {name}: its Component was deleted, and the default does not take its place; declare it again, or start the app once with {ALLOW_LEFTOVERS}");
+            tracing::warn!(target: NOTICE, "the app has no {name}: its Component was deleted, and the default does not take its place; declare it again, or start the app once with {ALLOW_LEFTOVERS_IN_POD}");
         }
         Ok((staged, built))
     }
@@ -111,7 +115,7 @@ impl Starter<'_> {
     /// Builds a selection that this pod has not run before.
     async fn build_new(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
         let (staged, built) = self.build(selection).await?;
-        renamed_sagas::refuse_both_names(self.node, &built.components, |_, _| false)
+        refuse_both_names(self.node, &built.components, |_, _| false)
             .map_err(|it| self.feed.rejection(it))?;
         Ok((staged, built))
     }
@@ -119,9 +123,9 @@ impl Starter<'_> {
     async fn choose(
         &mut self,
         choice: &mut Choice<'_>,
-        records: &Records<'_>,
+        app: &App<'_>,
     ) -> Result<(Staged, Built), Rejection> {
-        let siblings = records.siblings().await?;
+        let siblings = find_siblings(self.node, app.name).await?;
         // The newest selection that is allowed, although a component of it does not work.
         let mut last_resort = None;
         loop {
@@ -132,35 +136,39 @@ impl Starter<'_> {
                     Err(rejection) => break 'trial rejection,
                 };
                 let components = &built.components;
-                if let Some(refusal) = records.refusal_of_sagas(components, &siblings).await? {
-                    break 'trial self.feed.rejection(refusal);
-                }
-                // Calls to a component that is left out fail, so nothing overtakes its work.
-                let excused = |name: &str| {
-                    choice.is_left_out(name) || is_revoked(name, components, &staged.loaded)
-                };
-                let drained = match records.judge(components, &siblings, &excused).await? {
-                    Verdict::Allowed { drained } => drained,
-                    Verdict::Refused(objection) => break 'trial objection,
-                };
                 let failures = self.ping_all(components, choice, &siblings).await;
-                if let Some(objection) = self.compare(&failures, choice, &siblings).await? {
+                let outside = Outside {
+                    // Calls to a component that is left out fail, so nothing overtakes its work.
+                    withdrawn: choice.left_out(),
+                    outages: Vec::from_iter(self.compare(&failures, choice, &siblings).await?),
+                    ..Outside::new(components, &siblings)
+                };
+                let plan = review::from_outside(app, outside).await?;
+                if let Some(objection) = self.objection(&plan) {
                     break 'trial objection;
                 }
-                let Some(doubt) = choice.doubt(components, &failures) else {
-                    records.release(&drained).await?;
+                let Some(suspect) = choice.suspect(components, &failures) else {
+                    review::accept(app, &plan).await?;
                     return Ok((staged, built));
                 };
-                last_resort.get_or_insert((selection, drained));
-                doubt
+                last_resort.get_or_insert((selection, plan));
+                suspect
             };
             if !choice.step_back(&rejection) {
-                let (selection, drained) = last_resort.ok_or(rejection)?;
+                let (selection, plan) = last_resort.ok_or(rejection)?;
                 let first = self.build_new(&selection).await?;
-                records.release(&drained).await?;
+                review::accept(app, &plan).await?;
                 return Ok(first);
             }
         }
+    }
+
+    /// Why a new pod must not start by `plan`, if it must not.
+    fn objection(&self, plan: &Plan) -> Option<Rejection> {
+        let occasion = Occasion::NewPod { is_confirmed: self.node.settings.allows_leftovers };
+        let step = plan.admit(&self.app.id, occasion).err()?;
+        let key = (step.rule != Rule::SagaRenamed).then(|| component_key(&step.subject));
+        Some(Rejection { key, ..self.feed.rejection(step.failure(occasion)) })
     }
 
     /// Pings the components that may have changed. Beside other pods that is all of them: a changed Secret makes no second version.
@@ -182,20 +190,21 @@ impl Starter<'_> {
         join_all(pings).await.into_iter().flatten().collect()
     }
 
-    /// Objects to a component that fails here, and works in a pod that has another version. In an outage, it works in none.
+    /// Finds a component that fails here, and works in a pod that has another version. In an outage, it works in none.
     async fn compare(
         &mut self,
         failures: &Failures,
         choice: &Choice<'_>,
         siblings: &Siblings<'_>,
-    ) -> Result<Option<Rejection>, Rejection> {
+    ) -> Result<Option<Outage>, Rejection> {
         let world = &*self.node.world;
         for (name, why) in failures {
             let key = component_key(name);
             let Some(version) = choice.required_version(&key) else { continue };
             let question = Question::works_otherwise(name, version, world.random());
             let Some(works) = siblings.ask(&question).await else {
-                let end = self.patience.get_or_insert_with(|| Deadline::after(world, SILENCE_MAX));
+                let end =
+                    self.silence_ends.get_or_insert_with(|| Deadline::after(world, SILENCE_MAX));
                 if end.expired(world.mono()) {
                     break;
                 }
@@ -203,16 +212,27 @@ impl Starter<'_> {
                     format!("the app's other pods do not respond, and neither does {name}: {why}");
                 return Err(Rejection::of(&key, reason));
             };
-            self.patience = None;
+            self.silence_ends = None;
             if works {
-                let reason = format!(
-                    "the component {name} works in another pod, and would not with its new settings: {why} ({POSTPONED})"
-                );
-                return Ok(Some(Rejection::objection(&key, reason)));
+                return Ok(Some(Outage { component: name.clone(), why: why.clone() }));
             }
         }
         Ok(None)
     }
+}
+
+pub(super) async fn find_siblings<'a>(
+    node: &'a Node,
+    app: AppName<'_>,
+) -> Result<Siblings<'a>, Rejection> {
+    let world = &*node.world;
+    let storage_name = app.storage_name();
+    let finding = Box::pin(Siblings::find(node, &storage_name));
+    let found = within(world, Deadline::after(world, REGISTRY_TIMEOUT), finding).await;
+    found.map_err(|_| Unchecked::Timeout)?.map_err(|error| {
+        let reason = format!("cannot find the app's other pods: {error}");
+        Rejection { key: None, reason, cause: Cause::Failure }
+    })
 }
 
 /// A search through the offered versions, from the newest on.
@@ -249,13 +269,16 @@ impl<'a> Choice<'a> {
         self.set.offers.get(key).filter(|it| !it.item.is_optional)?.versions.get(self.position(key))
     }
 
-    /// Whether the component exists, and the pod does without it for lack of a version.
-    fn is_left_out(&self, name: &str) -> bool {
-        self.set.offers.get(&component_key(name)).is_some_and(|it| it.versions.is_empty())
+    /// The names of the components that exist, and that the pod does without for lack of a version.
+    fn left_out(&self) -> Vec<String> {
+        let offers = self.set.offers.iter();
+        let lacking =
+            offers.filter(|(key, it)| is_of_kind(key, COMPONENT) && it.versions.is_empty());
+        lacking.filter_map(|(key, _)| Some(key.split_once('/')?.1.to_owned())).collect()
     }
 
     /// A component that does not work, and whose older version may.
-    fn doubt(&self, components: &Components, failures: &Failures) -> Option<Rejection> {
+    fn suspect(&self, components: &Components, failures: &Failures) -> Option<Rejection> {
         let failed = failures.iter().map(|(name, why)| Rejection::of(&component_key(name), why));
         left_out(components)
             .chain(failed)

@@ -2,24 +2,26 @@
 
 mod queues;
 mod servers;
+mod verdicts;
 
-use super::{Feed, Received, Rejection, component_key, plan::Plan, records::Records};
+use super::{Feed, Received, Rejection, component_key, plan::Plan};
 use crate::{
     Node,
     check::{Subject, check},
     ports::WhenTaken,
-    settings::{
-        Layers,
-        app::AppSettings,
-        feed::FeedSettings,
-        node::{ComponentsMode, NodeSettings},
-        read_environment,
-    },
 };
+use outrigger_changes::{App, ledger::Ledger};
 use outrigger_command::Environment;
-use outrigger_kernel::{Deadline, TokioWorld, within};
+use outrigger_kernel::{AppName, Deadline, TokioWorld, within};
 use outrigger_kubernetes::feed::{Content, Item, Offer, Report, Set, Version};
 use outrigger_sagas::api::renamed_triggers;
+use outrigger_settings::{
+    Layers,
+    app::AppSettings,
+    feed::FeedSettings,
+    node::{ComponentsMode, NodeSettings},
+    read_environment,
+};
 use serde_json::{Value, json};
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::{
@@ -67,7 +69,7 @@ impl Pod {
         sidecar.attach(port);
         let world = &*pod.node.world;
         let deadline = Deadline::after(world, PATIENCE);
-        while Records::of(&pod.node, sidecar.settings()).actor_store().await.unwrap().is_none() {
+        while Ledger(&pod.app()).actor_store().await.unwrap().is_none() {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
         }
@@ -102,6 +104,10 @@ impl Pod {
         Self { feed: Arc::clone(node.feed().unwrap()), node, revision: 0, defaults: Vec::new() }
     }
 
+    fn app(&self) -> App<'_> {
+        self.node.changing(AppName::new("", "shop"), None)
+    }
+
     /// Sends a set, and waits for the report on it.
     async fn send(&mut self, offers: &[&Offer]) -> Report {
         self.revision += 1;
@@ -127,10 +133,9 @@ impl Pod {
     #[cfg(feature = "redis")]
     async fn register(&self) {
         self.node.join_registry().await;
-        let sidecar = Arc::clone(&self.node.sidecars()[0]);
         let world = &*self.node.world;
         let deadline = Deadline::after(world, PATIENCE);
-        while Records::of(&self.node, sidecar.settings()).siblings().await.unwrap().is_empty() {
+        while super::start::find_siblings(&self.node, self.app().name).await.unwrap().is_empty() {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
         }

@@ -8,11 +8,13 @@ use super::{
 use crate::{
     Node, Notice,
     feed::{
-        COMPONENT, Cause, Feed, GATEWAY, Received, Rejection, is_of_kind, left_out,
+        COMPONENT, Cause, Feed, GATEWAY, Received, Rejection, component_key, is_of_kind, left_out,
         plan::{Change, Plan},
-        records::{Records, Usage},
     },
+    resources::DEFAULTS,
 };
+use outrigger_changes::ledger::{Ledger, Usage};
+use outrigger_kernel::AppName;
 use outrigger_resilience::Pauses;
 use outrigger_resources::Configuration;
 use outrigger_server::problems::Reported;
@@ -193,9 +195,12 @@ impl Reloader {
     /// Tells later pods what this one runs. No reload depends on that: without the record, a new pod only waits for longer.
     async fn record(&mut self, node: &Node) {
         let sidecar = &self.known.sidecar;
-        let records = Records::of(node, sidecar.settings());
+        let settings = sidecar.settings();
+        let app = node.changing(AppName::new(&settings.namespace, &settings.id), None);
+        let mut replacing = Vec::from_iter(DEFAULTS.map(|(name, _)| name));
+        replacing.retain(|name| self.plan.in_force.contains_key(&component_key(name)));
         let components = sidecar.host().components.load_full();
-        match Box::pin(records.note(&mut self.usage, &components, &self.plan.in_force)).await {
+        match Box::pin(Ledger(&app).note_usage(&mut self.usage, &components, &replacing)).await {
             Ok(Some(history)) => self.plan.replaced_defaults = Some(history.replaced_defaults),
             Ok(None) => {}
             Err(_) => self.plan.replaced_defaults = None,

@@ -8,11 +8,11 @@ use crate::{
         COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, component_key, is_of_kind,
         left_out,
         plan::{Change, Plan},
-        records::{Records, actor_store_of, check_actor_store},
+        saga_names::refuse_both_names,
     },
-    leftovers::renamed_sagas,
     resources::Loaded,
 };
+use outrigger_changes::Setup;
 use outrigger_kernel::Deadline;
 use outrigger_kubernetes::feed::key;
 use outrigger_server::Components;
@@ -57,10 +57,10 @@ impl Trial<'_> {
             .map_err(|it| feed.rejection(it))?;
         let working = known.sidecar.host().components.load_full();
         self.keep_components(&working, &prepared.built.components)?;
-        self.keep_actors(&working, &prepared.built.components, &selection).await?;
+        self.keep_actors(&working, &prepared.built.components, &selection)?;
         let is_renamed =
             |old: &str, new: &str| self.plan.may_replace(&key(SAGA, old), &key(SAGA, new));
-        renamed_sagas::refuse_both_names(node, &prepared.built.components, is_renamed)
+        refuse_both_names(node, &prepared.built.components, is_renamed)
             .map_err(|it| feed.rejection(it))?;
         Ok(prepared)
     }
@@ -119,30 +119,16 @@ impl Trial<'_> {
         left_out(new).find(|it| it.key.as_ref().is_some_and(is_lost)).map_or(Ok(()), Err)
     }
 
-    /// Refuses a change after which the app's actors could have their state in two stores.
-    async fn keep_actors(
+    /// Refuses to give actors a store by default, while the one that they are meant to get may be the one that is missing.
+    fn keep_actors(
         &self,
         working: &Components,
         new: &Components,
         selection: &Selection,
     ) -> Result<(), Rejection> {
-        let store = actor_store_of(new);
-        let host = self.known.sidecar.host();
-        let mut used = outrigger_actors::api::store_in_use(host);
-        // Other pods may host actors, although the app of this one has not started yet.
-        if used.is_none() && actor_store_of(working) != store {
-            used = Records::of(self.node, self.known.sidecar.settings()).actor_store().await?;
-        }
-        // Taking a store from an app must not wait. Its actors then fail, and new pods do not start.
-        let is_revoked =
-            store.is_none() && new.registered.iter().all(|it| Some(&it.name) != used.as_ref());
-        if !is_revoked {
-            check_actor_store(used.as_deref(), new)?;
-        }
-        // The store that the actors are meant to get may be the one that is missing.
-        if let Some(store) = store
+        if let Some(store) = Setup::of(new).actor_store
             && store != among(working)
-            && !self.touches(&component_key(store))
+            && !self.touches(&component_key(&store))
             && let Some(key) = self.plan.lagging(COMPONENT, selection).next()
         {
             let reason =

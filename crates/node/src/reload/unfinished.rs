@@ -37,14 +37,8 @@ pub(super) fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Reso
         .collect()
 }
 
-/// Refuses resources in which a component or a protection seems to be missing by accident.
+/// Refuses resources in which a protection seems to be missing by accident.
 pub(super) fn refuse_losses(known: &Applied, loaded: &Loaded) -> Result<(), Failure> {
-    // A file is often away for a moment during a deployment. Writes must not go to another store meanwhile.
-    if let Some(name) = loaded.component_names(true).find(|name| known.declared.contains(*name)) {
-        let what = format!("the component {name} would be replaced by the default one");
-        let help = "put its file back, or restart the runtime to use the default components";
-        return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
-    }
     // A template that fails may leave comments and `---`.
     let files: BTreeSet<_> =
         loaded.resources.iter().map(|resource| &resource.origin.file).collect();

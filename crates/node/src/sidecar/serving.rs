@@ -2,15 +2,16 @@
 
 use super::Sidecar;
 use crate::{
-    Node, leftovers,
+    Node,
     listeners::{Listeners, Ports},
     store_readiness,
 };
+use outrigger_changes::leftovers;
 use outrigger_server::{Surface, serve_grpc, serve_http, serve_metrics, watch_outages};
 use std::sync::Arc;
 
 impl Sidecar {
-    pub(crate) fn serve(&self, listeners: Listeners) {
+    pub(crate) fn serve(&self, node: &Node, listeners: Listeners) {
         let app_id = self.app_id();
         let Ports { http, grpc, .. } = &self.ports;
         let host = || Arc::clone(&self.host);
@@ -21,7 +22,8 @@ impl Sidecar {
             stopped.run_until_cancelled(Box::pin(watch_outages(Arc::clone(&watched)))).await;
             watched.forget_outages();
         });
-        let listing = stop().run_until_cancelled_owned(Box::pin(leftovers::keep_listed(host())));
+        let watching = leftovers::watch(host(), node.store().ok(), self.store.is_some());
+        let listing = stop().run_until_cancelled_owned(Box::pin(watching));
         self.spawn("leftovers", async { listing.await.unwrap_or_default() });
         for listener in listeners.http {
             self.spawn("http server", serve_http(host(), Surface::Full, listener, stop()));

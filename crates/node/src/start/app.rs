@@ -1,17 +1,16 @@
 //! Builds the sidecar of one app from its settings and resources.
 
 use crate::{
-    BLOCKS, Node, Notice, Sidecar,
+    BLOCKS, Node, Notice, Sidecar, changes,
     components::{self, Built, backend::Backend, moves},
     feed::{self, Staged},
-    leftovers,
     listeners::Listeners,
-    reload::handover::ping,
     resources,
 };
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
 use outrigger_calls::{AppChannel, AppTarget, ChannelSettings, Forwarding};
+use outrigger_changes::{Occasion, ping};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::World;
 use outrigger_policies::resolution::Resolution;
@@ -70,15 +69,13 @@ pub(super) async fn start(
     }
     // Cannot fail: the host is new.
     drop(host.registry.set(node.registry_view()));
-    if !node.settings.allows_leftovers {
-        Box::pin(leftovers::refuse_start(node, &host, &built.components, &loaded)).await?;
-    }
-    moves::record_external(node, &built.unrecorded, moves::Occasion::Start).await?;
+    Box::pin(changes::admit_start(node, &host, &built.components)).await?;
+    moves::record_external(node, &built.unrecorded, Occasion::Start).await?;
     let sidecar = Sidecar::new(node, index, settings, host, listeners.ports.clone(), channel);
     sidecar.refresh(node, built, configuration, &loaded).await;
     sidecar.apply_profile();
     sidecar.follow_store(node);
-    sidecar.serve(listeners);
+    sidecar.serve(node, listeners);
     sidecar.follow_profile();
     Box::pin(create_tables(sidecar.host())).await;
     sidecar.host().health.set_outbound_ready(true);

@@ -1,7 +1,10 @@
 //! `outrigger check`: reads the files of a system without starting it. `doctor` shows the same findings.
 
+mod plan;
+
 use super::route::middleware_context;
 use crate::launch;
+use outrigger_changes::Verdict;
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure, source},
@@ -16,6 +19,7 @@ use outrigger_resources::{
     Issue, Severity, render, run_file,
     system::{Extent, is_unresolved},
 };
+use plan::Plans;
 use serde_json::json;
 use std::{
     path::{Path, PathBuf},
@@ -35,9 +39,12 @@ pub(super) struct CheckArgs {
     paths: Vec<PathBuf>,
     #[command(flatten)]
     system: SystemArgs,
-    /// Fail for every warning.
+    /// Fail for every warning, and for every change that has to wait.
     #[arg(long)]
     strict: bool,
+    /// Also compare the files with the store of --data-dir or --store, and print what would change. Nothing is written.
+    #[arg(long)]
+    plan: bool,
     #[command(flatten)]
     output: OutputArgs,
     #[command(flatten)]
@@ -55,8 +62,9 @@ pub(super) struct SystemArgs {
     other_apps: Vec<String>,
 }
 
-pub(super) fn run(args: CheckArgs, context: &Context) -> Outcome {
-    let CheckArgs { mut paths, mut system, strict, output, flags } = args;
+pub(super) async fn run(args: CheckArgs, context: Context) -> Outcome {
+    let CheckArgs { mut paths, mut system, strict, plan, output, flags } = args;
+    let context = &context;
     let (layers, _) = flags.layers_in(context)?;
     if system.run_file.is_none() && matches!(&paths[..], [only] if is_run_file(only)) {
         system.run_file = paths.pop();
@@ -82,10 +90,20 @@ pub(super) fn run(args: CheckArgs, context: &Context) -> Outcome {
         Severity::Warning => strict || is_unresolved(issue),
         Severity::Note => false,
     };
-    let has_passed = !checked.findings.iter().any(fails);
+    let has_errors = checked.findings.iter().any(|issue| issue.severity == Severity::Error);
+    let mut plans = None;
+    if plan && !has_errors {
+        plans = Some(Box::pin(Plans::of(&subject.apps, &layers, context)).await?);
+    }
+    let is_held_back = match plans.as_ref().and_then(|it| it.verdict) {
+        None | Some(Verdict::Apply) => false,
+        Some(Verdict::Wait(_)) => strict,
+        Some(Verdict::Refuse) => true,
+    };
+    let has_passed = !checked.findings.iter().any(fails) && !is_held_back;
     match output.format() {
-        OutputFormat::Table => print(&checked, subject.extent, has_passed),
-        format => print_document(&checked, has_passed, format),
+        OutputFormat::Table => print(&checked, plans.as_ref(), subject.extent, has_passed),
+        format => print_document(&checked, plans.as_ref(), has_passed, format),
     }
     Ok(if has_passed { ExitCode::SUCCESS } else { Exit::Problems.into() })
 }
@@ -160,7 +178,12 @@ pub(super) fn checked(
     checked
 }
 
-fn print(Checked { documents, findings, in_force }: &Checked, extent: Extent, has_passed: bool) {
+fn print(
+    Checked { documents, findings, in_force }: &Checked,
+    plans: Option<&Plans>,
+    extent: Extent,
+    has_passed: bool,
+) {
     if !in_force.is_empty() {
         let columns =
             [Column("AREA", "area"), Column("FOR", "subject"), Column("IN FORCE", "rule")];
@@ -173,6 +196,9 @@ fn print(Checked { documents, findings, in_force }: &Checked, extent: Extent, ha
         } else {
             output::line(&format!("{issue}. {}", issue.remedy));
         }
+    }
+    if let Some(plans) = plans {
+        plans.print();
     }
     if extent != Extent::Whole {
         output::line(
@@ -190,6 +216,7 @@ fn print(Checked { documents, findings, in_force }: &Checked, extent: Extent, ha
 
 fn print_document(
     Checked { documents, findings, in_force }: &Checked,
+    plans: Option<&Plans>,
     has_passed: bool,
     format: OutputFormat,
 ) {
@@ -205,8 +232,9 @@ fn print_document(
         })
     };
     let findings: Vec<_> = findings.iter().map(finding).collect();
-    output::document(
-        format,
-        &json!({"passed": has_passed, "documents": documents, "findings": findings, "inForce": in_force}),
-    );
+    let mut document = json!({"passed": has_passed, "documents": documents, "findings": findings, "inForce": in_force});
+    if let Some(plans) = plans {
+        document["plan"] = json!(plans.steps);
+    }
+    output::document(format, &document);
 }

@@ -261,7 +261,7 @@ fn dispatch(
         CliCommand::Ca(args) => Box::pin(ca::run(args, context)),
         CliCommand::Cluster(args) => Box::pin(cluster::run(args, context)),
         CliCommand::List(args) => Box::pin(list::run(args, context)),
-        CliCommand::Check(args) => Box::pin(ready(check::run(args, &context))),
+        CliCommand::Check(args) => Box::pin(check::run(args, context)),
         CliCommand::Doctor(args) => Box::pin(doctor::run(args, context)),
         CliCommand::Config(args) => Box::pin(config::run(*args, context)),
         CliCommand::Policy(args) => Box::pin(policy::run(*args, context)),

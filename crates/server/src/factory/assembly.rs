@@ -71,6 +71,8 @@ pub struct Assembly<'a> {
     pub parts: Vec<String>,
     /// At a reload, the components in use.
     pub previous: Option<&'a Components>,
+    /// Whether the components are only looked at. They then connect to no broker.
+    pub is_dry_run: bool,
     /// The components so far.
     pub built: Components,
     /// Notices for the user, one line each.
@@ -100,6 +102,7 @@ impl<'a> Assembly<'a> {
             names_in_files: Vec::new(),
             parts: Vec::new(),
             previous: None,
+            is_dry_run: false,
             built: Components::default(),
             notices: Vec::new(),
             warnings: Vec::new(),

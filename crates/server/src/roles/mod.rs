@@ -18,7 +18,7 @@ pub use component_types::ComponentTypes;
 pub use diagnostics::Diagnostics;
 pub use erasure::Erasure;
 pub use lifecycle::Lifecycle;
-pub use queues::Queues;
+pub use queues::{Queues, Search};
 pub use scaling::Scaling;
 pub use storage::Storage;
 

@@ -1,28 +1,53 @@
 //! [`Queues`]: the role of a block whose components hold work that a change of configuration could strand.
 
-use crate::{Components, FromStore, Host, Leftover, Queue};
-use outrigger_kernel::{BoxFuture, Deadline};
+use crate::{
+    Components, FromStore, Host,
+    queues::{Backlog, OpenQueue, Queue},
+};
+use outrigger_kernel::{AppName, BoxFuture, Deadline};
+use outrigger_keyspace::Space;
 use std::{future::ready, sync::Arc};
 
-/// Finds the work that waits in components.
+/// Says which queues components have, and what waits in them. It has no rule about changes.
 pub trait Queues: Sync {
-    /// The queues of the `old` components that none of the `new` ones would take over. A reload lets them run empty first.
-    fn abandoned_queues(&self, _old: &Components, _new: &Components) -> Vec<Box<dyn Queue>> {
-        Vec::new()
-    }
-
-    /// The app's work that none of `components` passes on. External systems are searched until the deadline.
-    fn leftovers<'a>(
+    /// The queues of the `components` of `app`, in a runtime whose own store is `space`. It answers even if that is down.
+    fn open_queues<'a>(
         &self,
-        _host: &'a Arc<Host>,
-        _components: &'a Components,
-        _deadline: Deadline,
-    ) -> FromStore<'a, Leftover> {
-        Box::pin(ready(Ok(Vec::new())))
-    }
+        app: AppName<'a>,
+        space: Option<&'a Space>,
+        components: &'a Components,
+    ) -> BoxFuture<'a, Vec<OpenQueue>>;
 
-    /// Tries for a while to pass on a leftover that is due, if it is of this block and its destination is known.
-    fn pass_on<'a>(&self, _host: &'a Arc<Host>, _leftover: &'a Leftover) -> BoxFuture<'a, ()> {
+    /// The app's queues that have, or may have, work. It need not include those that the search has open.
+    fn search<'a>(&self, search: Search<'a>) -> FromStore<'a, Backlog>;
+
+    /// Tries for a while to pass on the work of a `queue` that no component has, if it is of this block and its destination is known.
+    fn pass_on<'a>(&self, _host: &'a Arc<Host>, _queue: &'a Queue) -> BoxFuture<'a, ()> {
         Box::pin(ready(()))
+    }
+}
+
+/// A search of the stores for the queues of an app that have work.
+#[derive(Clone, Copy)]
+pub struct Search<'a> {
+    /// The runtime's own store.
+    pub space: &'a Space,
+    /// The app.
+    pub app: AppName<'a>,
+    /// Its host, if it runs in this process with these components. Without one, a search writes nothing.
+    pub host: Option<&'a Arc<Host>>,
+    /// The components through which external systems are reached.
+    pub components: &'a Components,
+    /// The queues of those components, which need no search.
+    pub open: &'a [Queue],
+    /// Until when external systems are searched.
+    pub deadline: Deadline,
+}
+
+impl Search<'_> {
+    /// Whether one of the components passes on the work of `queue`.
+    #[must_use]
+    pub fn is_served(&self, queue: &Queue) -> bool {
+        self.open.iter().any(|own| own.serves(queue))
     }
 }

@@ -11,6 +11,11 @@ struct Alias {
 /// Users have alerts and filters for these parts under the name of `outrigger_node`. The first row that fits counts.
 const ALIASES: &[Alias] = &[
     Alias { module: "outrigger_backups", known_as: "outrigger_node::backups" },
+    Alias { module: "outrigger_changes::handover", known_as: "outrigger_node::reload::handover" },
+    Alias {
+        module: "outrigger_changes::wording",
+        known_as: "outrigger_node::leftovers::renamed_sagas",
+    },
     Alias { module: "outrigger_changes", known_as: "outrigger_node" },
     Alias { module: "outrigger_credentials::apps", known_as: "outrigger_node::identity" },
     Alias { module: "outrigger_credentials::pod", known_as: "outrigger_node::pod_identity" },

@@ -13,7 +13,7 @@ use outrigger_server::{
     trace::Trace,
 };
 use outrigger_state::{
-    AnyStore, Capability, Feature, KEY_SEPARATOR, Lacking,
+    Capability, Feature, KEY_SEPARATOR, Lacking,
     api::factory::actor_store::{self, StoreFacts},
     api::{Scope, StateComponent},
 };
@@ -37,10 +37,7 @@ fn settings(host: &Host, name: &str) -> Option<u64> {
 }
 
 fn location(host: &Host, name: &str) -> Option<String> {
-    match &host.components.load().of::<StateComponent>().get(name)?.store {
-        AnyStore::External(store) => store.location().map(str::to_owned),
-        AnyStore::Embedded(_) => None,
-    }
+    host.components.load().of::<StateComponent>().get(name)?.store.location().map(str::to_owned)
 }
 
 /// 0.3 recorded no location.

@@ -13,9 +13,11 @@ use outrigger_command::failure::Failure;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
-    Adopts, Component, Components, Host, Leftover, Waits,
+    Adopts, Component, Components, Host,
     factory::{Assembly, Backend, Spec},
     problems::stored_apps,
+    queues::{Backlog, Content, Place, Queue, Work},
+    roles::Search,
 };
 use outrigger_work::Scan;
 use std::{
@@ -89,8 +91,18 @@ pub(crate) fn start_adoptions(host: &Host, components: &Components) {
 }
 
 /// The broker of this stored name, if one of `components` adopts its events.
-pub(super) fn adopted<'a>(components: &'a Components, stored_name: &str) -> Option<&'a Former> {
+fn adopted<'a>(components: &'a Components, stored_name: &str) -> Option<&'a Former> {
     components.of::<Adoption>().values().map(|it| &it.former).find(|it| it.name == stored_name)
+}
+
+/// The name of the external broker whose delayed events the broker `component` adopts.
+pub(super) fn adopted_from_external<'a>(
+    components: &'a Components,
+    component: &str,
+) -> Option<&'a str> {
+    let former = &components.of::<Adoption>().get(component)?.former;
+    // Only such a broker has the app in front of its stored name.
+    former.name.rsplit_once('/').map(|(_, name)| name)
 }
 
 /// Whether one of `components` adopts the delayed events of the embedded broker called `name`.
@@ -99,15 +111,12 @@ pub fn adopts_embedded_broker(components: &Components, name: &str) -> bool {
     adopted(components, name).is_some()
 }
 
-pub(crate) async fn find(
-    host: &Arc<Host>,
-    components: &Components,
-) -> Result<Vec<Leftover>, StoreFault> {
-    let readers = Readers::of(host);
-    let Some(space) = &readers.store else { return Ok(Vec::new()) };
+pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
+    let Search { space, components, .. } = search;
+    let readers = search.host.map(Readers::of).unwrap_or_default();
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let brokers = components.of::<PubsubComponent>();
-    let app = host.storage_name();
+    let app = search.app.storage_name();
     let mut names = BTreeSet::from_iter(stored_apps(&*snapshot, &LATER, |key| key.0).await?);
     names.extend(stored_apps(&*snapshot, &OUTGOING, |key| key.0).await?);
     for served in brokers.values().filter_map(|it| it.broker.delayed()) {
@@ -135,26 +144,27 @@ pub(crate) async fn find(
         let has_used = is_adopted
             || brokers.contains_key(stored)
             || groups.iter().any(|it| readers.owner_of(it) == app);
-        let now = host.world.wall();
+        let now = space.world().wall();
         let remedy_for_others = others
             .iter()
             .find_map(|row| remedy_for_other(stored, &row.value, Wall(row.key.1), now));
-        let (remedy, waits) = if !is_adopted && (!adoptable.is_empty() || !owner.is_embedded) {
-            let waits = if owner.is_embedded && groups.iter().any(|it| readers.owner_of(it) != app)
-            {
+        let (remedy, work) = if !is_adopted && (!adoptable.is_empty() || !owner.is_embedded) {
+            let work = if owner.is_embedded && groups.iter().any(|it| readers.owner_of(it) != app) {
                 // The runtimes of that subscriber move the events into their topics.
-                Waits::Patiently
+                Work::OfOtherApps
             } else {
                 // Without a row here, the events are overdue and queue for their broker.
-                Waits::Since(Wall(first.first().map_or(0, |row| row.key.1)))
+                Work::Due(Wall(first.first().map_or(0, |row| row.key.1)))
             };
-            (owner.advice("a broker"), waits)
+            (owner.advice("a broker"), work)
         } else if has_used && let Some(remedy) = remedy_for_others {
-            (remedy, Waits::Patiently)
+            (remedy, Work::OfOtherApps)
         } else {
             continue;
         };
-        found.push(Leftover { name: owner.name, content: "delayed events", remedy, waits });
+        let place = if owner.is_embedded { Place::Embedded } else { Place::External(None) };
+        let queue = Queue { name: owner.name, content: Content::Delayed(place) };
+        found.push(Backlog { queue, work, remedy });
     }
     Ok(found)
 }

@@ -1,47 +1,59 @@
-//! The delayed events of a broker, as a [`Queue`] that a reload must not leave behind.
+//! The queue of a broker: its delayed events.
 
-use super::{PubsubComponent, leftovers::adopted};
+use super::{PubsubComponent, leftovers::adopted_from_external};
 use crate::{AnyBroker, later::Delayed};
 use outrigger_kernel::{BoxFuture, Wall};
-use outrigger_server::{Components, Queue};
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    Components,
+    queues::{Carrier, Content, OpenQueue, Place, Queue, Work},
+};
 use std::sync::Arc;
 
-pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
-    let is_taken_over = |old: &PubsubComponent| match (
-        &old.broker,
-        new.of::<PubsubComponent>().get(&*old.name).map(|it| &it.broker),
-    ) {
-        (AnyBroker::Embedded(old), Some(AnyBroker::Embedded(new))) => Arc::ptr_eq(old, new),
-        (AnyBroker::External(_), Some(AnyBroker::External(_))) => true,
-        _ => false,
-    };
-    let left = old.of::<PubsubComponent>().values().filter(|it| !is_taken_over(it));
-    // Of a shared broker, a successor may not be able to take all.
-    let is_adopted = |own: &Delayed| adopted(new, &own.name).is_some_and(|it| it.app.is_none());
-    let left = left.filter(|it| !it.broker.delayed().is_some_and(is_adopted));
-    left.map(|it| Box::new(DelayedEvents(Arc::clone(it))) as _).collect()
+pub(crate) fn open(space: Option<&Space>, components: &Components) -> Vec<OpenQueue> {
+    let mut all = Vec::new();
+    for (component, pubsub) in components.of::<PubsubComponent>() {
+        let Some(delayed) = pubsub.broker.delayed() else { continue };
+        let place = match pubsub.broker {
+            AnyBroker::Embedded(_) => Place::of(&delayed.space, space),
+            AnyBroker::External(_) => Place::External(None),
+        };
+        all.push(OpenQueue {
+            component: component.clone(),
+            queue: Queue { name: component.clone(), content: Content::Delayed(place) },
+            carrier: Box::new(DelayedEvents(Arc::clone(pubsub))),
+        });
+        // The queue of an embedded broker is shared. An app that adopts from it takes only its own events, and not the queue.
+        if let Some(name) = adopted_from_external(components, component) {
+            let content = Content::Delayed(Place::External(None));
+            all.push(OpenQueue {
+                component: component.clone(),
+                queue: Queue { name: name.to_owned(), content },
+                carrier: Box::new(Adopted),
+            });
+        }
+    }
+    all
 }
 
 struct DelayedEvents(Arc<PubsubComponent>);
 
-impl Queue for DelayedEvents {
-    fn component(&self) -> &str {
-        &self.0.name
+impl Carrier for DelayedEvents {
+    fn work_from(&self, _: Wall) -> BoxFuture<'_, Work> {
+        Box::pin(async move {
+            match self.0.broker.delayed().map(Delayed::has_messages) {
+                Some(asking) => Work::of_carrier(asking.await),
+                None => Work::Empty,
+            }
+        })
     }
+}
 
-    fn content(&self) -> &'static str {
-        "delayed events"
-    }
+/// An adoption ends with its component, and takes nothing along. A search finds the events that it has not reached.
+struct Adopted;
 
-    fn is_ordered(&self) -> bool {
-        false
-    }
-
-    fn remedy(&self) -> &'static str {
-        "give its successor the entry adopts, as `outrigger doctor` says"
-    }
-
-    fn has_work_from(&self, _: Wall) -> BoxFuture<'_, Option<bool>> {
-        Box::pin(async move { self.0.broker.delayed()?.has_messages().await.ok() })
+impl Carrier for Adopted {
+    fn work_from(&self, _: Wall) -> BoxFuture<'_, Work> {
+        Box::pin(async { Work::Empty })
     }
 }

@@ -36,7 +36,7 @@ use futures_util::future::join_all;
 use outrigger_kernel::{AppName, BoxFuture, Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
-use outrigger_server::Waits;
+use outrigger_server::queues::Work;
 use outrigger_work::{RETRY_DELAY, until_done};
 use std::{
     collections::BTreeMap,
@@ -224,12 +224,6 @@ impl Relay {
         self.broker.name()
     }
 
-    /// Whether it forwards the same messages as `other`, if both are of one app.
-    #[must_use]
-    pub fn shares_queues(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.broker, &other.broker)
-    }
-
     /// The names of the state stores whose relays have messages of an app in `space`, whether or not they run.
     ///
     /// # Errors
@@ -238,7 +232,7 @@ impl Relay {
         space: &Space,
         namespace: &str,
         app: &str,
-    ) -> Result<BTreeMap<String, Waits>, StoreFault> {
+    ) -> Result<BTreeMap<String, Work>, StoreFault> {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let start = Self::broker_name(namespace, "");
         let queues = OutboxQueues::of(&*snapshot, AppName::new(namespace, app)).await?;
@@ -249,9 +243,10 @@ impl Relay {
             if let Some(group) = groups.iter().find(|group| group.topic == queue)
                 && let Some(oldest) = group.oldest_event(&*snapshot).await?
             {
-                found.insert(store.to_owned(), Waits::Since(oldest));
+                found.insert(store.to_owned(), Work::Due(oldest));
             } else if Delayed::new(space.clone(), &broker).has_messages().await? {
-                found.entry(store.to_owned()).or_insert(Waits::Patiently);
+                // The apps that have a store of this name share these.
+                found.entry(store.to_owned()).or_insert(Work::OfOtherApps);
             }
         }
         Ok(found)

@@ -1,55 +1,95 @@
-//! The events of an outbox and the pending writes of a cache, as [`Queue`]s that a reload must not leave behind.
+//! The queues of state stores and caches: the events of an outbox, pending writes, and the locks of sagas.
 
 use super::{CachedComponent, OutboxPublisher, StateComponent};
-use crate::{CacheSettings, cache::QueueChoice, tables::PENDING};
+use crate::{
+    cache::Owner,
+    tables::{MARKS, PENDING, PendingWrite},
+};
 use outrigger_events::Relay;
-use outrigger_kernel::{BoxFuture, Wall};
-use outrigger_keyspace::{Level, Space};
-use outrigger_server::{Components, Queue};
-use outrigger_work::Scan;
-use std::{mem::discriminant, sync::Arc};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, Wall, within};
+use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
+use outrigger_server::{
+    Components,
+    queues::{CachedStore, Carrier, Content, OpenQueue, Place, Queue, Work},
+    storage_name,
+};
+use outrigger_work::{Limit, Scan};
+use std::{sync::Arc, time::Duration};
 
-pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
-    let mut queues = Vec::<Box<dyn Queue>>::new();
-    for store in old.of::<StateComponent>().values() {
-        let Some(outbox) = &store.outbox else { continue };
-        if outbox
-            .relay
-            .as_ref()
-            .is_some_and(|old| !relays(new).any(|(_, it)| it.shares_queues(old)))
-        {
-            queues.push(Box::new(OutboxEvents(Arc::clone(store), Carrier::Relay)));
+/// How long the store has to say which queue a cache has inherited.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many marks of a store are looked at for one of the app.
+const MARKS_SAMPLE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+
+pub(crate) async fn open(
+    app: AppName<'_>,
+    space: Option<&Space>,
+    components: &Components,
+) -> Vec<OpenQueue> {
+    let mut all = Vec::new();
+    let mut add = |component: &str, queue, carrier: Box<dyn Carrier>| {
+        all.push(OpenQueue { component: component.to_owned(), queue, carrier });
+    };
+    for (name, store) in components.of::<StateComponent>() {
+        let outbox = store.outbox.as_ref();
+        if let Some(relay) = outbox.and_then(|it| it.relay.as_ref()) {
+            add(name, queue_of_relay(relay, app, space), Box::new(Relayed(Arc::clone(store))));
         }
-        if outbox
-            .publisher
-            .as_ref()
-            .is_some_and(|old| !publishers(new).any(|(_, it)| it.shares_records(old)))
-        {
-            queues.push(Box::new(OutboxEvents(Arc::clone(store), Carrier::Publisher)));
+        if let Some(publisher) = outbox.and_then(|it| it.publisher.as_ref()) {
+            let queue = external_outbox(publisher.name(), &publisher.place());
+            add(name, queue, Box::new(Published(Arc::clone(store))));
         }
-    }
-    for (name, cache) in old.of::<CachedComponent>() {
-        let Some(choice) = cache.choice.clone() else { continue };
-        let CacheSettings { owner, store: old_store, .. } = cache.settings();
-        let destination = |all: &Components, cache: &CachedComponent| {
-            let store = all.of::<StateComponent>().get(&cache.settings().store)?;
-            // The address is no part of it: a server that has moved must get the writes that have waited for it.
-            Some((Arc::clone(&store.name), discriminant(&store.store), store.prefix.clone()))
-        };
-        let new_caches = || new.of::<CachedComponent>().values();
-        let heirs = || new_caches().filter(|it| destination(new, it) == destination(old, cache));
-        if !heirs().any(|it| it.settings().owner == *owner) {
-            let namesake = new_caches().map(|it| it.settings()).find(|it| it.owner == *owner);
-            queues.push(Box::new(PendingWrites {
-                component: name.clone(),
-                space: cache.space.clone(),
-                choice,
-                heirs: heirs().filter_map(|it| it.choice.clone()).collect(),
-                new_store: namesake.map(|it| it.store.clone()).filter(|it| it != old_store),
-            }));
+        if let Some(space) = space {
+            let locks = Locks {
+                space: space.clone(),
+                store: storage_name(app.namespace(), name),
+                app_id: app.id().to_owned(),
+            };
+            add(name, Queue { name: name.clone(), content: Content::Locks }, Box::new(locks));
         }
     }
-    queues
+    for (name, cache) in components.of::<CachedComponent>() {
+        let behind = components.of::<StateComponent>().get(&cache.settings().store);
+        let Some(store) = behind.map(|it| it.store.as_cached(&it.name)) else { continue };
+        let owner = owner_of_writes(cache).await;
+        let queue = Queue { name: owner.1.clone(), content: Content::Writes(store) };
+        let writes = PendingWrites { space: cache.space.clone(), owner, queue: queue.clone() };
+        add(name, queue, Box::new(writes));
+    }
+    all
+}
+
+/// While the store is down, a cache is taken to have the queue of its own name.
+async fn owner_of_writes(cache: &CachedComponent) -> Owner {
+    let world = &**cache.space.world();
+    let asking = async { cache.queue(&*cache.space.snapshot(Level::Linearizable).await?).await };
+    let answer = within(world, Deadline::after(world, CHOICE_TIMEOUT), Box::pin(asking)).await;
+    answer.ok().and_then(Result::ok).unwrap_or_else(|| cache.settings().owner.clone())
+}
+
+pub(super) fn queue_of_relay(relay: &Relay, app: AppName<'_>, space: Option<&Space>) -> Queue {
+    let start = Relay::broker_name(app.namespace(), "");
+    let name = relay.name().strip_prefix(&start).unwrap_or(relay.name());
+    let is_embedded = space.is_some_and(|space| relay.is_in(space));
+    let place = if is_embedded { Place::Embedded } else { Place::Memory };
+    Queue { name: name.to_owned(), content: Content::Outbox(place) }
+}
+
+/// The queue of the outbox `name` in the external store at `place`.
+pub(super) fn external_outbox(name: &str, place: &str) -> Queue {
+    let content = Content::Outbox(Place::External(Some(place.to_owned())));
+    Queue { name: name.to_owned(), content }
+}
+
+/// The queue that `write` is in, which is stored under `name`.
+pub(super) fn queue_of_write(name: &str, write: &PendingWrite) -> Queue {
+    let is_external = match write.place {
+        Some(_) => Some(true),
+        None if write.is_for_embedded => Some(false),
+        None => None,
+    };
+    let store = CachedStore { name: write.store.clone(), location_hash: write.place, is_external };
+    Queue { name: name.to_owned(), content: Content::Writes(store) }
 }
 
 /// The relays of all outboxes, with the names of their components.
@@ -64,87 +104,95 @@ pub(crate) fn publishers(all: &Components) -> impl Iterator<Item = (&String, &Ou
     stores.filter_map(|(name, it)| Some((name, it.outbox.as_ref()?.publisher.as_ref()?)))
 }
 
-/// What passes the events of an outbox on.
-enum Carrier {
-    Relay,
-    Publisher,
+/// The locks in the store with the storage name `store`. They are `own` if a saga of the app `app_id` holds one.
+pub(super) async fn locks_in(
+    snapshot: &dyn Snapshot,
+    store: &str,
+    app_id: &str,
+    own: Work,
+) -> Result<Work, StoreFault> {
+    let range = MARKS.range(&(store.to_owned(),));
+    let marks = Scan::new(snapshot, &MARKS, range).limit(MARKS_SAMPLE).rows().await?;
+    Ok(if marks.iter().any(|row| row.value.app == app_id) {
+        own
+    } else if marks.is_empty() {
+        Work::Empty
+    } else {
+        Work::OfOtherApps
+    })
 }
 
-struct OutboxEvents(Arc<StateComponent>, Carrier);
+/// A store whose outbox has a relay.
+struct Relayed(Arc<StateComponent>);
 
-impl Queue for OutboxEvents {
-    fn component(&self) -> &str {
-        &self.0.name
-    }
-
-    fn content(&self) -> &'static str {
-        "events of the outbox"
-    }
-
-    fn is_ordered(&self) -> bool {
-        true
-    }
-
-    fn remedy(&self) -> &'static str {
-        "let its broker take them (`outrigger doctor` tells why it does not), or give its successor the entry adopts"
-    }
-
-    fn has_work_from(&self, time: Wall) -> BoxFuture<'_, Option<bool>> {
+impl Carrier for Relayed {
+    fn work_from(&self, time: Wall) -> BoxFuture<'_, Work> {
         Box::pin(async move {
-            let outbox = self.0.outbox.as_ref()?;
-            match self.1 {
-                Carrier::Relay => outbox.relay.as_ref()?.has_messages_from(time).await.ok(),
-                Carrier::Publisher => outbox.publisher.as_ref()?.has_records_from(time).await.ok(),
-            }
+            let relay = self.0.outbox.as_ref().and_then(|it| it.relay.as_ref());
+            let Some(relay) = relay else { return Work::Empty };
+            Work::of_carrier(relay.has_messages_from(time).await)
+        })
+    }
+}
+
+/// A store whose outbox has a publisher.
+struct Published(Arc<StateComponent>);
+
+impl Carrier for Published {
+    fn work_from(&self, time: Wall) -> BoxFuture<'_, Work> {
+        Box::pin(async move {
+            let publisher = self.0.outbox.as_ref().and_then(|it| it.publisher.as_ref());
+            let Some(publisher) = publisher else { return Work::Empty };
+            Work::of_carrier(publisher.has_records_from(time).await)
         })
     }
 }
 
 /// It does not keep its cache, which flushes once more when it is dropped.
 struct PendingWrites {
-    component: String,
     space: Space,
-    choice: QueueChoice,
-    /// The caches of the same store after the reload. One of them may go on with this queue.
-    heirs: Vec<QueueChoice>,
-    /// The other store that the cache names from now on. Writes that were made for it are not left behind.
-    new_store: Option<String>,
+    owner: Owner,
+    queue: Queue,
 }
 
-impl Queue for PendingWrites {
-    fn component(&self) -> &str {
-        &self.component
+impl PendingWrites {
+    async fn has_any(&self) -> Result<bool, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&self.owner));
+        while let Some(row) = rows.next().await? {
+            // The rows may also have writes for a store that the cache has named before.
+            if !row.value.is_set_aside
+                && self.queue.serves(&queue_of_write(&self.queue.name, &row.value))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
+}
 
-    fn content(&self) -> &'static str {
-        "pending writes"
+impl Carrier for PendingWrites {
+    /// Later writes count too: their flush would replace what the app writes without the cache.
+    fn work_from(&self, _: Wall) -> BoxFuture<'_, Work> {
+        Box::pin(async { Work::of_carrier(self.has_any().await) })
     }
+}
 
-    fn is_ordered(&self) -> bool {
-        true
-    }
+struct Locks {
+    space: Space,
+    /// The storage name of the state store.
+    store: String,
+    app_id: String,
+}
 
-    fn remedy(&self) -> &'static str {
-        "first change only its entry writes to through, in all runtimes, and let its store take them"
-    }
-
-    /// Later writes count too: their flush would replace what the app writes after the reload.
-    fn has_work_from(&self, _: Wall) -> BoxFuture<'_, Option<bool>> {
+impl Carrier for Locks {
+    fn work_from(&self, _: Wall) -> BoxFuture<'_, Work> {
         Box::pin(async {
-            let snapshot = self.space.snapshot(Level::Linearizable).await.ok()?;
-            let queue = self.choice.peek(&*snapshot).await.ok()?;
-            for heir in &self.heirs {
-                if heir.peek(&*snapshot).await.ok()? == queue {
-                    return Some(false);
-                }
-            }
-            let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&queue));
-            while let Some(row) = rows.next().await.ok()? {
-                if !row.value.is_set_aside && self.new_store.as_deref() != Some(&row.value.store) {
-                    return Some(true);
-                }
-            }
-            Some(false)
+            let Ok(snapshot) = self.space.snapshot(Level::Linearizable).await else {
+                return Work::Unreachable;
+            };
+            let found = locks_in(&*snapshot, &self.store, &self.app_id, Work::Attended).await;
+            found.unwrap_or(Work::Unreachable)
         })
     }
 }

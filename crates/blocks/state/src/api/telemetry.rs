@@ -1,7 +1,7 @@
 //! Records an operation on a state store in metrics, counts and traces.
 
 use super::StateComponent;
-use crate::{AnyStore, KeyPrefix, metrics};
+use crate::{KeyPrefix, metrics};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,
@@ -33,10 +33,7 @@ pub(super) fn record(
             KeyPrefix::None => Some(""),
             KeyPrefix::Literal(prefix) => Some(prefix),
         },
-        location: match &store.store {
-            AnyStore::External(store) => store.location(),
-            AnyStore::Embedded(_) => None,
-        },
+        location: store.store.location(),
         ..Observation::new(EdgeKind::State, ("", name), took, outcome)
     });
     if trace.context.sampled {

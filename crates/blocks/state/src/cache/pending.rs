@@ -84,11 +84,6 @@ pub(crate) fn flushers(space: &Space, (app, name): &(String, String)) -> Slots {
     Slots::new(space, "cache flushes", &format!("{app}/{name}"), 1)
 }
 
-pub(super) fn location_hash(store: &AnyStore) -> Option<u64> {
-    let AnyStore::External(store) = store else { return None };
-    store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
-}
-
 /// Says that a fault is not one of the cached store.
 pub(super) fn of_own_store(fault: impl Into<StoreFault>) -> StoreFault {
     let named = |why| format!("{why} (in Outrigger's own store, which has the pending writes)");
@@ -163,9 +158,7 @@ impl Cache {
 impl PendingWrite {
     /// Whether it was accepted for `store`, which is called `name`.
     pub(crate) fn is_for(&self, name: &str, store: &AnyStore) -> bool {
-        self.store.is_empty()
-            || self.store == name
-            || self.place.is_some() && self.place == location_hash(store)
+        self.store.is_empty() || store.as_cached(name).is(&self.store, self.place)
     }
 
     pub(super) fn of(change: Change, now: Wall) -> Self {

@@ -1,16 +1,14 @@
 //! Which queue of pending writes a cache uses. A new cache goes on with the queue of one that had the same store and that the files no
 //! longer have. So a rename leaves no write behind, and the flushes of runtimes with the old name replace no newer write.
 
-use super::{
-    CacheSettings,
-    pending::{Owner, location_hash},
-};
+use super::{CacheSettings, pending::Owner};
 use crate::{
     any_store::AnyStore,
     tables::{CACHE_QUEUES, CacheQueue, FLUSHED, PENDING, WRITTEN},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Direction, Level, Snapshot, Space, StoreFault, TransactError, Tx};
+use outrigger_server::queues::CachedStore;
 use outrigger_work::{Row, Scan};
 use std::time::Duration;
 
@@ -21,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct QueueChoice {
     /// The app, the cache and its store.
     key: (String, String, String),
-    place: Option<u64>,
+    store: CachedStore,
     /// The other caches in the files.
     siblings: Vec<String>,
 }
@@ -29,7 +27,8 @@ pub(crate) struct QueueChoice {
 impl QueueChoice {
     pub(crate) fn new(settings: &CacheSettings, store: &AnyStore, siblings: Vec<String>) -> Self {
         let (app, name) = settings.owner.clone();
-        Self { key: (app, name, settings.store.clone()), place: location_hash(store), siblings }
+        let store = store.as_cached(&settings.store);
+        Self { key: (app, name, settings.store.clone()), store, siblings }
     }
 
     /// The queue that the cache has, or would get.
@@ -40,7 +39,7 @@ impl QueueChoice {
     /// The same, and stores it, so that all runtimes agree for good.
     pub(super) async fn settle(&self, space: &Space) -> Result<Owner, StoreFault> {
         let (app, name) = self.peek(&*space.snapshot(Level::Linearizable).await?).await?;
-        let chosen = &CacheQueue { name, place: self.place };
+        let chosen = &CacheQueue { name, place: self.store.location_hash };
         let store = |tx: Tx| async move {
             if let Some((first, _)) = tx.get(&CACHE_QUEUES, &self.key).await? {
                 return Ok(first.name);
@@ -53,10 +52,6 @@ impl QueueChoice {
         Ok((app, stored.map_err(TransactError::into_error)?.0))
     }
 
-    fn has_store(&self, name: &str, place: Option<u64>) -> bool {
-        name == self.key.2 || place.is_some() && place == self.place
-    }
-
     /// In order of preference: the queue that this cache has chosen before; that of its own name, if 0.3 has used it; the
     /// queue of a removed cache of the same store; a new one.
     async fn choose(&self, snapshot: &dyn Snapshot) -> Result<String, StoreFault> {
@@ -64,7 +59,7 @@ impl QueueChoice {
         let known =
             Scan::new(snapshot, &CACHE_QUEUES, CACHE_QUEUES.range(&(app.clone(),))).rows().await?;
         let (same, other): (Vec<_>, Vec<_>) =
-            known.iter().partition(|it| self.has_store(&it.key.2, it.value.place));
+            known.iter().partition(|it| self.store.is(&it.key.2, it.value.place));
         if let Some(row) =
             same.iter().filter(|it| it.key.1 == *own).max_by_key(|it| it.key == self.key)
         {
@@ -108,13 +103,13 @@ impl QueueChoice {
             snapshot.scan(&PENDING.range(queue), 1, Direction::Forward).await?.entries.pop()
         {
             let write = PENDING.decode(first.value.bytes)?;
-            return Ok(self.has_store(&write.store, write.place));
+            return Ok(self.store.is(&write.store, write.place));
         }
         let flushed = snapshot
             .get(&FLUSHED.key(queue))
             .await?
             .map(|it| FLUSHED.decode(it.bytes))
             .transpose()?;
-        Ok(flushed.is_some_and(|it| self.has_store(&it.store, None)))
+        Ok(flushed.is_some_and(|it| self.store.is(&it.store, None)))
     }
 }

@@ -5,7 +5,7 @@
 
 use super::{
     CLOSING_MAX, Cache, CacheSettings,
-    pending::{BATCH, backlog, flushers, location_hash, of_own_store, pending_key},
+    pending::{BATCH, backlog, flushers, of_own_store, pending_key},
 };
 use crate::{
     IllegalKey,
@@ -68,7 +68,7 @@ impl Cache {
                 key,
                 value: PendingWrite {
                     store: store.clone(),
-                    place: location_hash(&self.store),
+                    place: self.store.location_hash(),
                     is_for_embedded: matches!(self.store, AnyStore::Embedded(_)),
                     ..PendingWrite::of(change, now)
                 }

@@ -2,12 +2,15 @@
 #![cfg(feature = "redis")]
 
 use super::{ALLOW_LEFTOVERS, NO_RELOAD, PATIENCE, Pod, component};
-use crate::{components::backend::Backend, feed::records::Records};
+use crate::other_runtimes::Others;
 use http::Method;
+use outrigger_changes::{
+    ledger::{Ledger, queue_id},
+    review::{self, Outside},
+};
 use outrigger_command::client::Client;
 use outrigger_kernel::Deadline;
 use outrigger_server::Components;
-use outrigger_state::api::history::{queues, unserved_queues};
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::net::TcpSocket;
@@ -29,19 +32,19 @@ impl Redis {
         self.0.local_addr().unwrap().to_string()
     }
 
-    fn spec(&self, type_name: &str, settings: &[(&str, &str)]) -> Value {
+    pub(super) fn spec(&self, type_name: &str, settings: &[(&str, &str)]) -> Value {
         let host = self.address();
         spec(type_name, &[settings, &[("redisHost", host.as_str())]].concat())
     }
 }
 
-fn spec(type_name: &str, settings: &[(&str, &str)]) -> Value {
+pub(super) fn spec(type_name: &str, settings: &[(&str, &str)]) -> Value {
     let entries = settings.iter().map(|(name, value)| json!({ "name": name, "value": value }));
     json!({ "type": type_name, "metadata": Vec::from_iter(entries) })
 }
 
 impl Pod {
-    async fn post(&self, path: &str, body: Value) {
+    pub(super) async fn post(&self, path: &str, body: Value) {
         let port = self.node.sidecars()[0].ports().http;
         let client = Client::new(port, None, PATIENCE, Arc::clone(&self.node.world));
         let headers = [("content-type", "application/json")];
@@ -51,20 +54,22 @@ impl Pod {
 
     /// Does what the first pod of a rollout does once the queues of this one are empty.
     async fn release_queues(&self) {
-        let space = self.node.engines.space(Backend::Engine).unwrap();
-        let sidecar = Arc::clone(&self.node.sidecars()[0]);
-        let ids = Vec::from_iter(queues(&space, &sidecar.host().components.load_full()));
+        let app = self.app();
+        let components = self.node.local_hosts()[0].components.load_full();
+        let queues = app.open_queues(&components).await;
+        let ids = Vec::from_iter(queues.iter().filter_map(|it| queue_id(app.name, &it.queue)));
         assert!(!ids.is_empty());
-        Records::of(&self.node, sidecar.settings()).release(&ids).await.unwrap();
+        Ledger(&app).release(&ids).await.unwrap();
     }
 
     async fn until_queue_is_stored(&self) {
-        let space = self.node.engines.space(Backend::Engine).unwrap();
-        let app = self.node.sidecars()[0].settings().clone();
+        let app = self.app();
         let world = &*self.node.world;
         let deadline = Deadline::after(world, PATIENCE);
         let none = Components::default();
-        while unserved_queues(&space, &app.namespace, &app.id, &none).await.unwrap().is_empty() {
+        let others = Others { node: &self.node, app: app.name };
+        let removal = || review::from_outside(&app, Outside::new(&none, &others));
+        while removal().await.unwrap().steps.iter().all(|it| it.backlog().is_none()) {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
         }

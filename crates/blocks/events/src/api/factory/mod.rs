@@ -1,6 +1,7 @@
 //! Builds brokers from their documents.
 
 mod retention;
+mod unconnected;
 
 use super::{
     PUBSUB_CAPABILITIES, PubsubComponent, leftovers,
@@ -116,7 +117,8 @@ fn connect(
     assembly: &mut Assembly<'_>,
     spec: &Spec<'_>,
 ) -> Result<Arc<dyn ExternalBroker>, Failure> {
-    let broker = spec.connect()?;
+    let broker: Arc<dyn ExternalBroker> =
+        if assembly.is_dry_run { Arc::new(unconnected::Unconnected) } else { spec.connect()? };
     let Some(scoping) = assembly.add_scoping(spec, "topics", names_namespace(spec))? else {
         return Ok(broker);
     };

@@ -1,23 +1,17 @@
-//! The entry `adopts` of a state store or a cache, and the renames that need it or that it cannot cover.
+//! Reads the entry `adopts` of a state store or a cache, and refuses one that would send work to the wrong place.
 
 use super::{
     is_cache,
     outbox::{PUBSUB, TOPIC},
 };
-use crate::{
-    api::{CachedComponent, StateComponent, leftovers::misdirected},
-    tables::MARKS,
-};
+use crate::api::{CachedComponent, StateComponent, leftovers::other_store_of_writes};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::Level;
 use outrigger_resources::{Component, Issue};
 use outrigger_server::{
     Adopts,
-    factory::{Assembly, Backend, Spec, unusable},
-    storage_name,
+    factory::{Assembly, Spec, unusable},
 };
-use outrigger_work::Scan;
 use std::{sync::Arc, time::Duration};
 
 /// How long a store that is down holds up a start or a reload.
@@ -62,43 +56,6 @@ pub(super) fn removed_from_place<'a>(
     })
 }
 
-/// Refuses a reload that renames a store while sagas hold locks in it. Only a reload knows that the two names mean one store.
-pub(super) async fn verify_store(
-    assembly: &Assembly<'_>,
-    component: &Component,
-) -> Result<(), Failure> {
-    let name = &component.head.name;
-    let (Some(previous), Some(own)) =
-        (assembly.previous, assembly.built.of::<StateComponent>().get(name))
-    else {
-        return Ok(());
-    };
-    let Some(former) = removed_from_place(assembly, own).next() else { return Ok(()) };
-    if previous.of::<StateComponent>().contains_key(name) {
-        return Ok(());
-    }
-    let has_marks = async {
-        let snapshot = assembly
-            .runtime
-            .space(Backend::Engine)
-            .ok()?
-            .snapshot(Level::Linearizable)
-            .await
-            .ok()?;
-        let marks = MARKS.range(&(storage_name(assembly.namespace, &former.name),));
-        Some(Scan::new(&*snapshot, &MARKS, marks).next().await.ok()?.is_some())
-    };
-    let world = &**assembly.runtime.world();
-    if !matches!(
-        within(world, Deadline::after(world, SEARCH_TIMEOUT), has_marks).await,
-        Ok(Some(true))
-    ) {
-        return Ok(());
-    }
-    let why = format!("the locks of sagas on its keys are held under the name {}", former.name);
-    Err(unusable(component, &why).help("keep that name until those sagas have ended"))
-}
-
 /// Refuses a cache that adopts the writes for another store.
 pub(super) async fn verify_cache(
     assembly: &Assembly<'_>,
@@ -110,11 +67,11 @@ pub(super) async fn verify_cache(
     let world = &**assembly.runtime.world();
     let due = Deadline::after(world, SEARCH_TIMEOUT);
     if component.entry(Adopts::SETTING).is_some()
-        && let Ok(Ok(Some(leftover))) =
-            within(world, due, misdirected(cache, &assembly.built)).await
+        && let Ok(Ok(Some(store))) =
+            within(world, due, other_store_of_writes(cache, &assembly.built)).await
     {
         return Err(unusable(component, &"the writes that it adopts are for another store")
-            .help(leftover.remedy));
+            .help(format!("let the cache name the store {store} until they are flushed")));
     }
     Ok(())
 }

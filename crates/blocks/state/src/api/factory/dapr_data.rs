@@ -56,7 +56,7 @@ pub(super) async fn report_hidden_data(
         );
         return assembly.warn_or_refuse(component, &why, help);
     }
-    if matches!(store, AnyStore::External(store) if store.location().is_some())
+    if store.location().is_some()
         && actor_store::is_chosen(assembly.declared, name)
         && prefix != REMINDERS
         && has_keys(assembly, store, REMINDERS).await == Some(true)

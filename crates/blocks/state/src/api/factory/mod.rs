@@ -192,7 +192,6 @@ fn verify<'a>(
 ) -> BoxFuture<'a, Result<(), Failure>> {
     let Spec { component, settings, .. } = spec;
     Box::pin(async move {
-        adoption::verify_store(assembly, component).await?;
         let sqlite_file = dapr_data::unread_sqlite_file(assembly, component, &settings)?;
         dapr_data::report_hidden_data(assembly, component, sqlite_file).await?;
         let allows_unencrypted = settings.switch(encryption::ALLOW_UNENCRYPTED)? == Some(true);

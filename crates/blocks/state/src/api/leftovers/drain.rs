@@ -8,7 +8,7 @@ use crate::{
         OutboxPublisher, StateComponent,
         factory::OutboxCipher,
         outbox_publisher::place_of,
-        queues::{publishers, relays},
+        queues::{publishers, queue_of_relay, relays},
     },
     tables::{DESTINATIONS, Destination},
 };
@@ -16,7 +16,7 @@ use outrigger_events::{
     AnyBroker, Relay,
     api::{PubsubComponent, factory::Brokers},
 };
-use outrigger_kernel::{Deadline, Wall, World, within};
+use outrigger_kernel::{AppName, Deadline, Wall, World, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Write};
 use outrigger_server::{Component, Components, Host, factory::Backend};
 use outrigger_work::{Row, Scan, until_done};
@@ -46,10 +46,10 @@ fn outboxes<'a>(
     host: &Host,
     components: &'a Components,
 ) -> Vec<(&'a String, String, String)> {
-    let start = Relay::broker_name(&host.namespace, "");
+    let app = AppName::new(&host.namespace, &host.app_id);
     let embedded = relays(components).filter(|(_, it)| it.is_in(space));
     let embedded = embedded.map(|(component, it)| {
-        (component, it.name().trim_start_matches(&start).to_owned(), EMBEDDED.to_owned())
+        (component, queue_of_relay(it, app, Some(space)).name, EMBEDDED.to_owned())
     });
     embedded
         .chain(

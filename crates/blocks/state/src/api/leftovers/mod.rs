@@ -6,22 +6,15 @@ pub mod history;
 mod locks;
 mod writes;
 
-pub(super) use writes::misdirected;
+pub(super) use writes::other_store_of_writes;
 
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Space, StoreFault};
-use outrigger_server::{Components, Host, Leftover};
+use outrigger_keyspace::StoreFault;
+use outrigger_server::{queues::Backlog, roles::Search};
 
-pub(crate) async fn find(
-    space: Option<&Space>,
-    host: &Host,
-    components: &Components,
-    deadline: Deadline,
-) -> Result<Vec<Leftover>, StoreFault> {
-    let Some(space) = space else { return Ok(Vec::new()) };
-    let mut found = writes::find(space, host, components).await?;
-    found.extend(events::embedded(space, host, components).await?);
-    found.extend(events::external(space, host, components, deadline).await?);
-    found.extend(locks::find(space, &host.namespace, &host.app_id, components).await?);
+pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
+    let mut found = writes::find(search).await?;
+    found.extend(events::embedded(search).await?);
+    found.extend(events::external(search).await?);
+    found.extend(locks::find(search).await?);
     Ok(found)
 }

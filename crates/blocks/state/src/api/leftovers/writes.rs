@@ -1,94 +1,59 @@
-//! Pending writes that no cache of this runtime would flush.
+//! Pending writes that no cache of the app would flush.
 
 use crate::{
-    CacheSettings,
-    api::{CachedComponent, StateComponent},
+    api::{CachedComponent, StateComponent, queues::queue_of_write},
     cache::{first_to_flush, flushers},
-    tables::{PendingWrite, WRITTEN},
+    tables::WRITTEN,
 };
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
-use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
+use outrigger_keyspace::{Level, StoreFault};
+use outrigger_server::{
+    Adopts, Components,
+    queues::{Backlog, Content, Work},
+    roles::Search,
+};
 use outrigger_work::{Row, Scan};
-use std::collections::BTreeMap;
 
-pub(super) const CONTENT: &str = "pending writes";
 /// How many pending writes of a cache are looked at.
 const SAMPLE_SIZE: usize = 100;
 
-pub(super) async fn find(
-    space: &Space,
-    host: &Host,
-    components: &Components,
-) -> Result<Vec<Leftover>, StoreFault> {
-    let snapshot = space.snapshot(Level::Linearizable).await?;
-    let mut owners = Scan::new(&*snapshot, &WRITTEN, WRITTEN.range(&(host.storage_name(),)));
+pub(super) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
+    let snapshot = search.space.snapshot(Level::Linearizable).await?;
+    let range = WRITTEN.range(&(search.app.storage_name(),));
+    let mut owners = Scan::new(&*snapshot, &WRITTEN, range);
     let mut found = Vec::new();
-    let mut caches = BTreeMap::new();
-    for cache in components.of::<CachedComponent>().values() {
-        caches.insert(cache.queue(&*snapshot).await?, cache);
-    }
     while let Some(Row { key: owner, .. }) = owners.next().await? {
-        found.extend(match caches.get(&owner) {
-            Some(cache) => misdirected(cache, components).await?,
-            None => without_cache(space, &*snapshot, owner).await?,
-        });
+        let name = &owner.1;
+        let mut writes = first_to_flush(&*snapshot, &owner, SAMPLE_SIZE).await?;
+        writes.retain(|write| !search.is_served(&queue_of_write(name, write)));
+        let Some(oldest) = writes.iter().min_by_key(|write| write.at_ms) else { continue };
+        let store = if oldest.store.is_empty() { "their store" } else { &oldest.store };
+        let mut open = search.open.iter();
+        let has_cache = open.any(|it| it.name == *name && matches!(it.content, Content::Writes(_)));
+        let remedy = if has_cache {
+            format!("let the cache have the store {store}, as it was, until they are flushed")
+        } else {
+            let heir = format!("a cache of {store}; they then replace what was saved without it");
+            Adopts { name: name.clone(), is_embedded: false }.advice(&heir)
+        };
+        // A cache of another store is a flusher too, but refuses these writes.
+        let is_attended = !has_cache && flushers(search.space, &owner).member_count().await > 0;
+        let work = if is_attended { Work::Attended } else { Work::Due(Wall(oldest.at_ms)) };
+        found.push(Backlog { queue: queue_of_write(name, oldest), work, remedy });
     }
     Ok(found)
 }
 
-/// The pending writes of `cache` that were accepted for another store than it names now.
-pub(in crate::api) async fn misdirected(
+/// The store that pending writes of `cache` were accepted for, if it names another now.
+pub(in crate::api) async fn other_store_of_writes(
     cache: &CachedComponent,
     components: &Components,
-) -> Result<Option<Leftover>, StoreFault> {
+) -> Result<Option<String>, StoreFault> {
+    let Some(own) = components.of::<StateComponent>().get(&cache.settings().store) else {
+        return Ok(None);
+    };
     let snapshot = cache.space.snapshot(Level::Linearizable).await?;
-    let settings = cache.settings();
-    let (_, name) = &settings.owner;
-    let writes = sample(&*snapshot, &cache.queue(&*snapshot).await?).await?;
-    Ok(writes.iter().find(|write| !would_flush(settings, write, components)).map(|write| {
-        Leftover {
-            name: name.clone(),
-            content: CONTENT,
-            remedy: format!("let the cache name the store {} until they are flushed", write.store),
-            waits: Waits::Since(Wall(write.at_ms)),
-        }
-    }))
-}
-
-async fn without_cache(
-    space: &Space,
-    snapshot: &dyn Snapshot,
-    owner: (String, String),
-) -> Result<Option<Leftover>, StoreFault> {
-    let oldest = sample(snapshot, &owner).await?.into_iter().min_by_key(|write| write.at_ms);
-    let Some(write) = oldest else { return Ok(None) };
-    let is_served = flushers(space, &owner).member_count().await > 0;
-    let (_, name) = owner;
-    let store = if write.store.is_empty() { "their store" } else { &write.store };
-    let heir = format!("a cache of {store}; they then replace what was saved without it");
-    Ok(Some(Leftover {
-        remedy: Adopts { name: name.clone(), is_embedded: false }.advice(&heir),
-        name,
-        content: CONTENT,
-        waits: if is_served { Waits::Elsewhere } else { Waits::Since(Wall(write.at_ms)) },
-    }))
-}
-
-pub(super) fn would_flush(
-    cache: &CacheSettings,
-    write: &PendingWrite,
-    components: &Components,
-) -> bool {
-    components
-        .of::<StateComponent>()
-        .get(&cache.store)
-        .is_some_and(|it| write.is_for(&it.name, &it.store))
-}
-
-pub(super) async fn sample(
-    snapshot: &dyn Snapshot,
-    owner: &(String, String),
-) -> Result<Vec<PendingWrite>, StoreFault> {
-    first_to_flush(snapshot, owner, SAMPLE_SIZE).await
+    let writes = first_to_flush(&*snapshot, &cache.queue(&*snapshot).await?, SAMPLE_SIZE).await?;
+    let refused = writes.into_iter().find(|write| !write.is_for(&own.name, &own.store));
+    Ok(refused.map(|write| write.store))
 }

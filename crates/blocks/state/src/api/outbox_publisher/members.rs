@@ -7,8 +7,8 @@
 
 use super::{Shared, record::scope};
 use crate::{ApplyError, Change, Delete, ExternalStore, GetError, Set, StoredKey};
+use outrigger_kernel::{AppName, World};
 use outrigger_keyspace::StoreFault;
-use outrigger_server::Host;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -56,13 +56,14 @@ fn members_key(app: &str, scope: &str) -> String {
 /// Whether a publisher of `component` is seen to run. It may share nothing else with this runtime.
 pub(in crate::api) async fn has_heartbeats(
     store: &dyn ExternalStore,
-    host: &Host,
+    world: &dyn World,
+    app: AppName<'_>,
     component: &str,
 ) -> bool {
-    let keys = [members_key(&host.app_id, &scope(&host.namespace, component))];
+    let keys = [members_key(app.id(), &scope(app.namespace(), component))];
     let read = || async { Some(store.get_many(&keys).await.ok()?.pop()??.data) };
     let Some(before) = read().await else { return false };
-    host.world.sleep(2 * HEARTBEAT).await;
+    world.sleep(2 * HEARTBEAT).await;
     read().await.is_some_and(|after| after != before)
 }
 

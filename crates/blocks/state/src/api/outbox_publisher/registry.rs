@@ -72,11 +72,6 @@ impl OutboxPublisher {
         place_of(&*self.0.store)
     }
 
-    /// Whether it publishes the same records as `other`, if both are of one app.
-    pub(in crate::api) fn shares_records(&self, other: &Self) -> bool {
-        self.name() == other.name() && self.place() == other.place()
-    }
-
     pub(in crate::api) async fn has_record(&self, key: &str) -> Result<bool, GetError> {
         Ok(self.0.get_many(&[key.to_owned()]).await?.iter().any(Option::is_some))
     }

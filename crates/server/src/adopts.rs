@@ -1,6 +1,5 @@
-//! [`Leftover`]: acknowledged work that waits under a name that no component of the app serves, and the entry that [`Adopts`] it.
+//! [`Adopts`]: the entry by which a component takes over the [queues](crate::queues) of a former one.
 
-use outrigger_kernel::Wall;
 use outrigger_resources::{Component, Issue, Settings};
 use std::fmt;
 
@@ -45,11 +44,16 @@ impl Adopts {
         is_name.then(|| Self { name: name.to_owned(), is_embedded: embedded.is_some() })
     }
 
+    /// The entry of a component that need not have been built.
+    #[must_use]
+    pub fn written_in(component: &Component) -> Option<Self> {
+        component.literal(Self::SETTING).and_then(Self::parse)
+    }
+
     /// Whether `component` has this `name`, or adopts it.
     #[must_use]
     pub fn answers_to(component: &Component, name: &str) -> bool {
-        let former = component.literal(Self::SETTING).and_then(Self::parse);
-        component.head.name == name || former.is_some_and(|it| it.name == name)
+        component.head.name == name || Self::written_in(component).is_some_and(|it| it.name == name)
     }
 
     /// Tells a user to give this entry to `heir`, a kind of component.
@@ -66,36 +70,3 @@ impl fmt::Display for Adopts {
 }
 
 impl crate::Component for Adopts {}
-
-/// Work of one kind that no component of this runtime passes on. A runtime with other files may still do that.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leftover {
-    /// Under which name it waits.
-    pub name: String,
-    /// The work, in words, such as `delayed events`.
-    pub content: &'static str,
-    /// What a user can do about it.
-    pub remedy: String,
-    /// How urgent it is.
-    pub waits: Waits,
-}
-
-/// How urgent a [`Leftover`] is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
-    /// It is due from then on, and later work must not overtake it. The time of a delayed event can be in the future.
-    Since(Wall),
-    /// Another runtime still passes it on.
-    Elsewhere,
-    /// It is no reason to refuse a start, as when another app can pass it on.
-    Patiently,
-    /// Its store cannot be searched, and its last runtime has not said that it left nothing.
-    Perhaps,
-}
-
-impl fmt::Display for Leftover {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.waits == Waits::Perhaps { "may be" } else { "are" };
-        write!(f, "{} {verb} left behind under the name {}", self.content, self.name)
-    }
-}

@@ -1,0 +1,249 @@
+//! Gathers the [`Facts`] of a change, and has it planned.
+//!
+//! | | the setup before | the work | if the store does not respond |
+//! |---|---|---|---|
+//! | [`at_start`] | the ledger | a search, and a longer one on suspicion | it goes on |
+//! | [`at_reload`] | the components in use | asks those components | it goes on |
+//! | [`from_outside`] | the ledger | a search, and the word of the running pods | it fails |
+
+use crate::{
+    ledger::{Ledger, Unchecked, queue_id},
+    moves::Move,
+    planner::{Facts, Outage, Plan, SagaFinding, plan},
+    rules::{Rule, Until, Verdict},
+    sagas::Sagas,
+    setup::{Documents, Setup},
+    survey::{App, Found, OtherRuntimes, RESPONSE_TIMEOUT, Timeouts, drain, ping},
+    wording::how_to_empty,
+};
+use futures_util::future::{join, join_all, join3};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
+use outrigger_server::{
+    Components,
+    queues::{Backlog, Content, OpenQueue, Work},
+};
+use std::{collections::BTreeSet, time::Duration};
+
+/// How long stores are searched. Without a suspicion, one that is down or very large does not hold up a start.
+const FIRST_SEARCH: Duration = Duration::from_secs(1);
+const SEARCH_ON_SUSPICION: Duration = Duration::from_secs(15);
+/// How long a runtime that is stopping has to finish its work, and the lease of one that has crashed to end.
+pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(5);
+
+/// Plans the start of `app` with `components`.
+pub fn at_start<'a>(
+    app: &'a App<'a>,
+    components: &'a Components,
+    others: &'a dyn OtherRuntimes,
+) -> BoxFuture<'a, Plan> {
+    Box::pin(async move {
+        let ledger = Ledger(app);
+        let reading = within(app.world, Deadline::after(app.world, FIRST_SEARCH), ledger.read());
+        let sagas = async {
+            // A pod has chosen its sagas by the same rules.
+            if app.is_pod {
+                return None;
+            }
+            Sagas { loaded: &[], wanted: components, others }.find(app, FIRST_SEARCH).await
+        };
+        let searching = app.search(components, Timeouts::of(FIRST_SEARCH));
+        let (remembered, sagas, first) = join3(reading, sagas, searching).await;
+        let before = remembered.ok().and_then(Result::ok).unwrap_or_default().setup;
+        let sagas = sagas.unwrap_or_default();
+        let mut facts = Facts { backlog: first.backlog, sagas, ..app.facts() };
+        let if_alone = plan(&before, &first.setup, &facts);
+        let has_work = if_alone.has(&[Rule::Stranded, Rule::WorkWaits]);
+        if !has_work && !if_alone.has(&[Rule::WorkUnseen, Rule::Unreachable]) {
+            return if_alone;
+        }
+        facts.is_running = others.any_runs().await;
+        if facts.is_running {
+            return plan(&before, &first.setup, &facts);
+        }
+        let began = app.world.wall();
+        if has_work {
+            app.world.sleep(SETTLING_TIME).await;
+        }
+        let second = app.search(components, Timeouts::of(SEARCH_ON_SUSPICION)).await;
+        facts.backlog = merge_searches(&facts.backlog, &second, began);
+        plan(&before, &second.setup, &facts)
+    })
+}
+
+/// The work that two searches show together. `began` is a time between them.
+pub(crate) fn merge_searches(first: &[Backlog], second: &Found, began: Wall) -> Vec<Backlog> {
+    let mut merged = second.backlog.clone();
+    for backlog in &mut merged {
+        // If the oldest work is newer than the wait, somebody has passed the earlier work on.
+        if matches!(backlog.work, Work::Due(since) if since > began) && !first.contains(backlog) {
+            backlog.work = Work::Attended;
+        }
+    }
+    // What has been seen is gone only when a search says so.
+    let is_unknown = |seen: &&Backlog| {
+        !second.is_complete
+            || second.backlog.iter().any(|it| {
+                it.queue.name == seen.queue.name
+                    && matches!(it.work, Work::Unseen | Work::Unreachable)
+            })
+    };
+    merged.extend(first.iter().filter(is_unknown).cloned());
+    merged
+}
+
+/// Plans as much of a reload as `documents` tell, so that a change that is held back anyway is not built.
+/// `declared` has the names of all components that the files of this process have had.
+#[must_use]
+pub fn before_building(
+    in_use: &Components,
+    declared: &BTreeSet<String>,
+    documents: &Documents<'_>,
+) -> Plan {
+    let before =
+        Setup { replaced_defaults: declared.clone(), actor_store: None, ..Setup::of(in_use) };
+    plan(&before, &Setup::of_documents(documents), &Facts::default())
+}
+
+/// A reload whose components have been built.
+pub struct Reload<'a> {
+    /// The components in use.
+    pub old: &'a Components,
+    /// Their successors.
+    pub new: &'a Components,
+    /// The names of the components whose settings differ.
+    pub changed: Vec<&'a str>,
+    /// The other runtimes of the app.
+    pub others: &'a dyn OtherRuntimes,
+}
+
+/// Plans a reload. Also returns the queues that lose their components, which must [linger](crate::handover::linger) if it is applied.
+///
+/// # Errors
+/// If the actors of a pod get another store, and the ledger cannot be read.
+pub fn at_reload<'a>(
+    app: &'a App<'a>,
+    reload: Reload<'a>,
+) -> BoxFuture<'a, Result<(Plan, Vec<OpenQueue>), Unchecked>> {
+    Box::pin(async move {
+        let Reload { old, new, changed, others } = reload;
+        let ((mut before, mut abandoned), (wanted, _)) = join(app.setup(old), app.setup(new)).await;
+        let is_actor_store_changed = before.actor_store != wanted.actor_store;
+        before.actor_store = app.host.and_then(|host| outrigger_actors::api::store_in_use(host));
+        if app.is_pod && before.actor_store.is_none() && is_actor_store_changed {
+            // Other pods may host actors, although the app of this one has not started yet.
+            before.actor_store = Ledger(app).actor_store().await?;
+        }
+
+        let sagas = Sagas { loaded: &old.workflows, wanted: new, others };
+        let sagas = match sagas.find(app, FIRST_SEARCH).await {
+            Some(findings) => findings,
+            None => Vec::from_iter(sagas.may_have_rename().then_some(SagaFinding::Unchecked)),
+        };
+        let mut trials = Vec::new();
+        for name in changed.into_iter().filter(|name| before.records.contains_key(*name)) {
+            trials.push(try_out(app, name, old, new));
+        }
+        let outages = join_all(trials).await.into_iter().flatten().collect();
+        let mut facts = Facts { is_running: true, outages, sagas, ..app.facts() };
+
+        // Looking into a queue can take seconds, so only those are looked into whose work would hold the change back.
+        abandoned.retain(|open| wanted.owner_of(&open.queue).is_none());
+        let mut drains = Vec::new();
+        for open in &abandoned {
+            let if_full =
+                Facts { backlog: vec![backlog_of(open, Work::Attended)], ..Facts::default() };
+            if plan(&before, &wanted, &if_full).has(&[Rule::WorkWaits, Rule::BrokerMissing]) {
+                drains.push(async move { backlog_of(open, drain(app.world, open).await) });
+            }
+        }
+        facts.backlog = join_all(drains).await;
+        // Nothing passes locks on.
+        abandoned.retain(|open| open.queue.content != Content::Locks);
+        Ok((plan(&before, &wanted, &facts), abandoned))
+    })
+}
+
+fn backlog_of(open: &OpenQueue, work: Work) -> Backlog {
+    let remedy = how_to_empty(&open.queue.content).to_owned();
+    Backlog { queue: open.queue.clone(), work, remedy }
+}
+
+async fn try_out(app: &App<'_>, name: &str, old: &Components, new: &Components) -> Option<Outage> {
+    let why = ping(app.world, new.probes.get(name)).await.err()?;
+    ping(app.world, old.probes.get(name)).await.ok()?;
+    Some(Outage { component: name.to_owned(), why })
+}
+
+/// A change that is looked at by a process which does not run the app yet: a new pod, or `outrigger check`.
+pub struct Outside<'a> {
+    /// The wanted components.
+    pub components: &'a Components,
+    /// The names of further components that exist, and that the app does not get.
+    pub withdrawn: Vec<String>,
+    /// The components that work in another runtime, and not here.
+    pub outages: Vec<Outage>,
+    /// The moves from the embedded store that something is in the way of.
+    pub moves: Vec<Move>,
+    /// The runtimes of the app.
+    pub others: &'a dyn OtherRuntimes,
+}
+
+impl<'a> Outside<'a> {
+    /// A change about which nothing is known but its `components`.
+    #[must_use]
+    pub fn new(components: &'a Components, others: &'a dyn OtherRuntimes) -> Self {
+        Self { components, withdrawn: Vec::new(), outages: Vec::new(), moves: Vec::new(), others }
+    }
+}
+
+/// Plans such a change. It writes nothing.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn from_outside<'a>(
+    app: &'a App<'a>,
+    outside: Outside<'a>,
+) -> BoxFuture<'a, Result<Plan, Unchecked>> {
+    Box::pin(async move {
+        let Outside { components, withdrawn, outages, moves, others } = outside;
+        let remembered = Ledger(app).read().await?;
+        let before = &remembered.setup;
+        let sagas = Sagas { loaded: &[], wanted: components, others };
+        let sagas = sagas.find(app, RESPONSE_TIMEOUT).await.ok_or(Unchecked::Timeout)?;
+        let timeouts = Timeouts { external: FIRST_SEARCH, whole: RESPONSE_TIMEOUT };
+        let Found { setup: mut wanted, backlog, is_complete } =
+            app.search(components, timeouts).await;
+        if !is_complete {
+            return Err(Unchecked::Timeout);
+        }
+        wanted.withdrawn.extend(withdrawn);
+        let is_running = !backlog.is_empty() && others.any_runs().await;
+        let mut facts = Facts { backlog, is_running, outages, sagas, moves, ..app.facts() };
+        for step in plan(before, &wanted, &facts).steps {
+            if step.rule.verdict() == Verdict::Wait(Until::WorkIsDone)
+                && !app.allows_leftovers
+                && let Some(Backlog { queue, .. }) = step.backlog()
+                && let Some(id) = queue_id(app.name, queue)
+                && others.let_go(&queue.name, &id, remembered.released.contains(&id)).await
+            {
+                facts.released.push(queue.clone());
+            }
+        }
+        Ok(plan(before, &wanted, &facts))
+    })
+}
+
+/// Lets later pods start with the same resources as this one, which is about to start by `plan`.
+///
+/// # Errors
+/// If that cannot be committed.
+pub async fn accept(app: &App<'_>, plan: &Plan) -> Result<(), Unchecked> {
+    let ledger = Ledger(app);
+    if plan.has(&[Rule::ActorsMove, Rule::ActorsLoseStore]) {
+        ledger.forget_actor_store().await?;
+    }
+    // Pods without hot reload never leave a queue, so they cannot release it themselves.
+    let left = plan.steps.iter().filter(|it| it.rule == Rule::Released || app.allows_leftovers);
+    let ids: Vec<_> = left.filter_map(|it| queue_id(app.name, &it.backlog()?.queue)).collect();
+    ledger.release(&ids).await
+}

@@ -1,0 +1,95 @@
+//! Finds the sagas that have been renamed in a way that their triggers do not follow.
+
+use crate::{
+    planner::SagaFinding,
+    survey::{App, OtherRuntimes},
+};
+use futures_util::future::try_join;
+use outrigger_events::api::PubsubComponent;
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::Space;
+use outrigger_resources::saga::{Definition, Trigger, WorkflowResource};
+use outrigger_sagas::api::renamed_triggers::{self, Hazard, RenamedTrigger};
+use outrigger_server::Components;
+use std::time::Duration;
+
+/// How long the store has to say whether a saga gets events.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The sagas of an app before and after a change.
+pub(crate) struct Sagas<'a> {
+    /// Those that this process runs.
+    pub(crate) loaded: &'a [WorkflowResource],
+    pub(crate) wanted: &'a Components,
+    pub(crate) others: &'a dyn OtherRuntimes,
+}
+
+impl Sagas<'_> {
+    /// `None` if the store does not respond within `timeout`.
+    pub(crate) async fn find(&self, app: &App<'_>, timeout: Duration) -> Option<Vec<SagaFinding>> {
+        let Some(space) = &app.space else { return Some(Vec::new()) };
+        if app.allows_leftovers || self.wanted.workflows.iter().all(|it| self.is_loaded(it)) {
+            return Some(Vec::new());
+        }
+        let storage_name = app.name.storage_name();
+        let search = Box::pin(try_join(
+            renamed_triggers::find_conflict(space, &storage_name, self.wanted),
+            renamed_triggers::find_in(space, &storage_name, app.name.id(), self.wanted),
+        ));
+        let deadline = Deadline::after(app.world, timeout);
+        let (conflict, renames) = within(app.world, deadline, search).await.ok()?.ok()?;
+        let mut findings = Vec::from_iter(conflict.map(|it| SagaFinding::Conflict(it.to_string())));
+        for RenamedTrigger { former, name, hazard } in renames {
+            let is_certain = !matches!(hazard, Hazard::Overlaps(_))
+                || self.reads_external_broker(&name)
+                || Box::pin(self.is_busy(app, space, &former)).await;
+            let hazard = hazard.to_string();
+            findings.push(SagaFinding::Renamed { former, name, hazard, is_certain });
+        }
+        Some(findings)
+    }
+
+    /// Whether one name has gone and another has come.
+    pub(crate) fn may_have_rename(&self) -> bool {
+        let wanted = &self.wanted.workflows;
+        has_saga_beyond(self.loaded, wanted) && has_saga_beyond(wanted, self.loaded)
+    }
+
+    /// Whether this process runs `wanted` with the same consumer groups.
+    fn is_loaded(&self, wanted: &WorkflowResource) -> bool {
+        let reply_topics = |it: &WorkflowResource| it.saga.as_ref().map(Definition::reply_topics);
+        self.loaded.iter().any(|loaded| {
+            loaded.head.name == wanted.head.name
+                && loaded.head.annotations == wanted.head.annotations
+                && loaded.triggers == wanted.triggers
+                && reply_topics(loaded) == reply_topics(wanted)
+        })
+    }
+
+    /// Whether the saga `name` may go on getting events while its new name is deployed.
+    async fn is_busy(&self, app: &App<'_>, space: &Space, name: &str) -> bool {
+        if self.loaded.iter().all(|it| it.head.name != name) && !self.others.any_runs().await {
+            return false;
+        }
+        let storage_name = app.name.storage_name();
+        let asking = Box::pin(renamed_triggers::is_quiet(space, &storage_name, name));
+        let deadline = Deadline::after(app.world, QUIET_TIMEOUT);
+        !matches!(within(app.world, deadline, asking).await, Ok(Ok(true)))
+    }
+
+    /// A new group on an external broker may begin at the oldest event, however quiet the topic is.
+    fn reads_external_broker(&self, name: &str) -> bool {
+        let brokers = self.wanted.of::<PubsubComponent>();
+        let documents = self.wanted.workflows.iter().filter(|it| it.head.name == name);
+        documents.flat_map(|it| &it.triggers).any(|(_, trigger)| {
+            let Trigger::Topic { topic, .. } = trigger else { return false };
+            brokers.get(&topic.pubsub).is_some_and(|it| it.broker.is_external())
+        })
+    }
+}
+
+/// Whether `one` has a saga whose name `other` lacks.
+fn has_saga_beyond(one: &[WorkflowResource], other: &[WorkflowResource]) -> bool {
+    let mut sagas = one.iter().filter(|it| it.saga.is_some());
+    sagas.any(|saga| other.iter().all(|it| it.head.name != saga.head.name))
+}

@@ -1,0 +1,96 @@
+//! Asks whether other runtimes of an app run. A runtime that starts has had no heartbeats yet, and the registry also has crashed processes.
+
+use crate::Node;
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use outrigger_changes::OtherRuntimes;
+use outrigger_coordination::{Registry, RegistryError};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
+use outrigger_membership::peers::PeerProcesses;
+use outrigger_server::{
+    registry::forward::{ForwardError, ForwardedRequest},
+    storage_name,
+};
+use outrigger_telemetry::logging::NOTICE;
+use std::{future::ready, io::ErrorKind, time::Duration};
+
+/// How long another runtime has to show that it runs.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const ASKING_PAUSE: Duration = Duration::from_millis(500);
+
+/// The runtimes of `app` in other processes.
+pub(crate) struct Others<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) app: AppName<'a>,
+}
+
+impl OtherRuntimes for Others<'_> {
+    fn any_runs(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            let world = &*self.node.world;
+            let own = self.app.storage_name();
+            let is_app = |name: &str| name == own;
+            let asking = any_runs_elsewhere(self.node, &is_app, ANSWER_WITHIN);
+            // This limit includes the reading of the registry.
+            matches!(
+                within(world, Deadline::after(world, ANSWER_WITHIN), asking).await,
+                Ok(Ok(true))
+            )
+        })
+    }
+}
+
+/// Whether another runtime answers that has an app whose storage name `counts`. Each has `timeout` to answer, once the registry is read.
+pub(crate) async fn any_runs_elsewhere(
+    node: &Node,
+    counts: &(dyn Fn(&str) -> bool + Sync),
+    timeout: Duration,
+) -> Result<bool, RegistryError> {
+    let (Some(peers), Ok(Some(space))) = (node.engines.peers(), node.engines.durable()) else {
+        return Ok(false);
+    };
+    let answers = FuturesUnordered::new();
+    for process in Registry::new(space).processes().await? {
+        let mut apps = process.apps.iter().map(|it| storage_name(&it.namespace, &it.id));
+        if let Some(app) = apps.find(|it| counts(it)) {
+            answers.push(responds(node, peers, process.instance.id.clone(), app, timeout));
+        }
+    }
+    Ok(answers.any(ready).await)
+}
+
+/// Whether `process` responds within `timeout`. Silence is logged, since it does not prove that the process has ended.
+async fn responds(
+    node: &Node,
+    peers: &PeerProcesses,
+    process: String,
+    app: String,
+    timeout: Duration,
+) -> bool {
+    let deadline = Deadline::after(&*node.world, timeout);
+    let asking = is_running(node, peers, process, app.clone());
+    within(&*node.world, deadline, asking).await.unwrap_or_else(|_| {
+        tracing::warn!(target: NOTICE, "a runtime of {app} is registered, but has not responded for {timeout:?} and counts as stopped; if it is only paused or cut off, stop it now");
+        false
+    })
+}
+
+/// Asks `process` until it answers, or is gone for certain.
+async fn is_running(node: &Node, peers: &PeerProcesses, process: String, app: String) -> bool {
+    let request = ForwardedRequest {
+        app,
+        method: "GET".to_owned(),
+        uri: "/v1.0/healthz".to_owned(),
+        ..ForwardedRequest::default()
+    };
+    loop {
+        match peers.forward(&process, request.clone()).await {
+            Ok(_) => return true,
+            // A release before 0.3 has refused the request.
+            Err(ForwardError::NotSent(error)) if error.kind() == ErrorKind::Unsupported => {
+                return true;
+            }
+            Err(_) if peers.is_gone(&process).await => return false,
+            Err(_) => node.world.sleep(ASKING_PAUSE).await,
+        }
+    }
+}
