@@ -115,11 +115,11 @@ pub(super) fn is_generated(path: &Path) -> bool {
     path.components().any(|part| part.as_os_str() == "generated")
 }
 
-/// Whether the file belongs to the API, the metrics or the commands of a block.
+/// Whether the file belongs to the API, the error codes, the metrics or the commands of a block.
 fn is_at_the_wire(path: &Path) -> bool {
     let part = path.strip_prefix("crates/blocks").ok().and_then(|rest| rest.iter().nth(2));
     let stem = part.and_then(|part| Path::new(part).file_stem());
-    stem.is_some_and(|stem| ["api", "metrics", "command"].iter().any(|name| stem == *name))
+    stem.is_some_and(|stem| ["api", "codes", "metrics", "command"].iter().any(|name| stem == *name))
 }
 
 fn rust_file(source: &Source, find: &mut impl FnMut(String)) {
