@@ -8,7 +8,7 @@ struct Alias {
     known_as: &'static str,
 }
 
-/// Users have alerts and filters for these parts under the name of `outrigger_node`. The first row that fits counts.
+/// Users have alerts and filters for these parts under these names. The first row that fits counts.
 const ALIASES: &[Alias] = &[
     Alias { module: "outrigger_backups", known_as: "outrigger_node::backups" },
     Alias { module: "outrigger_changes::handover", known_as: "outrigger_node::reload::handover" },
@@ -17,6 +17,10 @@ const ALIASES: &[Alias] = &[
         known_as: "outrigger_node::leftovers::renamed_sagas",
     },
     Alias { module: "outrigger_changes", known_as: "outrigger_node" },
+    Alias {
+        module: "outrigger_coordination::lock::pending",
+        known_as: "outrigger_coordination::lock::acquire",
+    },
     Alias { module: "outrigger_credentials::apps", known_as: "outrigger_node::identity" },
     Alias { module: "outrigger_credentials::pod", known_as: "outrigger_node::pod_identity" },
     Alias { module: "outrigger_events::tail", known_as: "outrigger_node::topic_tail" },
@@ -38,6 +42,7 @@ const ALIASES: &[Alias] = &[
     Alias { module: "outrigger_node::reports", known_as: "outrigger_node" },
     Alias { module: "outrigger_node::shutdown", known_as: "outrigger_node" },
     Alias { module: "outrigger_node::start", known_as: "outrigger_node" },
+    Alias { module: "outrigger_server::outages", known_as: "outrigger_server::health::outages" },
     Alias { module: "outrigger_telemetry::traces", known_as: "outrigger_node::telemetry" },
 ];
 
