@@ -63,6 +63,7 @@ mod manifest;
 mod mention;
 mod metadata_keys;
 mod node_text;
+mod plain_value;
 mod protection;
 mod protective;
 mod render;
@@ -98,6 +99,7 @@ pub use load::{FilesVersion, check_together, load, load_configuration, parse};
 pub use manifest::{Manifest, manifests};
 pub use mention::Mentions;
 pub use metadata_keys::{MetadataKey, MetadataKeys, Support};
+pub use plain_value::{PlainValueError, plain_value};
 #[cfg(any(test, feature = "slips"))]
 pub use protection::slips;
 pub use render::{excerpt, render};
@@ -121,19 +123,3 @@ pub use workflow_access::{WorkflowAccessPolicy, WorkflowAccessRule};
 
 #[cfg(test)]
 mod tests;
-
-/// Parses the first document of a YAML or JSON text into a value.
-///
-/// # Errors
-/// The first syntax error with its position, or that the text is empty.
-pub fn plain_value(text: &str) -> Result<serde_json::Value, String> {
-    let document = yaml::documents(text, &mut |_, _| None).into_iter().next();
-    let document = document.ok_or_else(|| "it is empty".to_owned())?;
-    if let Some(error) = document.syntax_errors.first() {
-        return Err(format!(
-            "{} at {}:{}",
-            error.message, error.position.line, error.position.column
-        ));
-    }
-    document.root.map(|root| root.to_json()).ok_or_else(|| "it is empty".to_owned())
-}

@@ -35,19 +35,20 @@ pub fn past(world: &dyn World, text: &str) -> Result<Wall, Fault> {
     Ok(Wall(world.wall().0.saturating_sub(ago)))
 }
 
+/// A text that is no `ttlInSeconds`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("ttlInSeconds is a whole number of seconds, or a duration such as 10s, not {0:?}")]
+pub struct BadLifetime(String);
+
 /// Parses a `ttlInSeconds`: whole seconds, or a duration such as `10s`. Empty, zero and negative values mean no TTL.
-pub fn lifetime(text: &str) -> Result<Option<Duration>, String> {
+pub fn lifetime(text: &str) -> Result<Option<Duration>, BadLifetime> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(None);
     }
     let lifetime = match text.parse::<i64>() {
         Ok(seconds) => Duration::from_secs(seconds.try_into().unwrap_or(0)),
-        Err(_) => spellings::duration(text).map_err(|_| {
-            format!(
-                "ttlInSeconds is a whole number of seconds, or a duration such as 10s, not {text:?}"
-            )
-        })?,
+        Err(_) => spellings::duration(text).map_err(|_| BadLifetime(text.to_owned()))?,
     };
     Ok(Some(lifetime).filter(|lifetime| !lifetime.is_zero()))
 }

@@ -119,7 +119,7 @@ impl Job {
             }
             Some(text) => {
                 let refused = |why| JobError::Schedule { schedule: text.clone(), why };
-                let schedule = Schedule::parse(text).map_err(refused)?;
+                let schedule = Schedule::parse(text).map_err(|error| refused(error.to_string()))?;
                 if schedule.has_no_pause() && new.repeats.unwrap_or(0) == 0 && new.ends.is_none() {
                     return Err(refused("it has no pause, so the job needs an end".into()));
                 }

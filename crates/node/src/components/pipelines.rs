@@ -6,7 +6,7 @@ use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::metadata::ServedBy;
 use outrigger_resources::{Component, Configuration, Handler, Settings};
 use outrigger_server::middleware::{self, Pipeline, Spec, TYPES};
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 const BEFORE_APP: &str = "appHttpPipeline";
 
@@ -23,7 +23,7 @@ pub(crate) fn of<'c>(
     ]
 }
 
-pub(crate) fn refused(handler: &Handler, place: &str, why: &str) -> Failure {
+pub(crate) fn refused(handler: &Handler, place: &str, why: &dyn Display) -> Failure {
     let what = format!("the handler {} of {place} cannot be used", handler.name);
     Failure::new("OUTR-0015", Exit::Usage, what).at(&handler.origin).why(why)
 }
@@ -37,7 +37,7 @@ pub(crate) fn component_of<'c>(
     configuration: &Configuration,
 ) -> Result<&'c Component, Failure> {
     let Handler { name, type_name, .. } = handler;
-    let refuse = |why: &str| Err(refused(handler, place, why));
+    let refuse = |why: &str| Err(refused(handler, place, &why));
     let mut named = components.iter().filter(|one| one.head.name == *name);
     let Some(component) = named.clone().find(|one| one.type_name == *type_name) else {
         return refuse(&match named.next() {

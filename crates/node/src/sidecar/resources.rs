@@ -58,7 +58,7 @@ impl Sidecar {
             .filter(|issue| is_unresolved(issue) || issue.code == VARIABLE_NOT_SET);
         let unresolved = unresolved.map(|issue| list_as_problem(&self.host, issue)).collect();
         let metrics = self.host.metrics.configure(&configuration.metrics);
-        node.notice(metrics.err().map(Notice::plain));
+        node.notice(metrics.err().map(|error| Notice::plain(error.to_string())));
         let configuration = Arc::new(configuration);
         let mut components = built.components.with_state_of(&self.host.components.load());
         components.configuration = Some(Arc::clone(&configuration));

@@ -69,7 +69,7 @@ pub(super) fn structured(
 
 /// Reads `appInstances`.
 fn instances(text: &str) -> Result<HashMap<String, Vec<Endpoint>>, Mistake> {
-    let value = plain_value(text).map_err(Mistake::Syntax)?;
+    let value = plain_value(text).map_err(|error| Mistake::Syntax(error.to_string()))?;
     let apps = value.get("appInstances").and_then(Value::as_object);
     let apps =
         apps.ok_or(Mistake::Missing("appInstances, a mapping from app ids to lists of instances"))?;

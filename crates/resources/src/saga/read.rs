@@ -106,9 +106,11 @@ impl Reader<'_> {
         let trigger = if let Some(schedule) = fields.string(self.report, "schedule") {
             let is_rapid =
                 |it: Schedule| matches!(it, Schedule::Every(pause) if pause.as_secs() == 0);
-            let why = Schedule::parse(&schedule)
-                .map(|it| is_rapid(it).then(|| "its interval is below a second".into()));
-            if let Some(why) = why.unwrap_or_else(Some) {
+            let why = match Schedule::parse(&schedule) {
+                Ok(parsed) => is_rapid(parsed).then(|| "its interval is below a second".to_owned()),
+                Err(error) => Some(error.to_string()),
+            };
+            if let Some(why) = why {
                 let message = format!("{} is not a schedule: {why}", fields.path_of("schedule"));
                 self.report.error(codes::BAD_VALUE, fields.position_of("schedule"), message);
             }

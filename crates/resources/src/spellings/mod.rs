@@ -24,7 +24,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 pub use duration::{duration, duration_or};
 pub use encoding::{NotText, text};
 pub use glob::Glob;
-pub use schedule::Schedule;
+pub use schedule::{Schedule, ScheduleError};
 pub use size::size;
 pub(crate) use typo::fold;
 pub use typo::{is_slip, nearest};

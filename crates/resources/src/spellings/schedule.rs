@@ -23,43 +23,70 @@ pub enum Schedule {
     At(Box<Cron>, TimeZone),
 }
 
+/// Why a text is not a [`Schedule`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ScheduleError {
+    /// It has only a time zone.
+    #[error("there is no schedule after the time zone")]
+    OnlyZone,
+    /// Its time zone is not known on this machine.
+    #[error(transparent)]
+    Zone(jiff::Error),
+    /// It is an interval with a time zone.
+    #[error("@every is an interval, so it takes no time zone")]
+    IntervalWithZone,
+    /// Its interval is not a duration.
+    #[error("@every takes a time such as 30s or 1h30m")]
+    Interval,
+    /// It has too few or too many fields.
+    #[error("it has five fields, or six with seconds in front")]
+    FieldCount,
+    /// A range goes downwards, or beyond its field.
+    #[error("a range goes upwards, within the values of its field: write 22-23,0-2 for 22-2")]
+    Range,
+    /// A field cannot be read.
+    #[error(transparent)]
+    Field(CronError),
+    /// It matches no time of the day.
+    #[error("its seconds, minutes or hours have no value")]
+    NoTime,
+}
+
 impl Schedule {
     /// Parses a schedule; without a time zone it uses the machine's.
     ///
     /// # Errors
-    /// A message that says why the text is not a schedule.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// See [`ScheduleError`].
+    pub fn parse(text: &str) -> Result<Self, ScheduleError> {
         let text = text.trim();
         let zoned = text.strip_prefix("CRON_TZ=").or_else(|| text.strip_prefix("TZ="));
         let (zone, text) = match zoned {
             None => (TimeZone::system(), text),
             Some(zoned) => {
                 let parts = zoned.split_once(char::is_whitespace);
-                let (name, text) = parts.ok_or("there is no schedule after the time zone")?;
-                (TimeZone::get(name).map_err(|error| error.to_string())?, text.trim())
+                let (name, text) = parts.ok_or(ScheduleError::OnlyZone)?;
+                (TimeZone::get(name).map_err(ScheduleError::Zone)?, text.trim())
             }
         };
         if let Some(interval) = text.strip_prefix("@every ") {
             if zoned.is_some() {
-                return Err("@every is an interval, so it takes no time zone".to_owned());
+                return Err(ScheduleError::IntervalWithZone);
             }
-            return duration(interval)
-                .map(Self::Every)
-                .map_err(|_| "@every takes a time such as 30s or 1h30m".to_owned());
+            return duration(interval).map(Self::Every).map_err(|_| ScheduleError::Interval);
         }
         let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
         let named = text.starts_with('@');
         if !named && !(5..=6).contains(&text.split_whitespace().count()) {
-            return Err("it has five fields, or six with seconds in front".to_owned());
+            return Err(ScheduleError::FieldCount);
         }
         let parser = CronParser::builder().sloppy_ranges(true).build();
         let parse = |fields: &[String]| {
             parser.parse(&fields.join(" ")).map_err(|error| match error {
                 CronError::ComponentError(why) if why.starts_with("Range out of bounds") => {
-                    "a range goes upwards, within the values of its field: write 22-23,0-2 for 22-2"
-                        .to_owned()
+                    ScheduleError::Range
                 }
-                error => error.to_string(),
+                error => ScheduleError::Field(error),
             })
         };
         let mut fields = plain_fields(text);
@@ -76,7 +103,7 @@ impl Schedule {
             || !matches_any(60, &|minute| pattern.minute_match(minute).unwrap_or_default())
             || !matches_any(24, &|hour| pattern.hour_match(hour).unwrap_or_default())
         {
-            return Err("its seconds, minutes or hours have no value".to_owned());
+            return Err(ScheduleError::NoTime);
         }
         Ok(Self::At(Box::new(cron), zone))
     }
@@ -258,6 +285,6 @@ mod tests {
         ] {
             assert!(Schedule::parse(wrong).is_err(), "{wrong}");
         }
-        assert!(Schedule::parse("0 22-2 * * *").unwrap_err().contains("22-23,0-2"));
+        assert!(Schedule::parse("0 22-2 * * *").unwrap_err().to_string().contains("22-23,0-2"));
     }
 }

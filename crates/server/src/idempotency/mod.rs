@@ -104,19 +104,31 @@ async fn in_task<T: Send + 'static>(
     result.await.ok()
 }
 
+/// Why a header has no valid idempotency key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BadKey {
+    /// The header with this name has so many bytes, which is too many.
+    #[error("{0} has {1} bytes")]
+    TooLong(String, usize),
+    /// The header with this name has two different values.
+    #[error("{0} is given twice")]
+    Ambiguous(String),
+}
+
 /// The key in the header `name`, without the quotes of a structured field; `None` if there is none.
 ///
 /// # Errors
 /// Why it is no valid key.
-pub fn key_in<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>, String> {
+pub fn key_in<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>, BadKey> {
     let bare = |value: &'a HeaderValue| match value.as_bytes().trim_ascii() {
         [b'"', quoted @ .., b'"'] => quoted,
         bare => bare,
     };
     let mut keys = headers.get_all(name).into_iter().map(bare).filter(|key| !key.is_empty());
     match keys.next() {
-        Some(key) if key.len() > KEY_BYTES_MAX => Err(format!("{name} has {} bytes", key.len())),
-        Some(key) if keys.any(|other| other != key) => Err(format!("{name} is given twice")),
+        Some(key) if key.len() > KEY_BYTES_MAX => Err(BadKey::TooLong(name.to_owned(), key.len())),
+        Some(key) if keys.any(|other| other != key) => Err(BadKey::Ambiguous(name.to_owned())),
         key => Ok(key),
     }
 }
@@ -144,8 +156,8 @@ fn request(
     fingerprint: Bytes,
 ) -> Result<Option<Request>, Fault> {
     let entry = |name| {
-        let key =
-            key_in(headers, name).map_err(|why| refusal(host, &catalogue::IDEMPOTENCY_KEY, why))?;
+        let key = key_in(headers, name)
+            .map_err(|why| refusal(host, &catalogue::IDEMPOTENCY_KEY, why.to_string()))?;
         Ok::<_, Fault>(key.map(|key| {
             entry_key(&host.storage_name(), &digest(scope.iter().copied().chain([key])))
         }))

@@ -1,6 +1,6 @@
 //! `middleware.http.bearer`: lets requests through that carry a token (JWT, RFC 7519) of an issuer for an audience.
 
-use super::{HandlerSettings, MiddlewareContext, keys::Keys, token::Token};
+use super::{HandlerSettings, MiddlewareContext, SetupError, keys::Keys, token::Token};
 use crate::{
     errors::{Fault, catalogue},
     problem::{ListedProblem, Severity},
@@ -30,7 +30,7 @@ pub(super) struct Bearer {
 }
 
 impl Bearer {
-    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, SetupError> {
         let issuer = settings.required(&["issuer", "issuerURL"])?;
         let audience = settings.required(&["audience", "clientID"])?;
         let more = settings

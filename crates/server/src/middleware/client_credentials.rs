@@ -2,8 +2,8 @@
 //! 4.4).
 
 use super::{
-    HandlerSettings, MiddlewareContext, decoded_path,
-    provider::{self, send},
+    HandlerSettings, MiddlewareContext, SetupError, decoded_path,
+    provider::{ProviderError, send},
 };
 use crate::{
     errors::{Fault, catalogue},
@@ -47,10 +47,10 @@ pub(crate) struct AddedToken {
 }
 
 impl ClientCredentials {
-    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, SetupError> {
         let header = settings.required(&["headerName"])?;
         let scopes = settings.required(&["scopes"])?;
-        let url = provider::url(settings.required(&["tokenURL"])?)?;
+        let url = ServiceUrl::parse(settings.required(&["tokenURL"])?).map_err(SetupError::Url)?;
         let id = settings.required(&["clientID"])?;
         let client = TokenClient::new(id, settings.required(&["clientSecret"])?, scopes)
             .with_parameters(settings.text("endpointParamsQuery").unwrap_or_default());
@@ -58,11 +58,11 @@ impl ClientCredentials {
             None | Some("0") => client,
             Some("1") => client.with_style(AuthStyle::Form),
             Some("2") => client.with_style(AuthStyle::Basic),
-            Some(other) => return Err(format!("authStyle must be 0, 1 or 2, not {other}")),
+            Some(other) => return Err(SetupError::AuthStyle(other.to_owned())),
         };
         Ok(Self {
             url,
-            header: header.parse().map_err(|_| format!("{header} is not a valid header name"))?,
+            header: header.parse().map_err(|_| SetupError::HeaderName(header.to_owned()))?,
             id: id.to_owned(),
             client,
             paths: settings.pattern("pathFilter")?,
@@ -111,19 +111,27 @@ impl ClientCredentials {
                 Some(token)
             }
             Err(reason) => {
-                tracing::warn!(client = self.id, reason, "no token was granted");
+                tracing::warn!(
+                    client = self.id,
+                    reason = reason.to_string(),
+                    "no token was granted"
+                );
                 usable()
             }
         }
     }
 
-    async fn fetch_token(&self, context: &MiddlewareContext) -> Result<Token, String> {
+    async fn fetch_token(&self, context: &MiddlewareContext) -> Result<Token, ProviderError> {
         let asked_at = context.world.mono();
-        let post = |headers, form| send(context, &self.url, Method::POST, headers, form);
+        let post = |headers, form| async move {
+            send(context, &self.url, Method::POST, headers, form)
+                .await
+                .map_err(|error| error.to_string())
+        };
         let granted = self.client.fetch(&*context.world, post).await;
-        let granted = granted.map_err(|error| format!("the provider {error}"))?;
+        let granted = granted.map_err(ProviderError::NoToken)?;
         let value = HeaderValue::try_from(format!("{} {}", granted.scheme, granted.value));
-        let mut value = value.map_err(|_| "the token is not a valid header value".to_owned())?;
+        let mut value = value.map_err(|_| ProviderError::UnusableToken)?;
         value.set_sensitive(true);
         let lifetime = granted.lifetime;
         Ok(Token {

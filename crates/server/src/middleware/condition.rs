@@ -3,7 +3,9 @@
 //! The condition sees one document, `request`: `method`, `path`, `query`, `headers` (names in lower case), `client`,
 //! and `claims` if a `bearer` handler precedes it.
 
-use super::{HandlerSettings, bearer::Claims, decoded_path, refuse_ambiguous_path, refused};
+use super::{
+    HandlerSettings, SetupError, bearer::Claims, decoded_path, refuse_ambiguous_path, refused,
+};
 use crate::{errors::Fault, request::Query};
 use http::{HeaderMap, StatusCode, request::Parts};
 use outrigger_conditions::{Condition, Subject};
@@ -16,9 +18,9 @@ pub(super) struct RequestCondition {
 }
 
 impl RequestCondition {
-    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, SetupError> {
         let rule = settings.required(&["rule"])?;
-        let condition = Condition::compile(rule, "request").map_err(|error| error.to_string())?;
+        let condition = Condition::compile(rule, "request")?;
         Ok(Self { condition, may_read_path: rule.contains("path") })
     }
 

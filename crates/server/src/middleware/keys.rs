@@ -1,8 +1,8 @@
 //! Cache of a token issuer's public keys (JWKS): fetched on first use, and again when they may have changed.
 
 use super::{
-    HandlerSettings, MiddlewareContext,
-    provider::{document, url},
+    HandlerSettings, MiddlewareContext, SetupError,
+    provider::{ProviderError, document},
     signing_key::SigningKey,
     token::{GOOGLE, GOOGLE_WITHOUT_SCHEME, Header, Invalid, TENANT, Token},
 };
@@ -66,25 +66,24 @@ fn has_tenants(issuer: &str) -> bool {
 }
 
 impl Keys {
-    pub(super) fn new(issuer: &str, settings: HandlerSettings<'_>) -> Result<Self, String> {
+    pub(super) fn new(issuer: &str, settings: HandlerSettings<'_>) -> Result<Self, SetupError> {
         let issuer = if issuer == GOOGLE_WITHOUT_SCHEME { GOOGLE } else { issuer };
         let discovery = format!(
             "{}/.well-known/openid-configuration",
             issuer.trim_end_matches('/').replace(TENANT, "common")
         );
-        let named = settings.text("jwksURL").map(url).transpose()?;
+        let named =
+            settings.text("jwksURL").map(ServiceUrl::parse).transpose().map_err(SetupError::Url)?;
         // With `jwksURL`, the issuer need not be a URL.
         let discovery = match &named {
             Some(named) => named.clone(),
-            None => url(&discovery)?,
+            None => ServiceUrl::parse(&discovery).map_err(SetupError::Url)?,
         };
         if named.is_some()
             && issuer.starts_with("https://login.microsoftonline.")
             && has_tenants(issuer)
         {
-            return Err(format!(
-                "no token has this issuer: remove jwksURL, or write {TENANT} in place of the tenant"
-            ));
+            return Err(SetupError::IssuerOfTenants(TENANT));
         }
         Ok(Self {
             issuer: issuer.to_owned(),
@@ -144,13 +143,13 @@ impl Keys {
             Ok(keys) => CachedKeys { fetched_at, ..keys },
             Err(reason) => {
                 let issuer = without_secrets(&self.issuer);
-                tracing::warn!(issuer, reason, "keys cannot be fetched");
+                tracing::warn!(issuer, reason = reason.to_string(), "keys cannot be fetched");
                 CachedKeys { fetched_at, unknown_key_at: None, failed: true, ..before.clone() }
             }
         }
     }
 
-    async fn fetched(&self, context: &MiddlewareContext) -> Result<CachedKeys, String> {
+    async fn fetched(&self, context: &MiddlewareContext) -> Result<CachedKeys, ProviderError> {
         let mut issuer = self.issuer.clone();
 
         let keys = match &self.url {
@@ -158,13 +157,10 @@ impl Keys {
             None => {
                 let found: OpenIdConfiguration = document(context, &self.discovery).await?;
                 if !self.may_be_called(&found.issuer) {
-                    return Err(format!(
-                        "the discovery document names another issuer: {}",
-                        found.issuer
-                    ));
+                    return Err(ProviderError::OtherIssuer(found.issuer));
                 }
                 issuer = found.issuer;
-                url(&found.jwks_uri)?
+                ServiceUrl::parse(&found.jwks_uri).map_err(ProviderError::KeysUrl)?
             }
         };
         let set: JwkSetBody = document(context, &keys).await?;

@@ -16,6 +16,7 @@ mod provider;
 mod rate_limit;
 mod router_alias;
 mod router_checker;
+mod setup_error;
 mod signing_key;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ use percent_encoding::percent_decode_str;
 use rate_limit::RateLimit;
 use router_alias::RouterAlias;
 use router_checker::RouterChecker;
+pub use setup_error::SetupError;
 use std::{borrow::Cow, cell::RefCell, collections::BTreeMap, fmt, sync::Arc};
 
 /// The supported middleware types.
@@ -93,7 +95,7 @@ enum Middleware {
 pub fn pipeline(
     specs: Vec<Spec>,
     context: &MiddlewareContext,
-) -> Result<Option<Arc<Pipeline>>, (usize, String)> {
+) -> Result<Option<Arc<Pipeline>>, (usize, SetupError)> {
     let built = specs.into_iter().enumerate().map(|(index, spec)| {
         let handler = Middleware::new(&spec, context).map_err(|reason| (index, reason))?;
         Ok((spec.name, handler))
@@ -107,7 +109,7 @@ impl Middleware {
     fn new(
         Spec { type_name, settings, .. }: &Spec,
         context: &MiddlewareContext,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SetupError> {
         let looked_up = RefCell::default();
         let all = settings;
         let settings = HandlerSettings(all, &looked_up);
@@ -122,17 +124,14 @@ impl Middleware {
             }
             "middleware.http.routeralias" => Self::RouterAlias(RouterAlias::new(settings)?),
             "middleware.http.routerchecker" => Self::RouterChecker(RouterChecker::new(settings)?),
-            other => {
-                let served = TYPES.join(", ");
-                return Err(format!("the type {other} is not served; these are: {served}"));
-            }
+            other => return Err(SetupError::UnknownType(other.to_owned())),
         };
         let looked_up = looked_up.borrow();
         let known = |name: &str| looked_up.iter().any(|entry| entry.eq_ignore_ascii_case(name));
         // Reject likely typos: a filter or limit that is silently ignored would let requests through.
         for name in all.keys().filter(|name| !known(name)) {
             if let Some(near) = nearest(name, looked_up.iter().map(String::as_str)) {
-                return Err(format!("there is no entry {name}: did you mean {near}?"));
+                return Err(SetupError::Misspelt(name.clone(), near.to_owned()));
             }
         }
         Ok(handler)
@@ -214,23 +213,25 @@ impl<'a> HandlerSettings<'a> {
     }
 
     /// The value of the first of `names` that is set.
-    fn required(self, names: &[&str]) -> Result<&'a str, String> {
+    fn required(self, names: &[&str]) -> Result<&'a str, SetupError> {
         let found = names.iter().find_map(|name| self.text(name));
-        found.ok_or_else(|| format!("it needs the entry {}", names.first().unwrap_or(&"")))
+        found.ok_or_else(|| {
+            SetupError::Missing(names.first().copied().unwrap_or_default().to_owned())
+        })
     }
 
     /// A switch that is off unless it is given. An empty one is refused, since an unfilled template must not turn a check off.
-    fn switch(self, name: &str) -> Result<bool, String> {
+    fn switch(self, name: &str) -> Result<bool, SetupError> {
         let text = self.text(name).unwrap_or_default();
         if !self.0.keys().any(|given| given.eq_ignore_ascii_case(name)) {
             return Ok(false);
         }
-        spellings::switch(text).map_err(|_| format!("{name} needs true or false"))
+        spellings::switch(text).map_err(|_| SetupError::Switch(name.to_owned()))
     }
 
-    fn pattern(self, name: &str) -> Result<Option<regex::Regex>, String> {
+    fn pattern(self, name: &str) -> Result<Option<regex::Regex>, SetupError> {
         let pattern = self.text(name).map(regex::Regex::new).transpose();
-        pattern.map_err(|error| format!("{name} is not a valid regular expression: {error}"))
+        pattern.map_err(|error| SetupError::Pattern(name.to_owned(), error))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `middleware.http.ratelimit`: limits the requests per second of each client.
 
-use super::HandlerSettings;
+use super::{HandlerSettings, SetupError};
 use crate::errors::{Fault, catalogue};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{Algorithm, KeyedRateLimiter, Quota};
@@ -14,15 +14,12 @@ const CLIENTS_MAX: usize = 10_000;
 pub(super) struct RateLimit(KeyedRateLimiter);
 
 impl RateLimit {
-    pub(super) fn new(settings: HandlerSettings<'_>, seed: u64) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>, seed: u64) -> Result<Self, SetupError> {
         let configured = settings.text("maxRequestsPerSecond");
         let rate = configured.map_or(Ok(PER_SECOND_DEFAULT), str::parse).ok();
-        let rate = rate.filter(|rate| (0.001..=1e6).contains(rate)).ok_or_else(|| {
-            format!(
-                "maxRequestsPerSecond must be a number above 0, not {}",
-                configured.unwrap_or("")
-            )
-        })?;
+        let rate = rate
+            .filter(|rate| (0.001..=1e6).contains(rate))
+            .ok_or_else(|| SetupError::Rate(configured.unwrap_or_default().to_owned()))?;
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,

@@ -1,6 +1,6 @@
 //! `middleware.http.routeralias`: rewrites alias paths to routes of the API.
 
-use super::{HandlerSettings, refused};
+use super::{HandlerSettings, SetupError, refused};
 use crate::errors::Fault;
 use http::{StatusCode, Uri, request::Parts, uri::PathAndQuery};
 use matchit::Router;
@@ -11,11 +11,11 @@ use serde_json::Value;
 pub(super) struct RouterAlias(Router<String>);
 
 impl RouterAlias {
-    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, SetupError> {
         let routes = match settings.text("routes") {
             Some(text) => match outrigger_resources::plain_value(text)? {
                 Value::Object(routes) => routes.into_iter().collect(),
-                _ => return Err("routes must be a mapping of paths to paths".to_owned()),
+                _ => return Err(SetupError::RoutesShape),
             },
             // The older form: an entry for each route.
             None => settings.0.iter().map(|(from, to)| (from.clone(), to.clone().into())).collect(),
@@ -25,12 +25,14 @@ impl RouterAlias {
         for (from, to) in routes {
             let to = to.as_str().filter(|to| to.starts_with('/'));
             let to = to.filter(|to| PathAndQuery::try_from(*to).is_ok());
-            let to = to.ok_or_else(|| format!("the route {from} must lead to a path"))?;
+            let to = to.ok_or_else(|| SetupError::RouteTarget(from.clone()))?;
             let names = from.split('{').skip(1).filter_map(|rest| rest.split('}').next());
             if !from.starts_with('/') || names.into_iter().any(|name| name.contains(':')) {
-                return Err(format!("{from} must be a path, with {{name}} for what varies"));
+                return Err(SetupError::RouteSource(from));
             }
-            router.insert(&*from, to.to_owned()).map_err(|error| format!("{from}: {error}"))?;
+            router
+                .insert(&*from, to.to_owned())
+                .map_err(|error| SetupError::Route(from.clone(), error))?;
         }
         Ok(Self(router))
     }

@@ -1,6 +1,6 @@
 //! `middleware.http.routerchecker`: lets requests through whose path and query match a pattern.
 
-use super::{HandlerSettings, refuse_ambiguous_path, refused};
+use super::{HandlerSettings, SetupError, refuse_ambiguous_path, refused};
 use crate::errors::Fault;
 use http::{StatusCode, request::Parts};
 use regex::Regex;
@@ -8,8 +8,8 @@ use regex::Regex;
 pub(super) struct RouterChecker(Regex);
 
 impl RouterChecker {
-    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
-        settings.pattern("rule")?.map(Self).ok_or_else(|| "it needs the entry rule".to_owned())
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, SetupError> {
+        settings.pattern("rule")?.map(Self).ok_or_else(|| SetupError::Missing("rule".to_owned()))
     }
 
     pub(super) fn pass(&self, head: &Parts) -> Result<(), Fault> {

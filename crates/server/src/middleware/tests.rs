@@ -61,7 +61,8 @@ async fn invalid_handlers_are_reported() {
         ("oauth2clientcredentials", &[("headerName", "a b")], "scopes"),
     ] {
         let specs = vec![spec("ratelimit", &[]), spec(kind, settings)];
-        let (index, message) = pipeline(specs, &context()).unwrap_err();
+        let (index, error) = pipeline(specs, &context()).unwrap_err();
+        let message = error.to_string();
         assert!(index == 1 && message.contains(reason), "{kind}: {message}");
     }
 }

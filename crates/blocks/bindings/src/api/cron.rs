@@ -50,7 +50,7 @@ impl Cron {
         schedule: &str,
         world: Arc<dyn World>,
     ) -> Result<Self, String> {
-        let parsed = Schedule::parse(schedule)?;
+        let parsed = Schedule::parse(schedule).map_err(|error| error.to_string())?;
         if parsed.has_no_pause() {
             return Err("@every takes a time of at least 1ms".to_owned());
         }

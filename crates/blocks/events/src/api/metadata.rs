@@ -17,7 +17,7 @@ pub(super) enum MetadataError {
     RawPayload(String),
     /// What is wrong with the time to live.
     #[error("{0}")]
-    Lifetime(String),
+    Lifetime(clock::BadLifetime),
     #[error("deliverAt is a time such as 2026-01-31T08:00:00Z, not {0:?}")]
     DeliverAt(String),
     #[error("deliverAfter is a duration such as 90s or 1h30m, not {0:?}")]

@@ -82,8 +82,13 @@ async fn create(
     if new.roles.len() > ROLES_MAX {
         return Err(malformed("a key has at most 64 roles"));
     }
-    let lifetime =
-        new.lifetime.as_deref().map(lifetime).transpose().map_err(|why| malformed(&why))?.flatten();
+    let lifetime = new
+        .lifetime
+        .as_deref()
+        .map(lifetime)
+        .transpose()
+        .map_err(|why| malformed(&why.to_string()))?
+        .flatten();
     let expires_ms = lifetime.map(|it| now.plus(it).0);
     let stored = StoredKey {
         subject,

@@ -2,6 +2,7 @@
 
 use crate::{client::BadNetwork, headers::HeaderError};
 use outrigger_calls::BoxError;
+use outrigger_server::middleware::SetupError;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PolicyError {
@@ -14,7 +15,7 @@ pub(crate) enum PolicyError {
     Url(BoxError),
     /// The middleware behind `jwt` or `allow` refuses its settings.
     #[error("{0}")]
-    Middleware(String),
+    Middleware(SetupError),
     /// The document of `openapi` cannot be loaded.
     #[error("{0}")]
     Contract(String),

@@ -108,7 +108,7 @@ async fn add(
     let metadata = x.metadata();
     let lifetime =
         clock::lifetime(super::inbox::entry(&metadata, names::TTL_IN_SECONDS).unwrap_or_default())
-            .map_err(|why| malformed(&why))?;
+            .map_err(|why| malformed(&why.to_string()))?;
     let id = inbox_id.as_deref().or(super::inbox::entry(&metadata, names::INBOX_ID));
     let id = id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
     let marker = id.map(|id| store.marker(&id, Some(&physical), &metadata)).transpose()?;

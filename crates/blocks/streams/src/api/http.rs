@@ -168,7 +168,8 @@ async fn append(
             "If-Fence needs an append with state; the expected version guards the others",
         ));
     }
-    let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY).map_err(|why| malformed(&why))?;
+    let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY)
+        .map_err(|why| malformed(&why.to_string()))?;
     let events = events.into_iter().map(|StreamEvent { id, r#type, data, metadata }| NewEvent {
         id,
         kind: r#type,

@@ -127,7 +127,8 @@ async fn run(
     request: Request<'_, RunTransaction>,
 ) -> Result<Json<ShownTransaction>, Fault> {
     let TransactionRequest { id, timeout, participants } = request.json().await?;
-    let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY).map_err(|why| malformed(&why))?;
+    let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY)
+        .map_err(|why| malformed(&why.to_string()))?;
     if key.is_some() && id.is_some() {
         return Err(malformed(
             "a transaction is named by its id or by an Idempotency-Key, not both",

@@ -26,6 +26,7 @@ pub use families::{
 };
 pub use kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds};
 pub use labels::{AppLabels, LabelNames, LabelValue};
+pub use paths::BadPathPattern;
 pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
 pub use samples::Sample;
 pub(crate) use samples::write_samples;
@@ -263,7 +264,7 @@ impl AppMetrics {
     ///
     /// # Errors
     /// Describes the invalid settings, which are ignored.
-    pub fn configure(&self, metrics: &outrigger_resources::Metrics) -> Result<(), String> {
+    pub fn configure(&self, metrics: &outrigger_resources::Metrics) -> Result<(), BadPathPattern> {
         let silent = metrics.record_error_codes == Some(false);
         self.config.no_error_codes.store(silent, Ordering::Relaxed);
         self.config.http.store(HttpLabels::new(metrics)?.map(Arc::new));

@@ -18,12 +18,28 @@ pub(crate) struct HttpLabels {
     pub(crate) has_methods: bool,
 }
 
+/// A pattern of `pathMatching` that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("metrics.http.pathMatching: {pattern} is not used: {mistake}")]
+pub struct BadPathPattern {
+    pattern: String,
+    mistake: Mistake,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Mistake {
+    #[error("it must be a path, without a method")]
+    HasMethod,
+    #[error(transparent)]
+    Route(matchit::InsertError),
+}
+
 impl HttpLabels {
     /// The label settings of `metrics`; `None` if all have their defaults.
     ///
     /// # Errors
     /// Describes the first invalid pattern.
-    pub(crate) fn new(metrics: &Metrics) -> Result<Option<Self>, String> {
+    pub(crate) fn new(metrics: &Metrics) -> Result<Option<Self>, BadPathPattern> {
         let listed = metrics.path_matching.as_deref().unwrap_or_default();
         let has_methods = !metrics.exclude_verbs.unwrap_or_default();
         if metrics.increased_cardinality.is_none() && listed.is_empty() && has_methods {
@@ -35,9 +51,8 @@ impl HttpLabels {
         listed.dedup();
         let mut patterns = Router::new();
         for pattern in &listed {
-            add(&mut patterns, pattern).map_err(|error| {
-                format!("metrics.http.pathMatching: {pattern} is not used: {error}")
-            })?;
+            add(&mut patterns, pattern)
+                .map_err(|mistake| BadPathPattern { pattern: pattern.clone(), mistake })?;
         }
         // A path of an app also stands for its invocation, unless that has a pattern of its own.
         for pattern in listed.iter().filter(|pattern| !pattern.starts_with(INVOKE)) {
@@ -71,9 +86,9 @@ impl HttpLabels {
 const INVOKE: &str = "/v1.0/invoke/";
 
 /// Adds a pattern. As in Dapr, `{name...}` matches the rest of the path, and so does a trailing slash.
-fn add(patterns: &mut Router<Arc<str>>, pattern: &str) -> Result<(), String> {
+fn add(patterns: &mut Router<Arc<str>>, pattern: &str) -> Result<(), Mistake> {
     if pattern.contains(' ') {
-        return Err("it must be a path, without a method".to_owned());
+        return Err(Mistake::HasMethod);
     }
     let route = pattern.replace("{$}", "");
     let route = match route.rsplit_once('{') {
@@ -82,9 +97,7 @@ fn add(patterns: &mut Router<Arc<str>>, pattern: &str) -> Result<(), String> {
     };
     let below = (pattern.ends_with('/')).then(|| format!("{route}{{*rest}}"));
     let mut routes = [Some(route), below].into_iter().flatten();
-    routes
-        .try_for_each(|route| patterns.insert(route, pattern.into()))
-        .map_err(|error| error.to_string())
+    routes.try_for_each(|route| patterns.insert(route, pattern.into())).map_err(Mistake::Route)
 }
 
 /// The path as Dapr labels it: without the keys of state and secrets, and without the ids of actors and workflows.
