@@ -5,13 +5,13 @@ use outrigger_kernel::{Deadline, World, within};
 use std::time::Duration;
 
 /// How long a binding keeps its share for an app that may only be restarting.
-const AWAY_MAX: Duration = Duration::from_secs(10);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until the app has been away for [`AWAY_MAX`].
+/// Waits until the app has been away for [`UNREACHABLE_MAX`].
 pub(crate) async fn until_gone(world: &dyn World, handler: &dyn Handler) {
     loop {
         handler.until_unready().await;
-        let due = Deadline::after(world, AWAY_MAX);
+        let due = Deadline::after(world, UNREACHABLE_MAX);
         if within(world, due, handler.until_ready()).await.is_err() {
             return;
         }

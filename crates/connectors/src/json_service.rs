@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request is retried while the server throttles it, and the pauses in between.
 const THROTTLED_FOR: Duration = Duration::from_secs(8);
-const THROTTLED_PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
+const THROTTLED_BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 /// Limit of a response body.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -73,7 +73,7 @@ impl JsonService {
             request.extensions_mut().insert(self.redirects);
             request
         };
-        self.send_patiently(request, target, credentials).await
+        self.send_with_retries(request, target, credentials).await
     }
 
     /// Sends `POST target` once, with `headers` and `content`, and returns the whole response.
@@ -106,18 +106,18 @@ impl JsonService {
             request.headers_mut().insert(http::header::CONTENT_TYPE, json);
             request
         };
-        self.send_patiently(request, target, credentials).await
+        self.send_with_retries(request, target, credentials).await
     }
 
     /// Sends a request again while the server says that it has not handled it yet, for up to [`THROTTLED_FOR`].
-    async fn send_patiently(
+    async fn send_with_retries(
         &self,
         request: impl Fn() -> Request<Body>,
         target: &str,
         credentials: (HeaderName, &str),
     ) -> Result<(StatusCode, Bytes), String> {
         let due = Deadline::after(&*self.world, THROTTLED_FOR);
-        let mut pauses = THROTTLED_PAUSES;
+        let mut backoff = THROTTLED_BACKOFF;
         loop {
             let (head, content) = self.send(request(), target, credentials.clone()).await?;
             let header = |name: &str| head.headers.get(name)?.to_str().ok();
@@ -125,10 +125,10 @@ impl JsonService {
                 (
                     StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE,
                     Pushback::After(asked),
-                ) => asked.max(pauses.fail()),
+                ) => asked.max(backoff.fail()),
                 // Vault answers 412 on a standby that has not caught up with the token yet.
                 (StatusCode::TOO_MANY_REQUESTS | StatusCode::PRECONDITION_FAILED, _) => {
-                    pauses.fail()
+                    backoff.fail()
                 }
                 _ => return Ok((head.status, content)),
             };

@@ -25,6 +25,7 @@ mod absence;
 mod aws_signature;
 pub mod bindings;
 pub mod build_features;
+mod capabilities;
 #[cfg(feature = "cassandra")]
 pub mod cassandra;
 pub mod claim_check;

@@ -1,5 +1,7 @@
 //! Which connector serves a type of state store.
 
+pub use crate::capabilities::{CASSANDRA, REDIS_CLUSTER, TRANSACTIONAL};
+
 use crate::{ConnectorContext, pluggable::state::PluggableStore};
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::ExternalStore;
@@ -16,13 +18,6 @@ pub const TYPES: &[&str] = &[
     #[cfg(feature = "cassandra")]
     "state.cassandra",
 ];
-
-/// The capabilities of one Redis server and of PostgreSQL, as the metadata API names them.
-pub const TRANSACTIONAL: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
-/// Those of a Redis Cluster.
-pub const REDIS_CLUSTER: &[&str] = &["ETAG", "TTL"];
-/// Those of Cassandra.
-pub const CASSANDRA: &[&str] = &["TTL"];
 
 /// Creates the store that a component describes; `None` for a type that is not in [`TYPES`].
 ///

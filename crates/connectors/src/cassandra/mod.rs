@@ -261,6 +261,6 @@ impl ExternalStore for CassandraStore {
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
-        crate::state::CASSANDRA
+        crate::capabilities::CASSANDRA
     }
 }

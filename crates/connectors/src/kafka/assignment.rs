@@ -3,9 +3,10 @@
 //! A revoked partition is given up once the app has finished the messages that it has of it, and their offsets are committed.
 
 use super::{
-    client::{Link, lock},
+    client::Link,
     fault::RECREATED,
     inbox::{Inbox, State},
+    lock,
     offsets::PartitionId,
     origin::Origin,
     start::{self, Offsets},

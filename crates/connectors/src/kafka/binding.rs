@@ -233,17 +233,17 @@ impl Topics {
         let is_for_others =
             message.metadata.remove(REDRIVE_GROUP).is_some_and(|it| it != self.group);
         let first_pause = self.retry_delay.unwrap_or(RETRY_DELAY);
-        let mut pauses = Pauses::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
+        let mut backoff = Pauses::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
         loop {
             let ready = ending.run_until_cancelled(handler.until_ready()).await;
             if ready.is_none() || !reader.begin(receipt) {
                 return Ok(());
             }
-            if is_for_others || self.attempt(&message, handler, pauses.failures() == 0).await {
+            if is_for_others || self.attempt(&message, handler, backoff.failures() == 0).await {
                 return reader.settle(vec![receipt]).await;
             }
             reader.put_off(receipt);
-            ending.run_until_cancelled(world.sleep(pauses.fail())).await;
+            ending.run_until_cancelled(world.sleep(backoff.fail())).await;
             self.decode_again(&mut message).await;
         }
     }

@@ -2,8 +2,9 @@
 
 use super::{
     cluster::Cluster,
-    reader,
-    record::{self, Record},
+    metadata::entry,
+    producer::Record,
+    reader, record,
     registry::{Registry, SCHEMA_TYPE, Versions},
 };
 use crate::ConnectorContext;
@@ -135,7 +136,7 @@ impl ExternalBroker for KafkaBroker {
         &self,
         metadata: &BTreeMap<String, String>,
     ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
-        let registry = self.cluster.registry(record::entry(metadata, SCHEMA_TYPE))?;
+        let registry = self.cluster.registry(entry(metadata, SCHEMA_TYPE))?;
         Ok(Some(Arc::new(Self { cluster: Arc::clone(&self.cluster), registry })))
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     fault::{KafkaFault, Trouble},
-    native,
+    lock, native,
     options::Options,
     token::{Token, Tokens},
 };
@@ -15,7 +15,7 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode},
 };
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     thread,
     time::Duration,
 };
@@ -157,8 +157,4 @@ where
     let started = thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(work())));
     started.map_err(|error| KafkaFault::no_thread(&error))?;
     Ok(async { receiver.await.unwrap_or_else(|_| Err(KafkaFault::ended())) })
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

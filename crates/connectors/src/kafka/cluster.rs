@@ -1,11 +1,11 @@
 //! The brokers of a component, and its clients, which are created when they are first needed.
 
 use super::{
-    client::{Link, lock},
+    client::Link,
     fault::KafkaFault,
+    lock,
     options::Options,
-    producer::Producer,
-    record::Record,
+    producer::{Producer, Record},
     registry::{Registry, SCHEMA_TYPE},
     start::Offsets,
 };
@@ -114,13 +114,13 @@ impl Cluster {
     pub(super) async fn send(&self, topic: &str, records: &[Record]) -> Result<(), PublishError> {
         let producer = self.client(&self.producer, Options::for_producer);
         let producer = producer.map_err(|fault| self.locate(fault))?;
-        let patience = self.options.delivery_timeout.min(CONNECT_WITHIN);
+        let timeout = self.options.delivery_timeout.min(CONNECT_WITHIN);
         let mut queued = Vec::with_capacity(records.len());
         let mut outage = None;
         for record in records {
             let outcome = match outage {
                 Some(fault) => Err(fault),
-                None => producer.enqueue(topic, record, patience).await,
+                None => producer.enqueue(topic, record, timeout).await,
             };
             let is_outage = |fault: &KafkaFault| !PublishError::from(fault.clone()).is_refusal();
             outage = outcome.as_ref().err().cloned().filter(is_outage);
@@ -131,7 +131,7 @@ impl Cluster {
             results.push(async { producer.written(record, outcome?).await }.await);
         }
         for at in to_send_alone(records, &results) {
-            let queued = producer.enqueue(topic, &records[at], patience).await;
+            let queued = producer.enqueue(topic, &records[at], timeout).await;
             results[at] = async { producer.written(&records[at], queued?).await }.await;
             if results[at].as_ref().is_err_and(|it| !PublishError::from(it.clone()).is_refusal()) {
                 break;

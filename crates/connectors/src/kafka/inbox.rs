@@ -2,8 +2,9 @@
 
 use super::{
     backlog::Backlog,
-    client::{TICK, lock},
+    client::TICK,
     fault::KafkaFault,
+    lock,
     offsets::{Epoch, OffsetTracker, PartitionId},
     record::Fetched,
 };

@@ -1,16 +1,13 @@
 //! Authentication and TLS: `authType` and its settings.
 
-use super::token::Tokens;
+use super::{
+    certificates::{SYSTEM_AUTHORITIES, authorities, canonical_pem},
+    token::Tokens,
+};
 use crate::ConnectorContext;
 use outrigger_resources::{Issue, Settings};
 use rdkafka::ClientConfig;
-use std::sync::{Arc, LazyLock};
-
-/// The authorities that this machine trusts, in PEM form: the same as for all other connections of the runtime.
-pub(super) static SYSTEM_AUTHORITIES: LazyLock<String> = LazyLock::new(|| {
-    let found = rustls_native_certs::load_native_certs().certs;
-    found.iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", der.to_vec()))).collect()
-});
+use std::sync::Arc;
 
 /// How clients connect.
 #[derive(Default)]
@@ -114,16 +111,4 @@ impl Login {
         }
         Ok(())
     }
-}
-
-/// The certificates of `caCert`.
-pub(super) fn authorities(settings: &Settings<'_>) -> Result<Option<String>, Issue> {
-    let malformed = || settings.malformed("caCert", "a certificate in PEM form");
-    settings.text("caCert").map(|text| canonical_pem(text).ok_or_else(malformed)).transpose()
-}
-
-/// PEM text as OpenSSL reads it: without indentation, and with line breaks for the literal `\n` of environment variables.
-fn canonical_pem(text: &str) -> Option<String> {
-    let parts = pem::parse_many(text.replace("\\n", "\n")).ok().filter(|all| !all.is_empty())?;
-    Some(parts.iter().map(pem::encode).collect())
 }

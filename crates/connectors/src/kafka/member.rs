@@ -9,10 +9,11 @@
 
 use super::{
     assignment::Assignment,
-    client::{Link, TICK, code_of, find_topic, lock},
+    client::{Link, TICK, code_of, find_topic},
     cluster::{Cluster, History},
     fault::{KafkaFault, RECREATED},
     inbox::Inbox,
+    lock,
     origin::Origin,
     record::Fetched,
     start,

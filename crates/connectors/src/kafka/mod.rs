@@ -21,12 +21,14 @@ mod avro_tests;
 mod backlog;
 mod binding;
 mod broker;
+mod certificates;
 mod client;
 mod cluster;
 mod fault;
 mod inbox;
 mod login;
 mod member;
+mod metadata;
 mod msk;
 mod native;
 mod offsets;
@@ -41,5 +43,11 @@ mod registry;
 mod start;
 mod token;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub(crate) use binding::open as open_binding;
 pub use broker::KafkaBroker;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

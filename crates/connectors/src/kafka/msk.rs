@@ -90,7 +90,7 @@ fn signed_url(signer: &Signer, session_token: Option<&str>, time: &str) -> Strin
 
 /// `text` with all but the unreserved characters percent-encoded.
 fn escaped(text: &str) -> String {
-    super::record::escaped(text).replace('+', "%20")
+    super::metadata::escaped(text).replace('+', "%20")
 }
 
 #[cfg(test)]

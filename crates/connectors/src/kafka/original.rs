@@ -2,10 +2,15 @@
 //! headers: bytes that are not text, repeated headers, headers without a value, and what `escapeHeaders` has changed.
 //! It also has an Avro value as it was written, since its JSON does not tell which branch of a union it has taken.
 
+use super::metadata::named_key;
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use outrigger_events::Received;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// What apps write and read for a record without a value.
+pub(super) const TOMBSTONE: &[u8] = b"null";
 
 /// A key, or the value of a header; `None` is Kafka's null.
 pub(super) type Nullable = Option<Box<[u8]>>;
@@ -68,6 +73,14 @@ fn decoded(text: Option<&str>) -> Nullable {
 
 fn digest_of(json: &[u8]) -> String {
     STANDARD.encode(digest(&SHA256, json))
+}
+
+/// Notes in the [`Original`] of `message` that it was decoded from `value`, which has the schema `id`.
+pub(super) fn note_value(message: &mut Received, id: u32, value: &[u8]) {
+    let exact = || Original::new(named_key(&message.metadata).map(str::as_bytes));
+    let mut original = Original::parse(message.original.as_ref()).unwrap_or_else(exact);
+    original.keep_value(id, value, &message.data);
+    message.original = serde_json::to_string(&original).ok();
 }
 
 #[cfg(test)]

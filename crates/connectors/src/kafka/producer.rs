@@ -1,14 +1,15 @@
 //! The producer that all publishers of a component share.
 
 use super::{
-    client::{Link, TICK, code_of, find_topic, lock, on_thread},
+    client::{Link, TICK, code_of, find_topic, on_thread},
     fault::{KafkaFault, of_record},
-    native,
+    lock, native,
+    offsets::PartitionId,
     origin::leader_of,
     original::Nullable,
     partitioner::ByKey,
-    record::Record,
 };
+use bytes::Bytes;
 use futures_util::{FutureExt, future::Shared};
 use outrigger_kernel::{BoxFuture, Deadline};
 use rdkafka::{
@@ -95,20 +96,20 @@ impl Producer {
         asking?.await
     }
 
-    /// Queues a record, after it has waited up to `patience` for a topic that is new to it. The future that it returns is ready
+    /// Queues a record, after it has waited up to `timeout` for a topic that is new to it. The future that it returns is ready
     /// once the brokers have the record.
     pub(super) async fn enqueue(
         self: &Arc<Self>,
         topic: &str,
         record: &Record,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<oneshot::Receiver<Outcome>, KafkaFault> {
-        self.find(topic, patience)?.await?;
+        self.find(topic, timeout)?.await?;
         match self.try_enqueue(topic, record) {
             // The client judges these by what it knew, and the topic may have changed since.
             Err(Code::UnknownPartition | Code::UnknownTopic | Code::TopicAuthorizationFailed) => {
                 lock(&self.topics).remove(topic);
-                self.find(topic, patience)?.await?;
+                self.find(topic, timeout)?.await?;
                 self.try_enqueue(topic, record)
             }
             queued => queued,
@@ -153,7 +154,7 @@ impl Producer {
     }
 
     /// Looks a topic up, unless it is known. Without that, the messages for a missing topic would only time out.
-    fn find(self: &Arc<Self>, topic: &str, patience: Duration) -> Result<Lookup, KafkaFault> {
+    fn find(self: &Arc<Self>, topic: &str, timeout: Duration) -> Result<Lookup, KafkaFault> {
         let mut topics = lock(&self.topics);
         if let Some(lookup) = topics.get(topic) {
             return Ok(lookup.clone());
@@ -163,7 +164,7 @@ impl Producer {
         let lookup = on_thread("kafka lookup", move || {
             let world = &*this.link().world;
             let found =
-                find_topic(this.client.client(), world, &name, Deadline::after(world, patience));
+                find_topic(this.client.client(), world, &name, Deadline::after(world, timeout));
             found.map(|_| this.link().has_answered()).map_err(|code| {
                 lock(&this.topics).remove(&name);
                 this.failed_lookups.fetch_add(1, Ordering::Relaxed);
@@ -217,4 +218,13 @@ impl ProducerContext<ByKey> for Reports {
     fn get_custom_partitioner(&self) -> Option<&ByKey> {
         Some(&self.partitioner)
     }
+}
+
+/// A record to send.
+pub(super) struct Record {
+    /// `None` for a tombstone.
+    pub(super) value: Option<Bytes>,
+    pub(super) key: Nullable,
+    pub(super) partition: Option<PartitionId>,
+    pub(super) headers: Vec<(String, Nullable)>,
 }

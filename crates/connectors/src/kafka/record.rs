@@ -2,10 +2,12 @@
 
 use super::{
     cluster::Cluster,
+    metadata::{KEY, entry, escaped, named_key},
     native,
     offsets::PartitionId,
     options::Options,
-    original::{Nullable, Original},
+    original::{Nullable, Original, TOMBSTONE},
+    producer::Record,
     registry::{SCHEMA_TYPE, SCHEMA_VERSION, Versions},
 };
 use bytes::Bytes;
@@ -18,13 +20,9 @@ use outrigger_kernel::Wall;
 use rdkafka::{Message, message::BorrowedMessage};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Write,
     time::Duration,
 };
 
-/// Metadata names of the record key, by precedence.
-const KEYS: [&str; 2] = ["partitionKey", KEY];
-const KEY: &str = "__key";
 /// How the names of a dead letter's notes begin.
 const NOTES: &str = "dead-letter.";
 /// Metadata name for a partition that the publisher chooses.
@@ -35,8 +33,6 @@ const EXPIRES: &str = "Outrigger-Expires";
 const LIFETIME: &str = "ttlInSeconds";
 /// The CloudEvents attribute with the partition key.
 const EVENT_KEY: &str = "partitionkey";
-/// What apps write and read for a record without a value.
-pub(super) const TOMBSTONE: &[u8] = b"null";
 
 /// The metadata that say where and when a record was written.
 const PLACE: [&str; 4] = ["__offset", "__partition", "__timestamp", "__topic"];
@@ -81,15 +77,6 @@ impl Fetched {
         let (timestamp, value, key, headers) = Default::default();
         Self { partition, offset, weight, timestamp, value, key, headers }
     }
-}
-
-/// A record to send.
-pub(super) struct Record {
-    /// `None` for a tombstone.
-    pub(super) value: Option<Bytes>,
-    pub(super) key: Nullable,
-    pub(super) partition: Option<PartitionId>,
-    pub(super) headers: Vec<(String, Nullable)>,
 }
 
 /// The record for a message.
@@ -156,11 +143,6 @@ fn new(
     Ok(Record { value, key, partition, headers })
 }
 
-/// The key that `metadata` name.
-fn named_key(metadata: &BTreeMap<String, String>) -> Option<&str> {
-    KEYS.iter().find_map(|name| entry(metadata, name))
-}
-
 /// The metadata for the key and the headers of `record`, and the [`Original`] unless they lead to the same record again.
 fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, Option<String>) {
     let key = record.key.as_deref();
@@ -200,14 +182,6 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
         original.add(&name, value);
     }
     (metadata, serde_json::to_string(&original).ok())
-}
-
-/// Notes in the [`Original`] of `message` that it was decoded from `value`, which has the schema `id`.
-pub(super) fn note_value(message: &mut Received, id: u32, value: &[u8]) {
-    let exact = || Original::new(named_key(&message.metadata).map(str::as_bytes));
-    let mut original = Original::parse(message.original.as_ref()).unwrap_or_else(exact);
-    original.keep_value(id, value, &message.data);
-    message.original = serde_json::to_string(&original).ok();
 }
 
 /// The message of a record.
@@ -253,24 +227,4 @@ impl Options {
         ![REDRIVE_GROUP, EXPIRES, SCHEMA_VERSION].contains(&name)
             && self.excluded_headers.as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
-}
-
-pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
-    let found = metadata.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-    found.map(|(_, text)| text.as_str()).filter(|text| !text.is_empty())
-}
-
-/// URL-encodes `text` as for a query string.
-pub(super) fn escaped(text: impl AsRef<[u8]>) -> String {
-    let text = text.as_ref();
-    text.iter().fold(String::with_capacity(text.len()), |mut all, &byte| {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                all.push(char::from(byte));
-            }
-            b' ' => all.push('+'),
-            _ => drop(write!(all, "%{byte:02X}")),
-        }
-        all
-    })
 }

@@ -6,8 +6,7 @@ use super::{
     avro::{Codec, JsonForm},
     avro_decimal::Decimals,
     options::time,
-    original::Original,
-    record::{TOMBSTONE, note_value},
+    original::{Original, TOMBSTONE, note_value},
 };
 use crate::{
     ConnectorContext,

@@ -1,8 +1,8 @@
 //! Tokens for SASL/OAUTHBEARER: from an OIDC provider (client credentials, RFC 6749 section 4.4), or signed for Amazon MSK.
 
 use super::{
-    client::lock,
-    login::{SYSTEM_AUTHORITIES, authorities},
+    certificates::{SYSTEM_AUTHORITIES, authorities},
+    lock,
     msk::Msk,
 };
 use crate::{CONNECT_WITHIN, ConnectorContext, json_service::JsonService};

@@ -2,7 +2,7 @@
 //! subject has gone to another stream, and remembers where it was in case it is deleted.
 
 use super::{
-    attempts::lifted, permissions::concerns_consumer, pubsub::error_text, server::NatsConnection,
+    attempts::lifted, fault::error_text, permissions::concerns_consumer, server::NatsConnection,
     unsettled::Unsettled,
 };
 use async_nats::{

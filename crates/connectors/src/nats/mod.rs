@@ -2,6 +2,7 @@
 
 mod attempts;
 mod consumer;
+mod fault;
 mod message;
 mod permissions;
 mod publisher;

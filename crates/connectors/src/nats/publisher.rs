@@ -1,9 +1,9 @@
 //! Publishing to JetStream, which takes or refuses each message by itself.
 
 use super::{
+    fault::{error_text, no_stream},
     message::outbound,
     permissions::Violation,
-    pubsub::{error_text, no_stream},
     server::{NatsServer, REQUEST_TIMEOUT},
 };
 use async_nats::jetstream::{

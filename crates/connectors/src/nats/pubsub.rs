@@ -7,6 +7,7 @@
 use super::{
     attempts::{deliveries_max, lifted},
     consumer::{Known, existing, lift, skips_backlog, update},
+    fault::{error_text, no_stream},
     message::{header_bytes, headers},
     permissions::concerns_consumer,
     publisher::Publisher,
@@ -31,7 +32,6 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{
     collections::BTreeMap,
-    error::Error,
     num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -452,30 +452,6 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
         }
         Some(_) => return to_error("all, last, new, sequence or time"),
     })
-}
-
-pub(super) fn no_stream(topic: &str) -> String {
-    format!(
-        "no stream keeps the subject {topic}: make one, for example with `nats stream add NAME --subjects {topic}`"
-    )
-}
-
-/// An error with its causes.
-pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        let next_text = next.to_string();
-        if !text.contains(&next_text) {
-            text = format!("{text}: {next_text}");
-        }
-        cause = next.source();
-    }
-    // The client prints the description of a status as an `Option`.
-    if let Some((before, rest)) = text.split_once("Some(\"") {
-        text = format!("{before}{}", rest.replacen("\")", "", 1));
-    }
-    format!("NATS: {text}")
 }
 
 /// Escapes `name` for use in a consumer name: illegal bytes are written in hexadecimal.

@@ -3,9 +3,9 @@
 use super::{
     attempts::{attempts_max, deliveries_max},
     consumer::Known,
+    fault::error_text,
     message::{EXPIRES, is_marker, repeated},
     permissions::{Permissions, concerns_consumer},
-    pubsub::error_text,
     pull_size::PullSize,
     server::NatsServer,
     unsettled::Unsettled,

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 /// Maximum number of events that the app handles concurrently.
 const EVENTS_MAX: usize = 64;
 /// The backoff before the event stream is opened again.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// A binding behind a socket.
 struct PluggableBinding(Arc<Link>);
@@ -77,7 +77,7 @@ fn binding_error(failure: &CallFailure, is_of_companion: bool) -> BindingError {
 impl Input for PluggableBinding {
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let mut pauses = PAUSES;
+            let mut backoff = BACKOFF;
             loop {
                 let mut handled = false;
                 let why = self.read(&*handler, &mut handled).await;
@@ -86,11 +86,11 @@ impl Input for PluggableBinding {
                     self.0.component()
                 );
                 if handled {
-                    pauses.reset();
+                    backoff.reset();
                 } else {
                     handler.report_stall(&why);
                 }
-                self.0.world().sleep(pauses.fail()).await;
+                self.0.world().sleep(backoff.fail()).await;
             }
         })
     }

@@ -1,7 +1,7 @@
 //! [`Link`]: one instance of a pluggable component. Its connection is made lazily, and initialised with the component's settings.
 
 use super::{
-    INPUT, OUTPUT, PUBSUB, TRANSACTIONS,
+    CONSUMER_ID, INPUT, OUTPUT, PUBSUB, TRANSACTIONS,
     channel::{CallFailure, Channel},
     companion::{self, PROGRAM, Process},
     intern::intern,
@@ -33,8 +33,6 @@ const VERSION: &str = "x-component-version";
 const STALL: &str = "x-component-stall";
 /// After how long without an event the companion is asked for that.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The setting with the consumer group of a broker.
-pub const CONSUMER_ID: &str = "consumerID";
 
 /// The program behind a link.
 #[derive(Clone, PartialEq)]

@@ -17,7 +17,7 @@ pub(crate) mod secrets;
 pub(crate) mod state;
 mod state_services;
 
-pub use connection::{CONSUMER_ID, Link};
+pub use connection::Link;
 
 use crate::CONNECT_WITHIN;
 use channel::Channel;
@@ -41,6 +41,9 @@ use tonic_reflection::pb::v1::{
     ServerReflectionRequest, ServerReflectionResponse, server_reflection_request::MessageRequest,
     server_reflection_response::MessageResponse,
 };
+
+/// The setting with the consumer group of a broker.
+pub const CONSUMER_ID: &str = "consumerID";
 
 /// The default socket folder.
 pub const FOLDER: &str = "/tmp/dapr-components-sockets";

@@ -11,35 +11,29 @@
 //! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
 
 use super::{
-    cancel::Abandoned,
+    cancel,
+    connections::Connections,
     fault::{PostgresFault, read_only},
     hosts::InTurn,
     lease::Lease,
+    statement::{Sql, Values, is_outdated, rows},
     target::PostgresTarget,
 };
 use crate::ConnectorContext;
 use deadpool_postgres::{
     ConfigConnectImpl, ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime,
-    StatementCache, TimeoutType,
+    TimeoutType,
 };
-use outrigger_kernel::{Deadline, Mono, TaskHandle, within};
+use outrigger_kernel::{Deadline, TaskHandle, within};
 use outrigger_resources::{Issue, Settings};
 use std::{
     fmt,
     future::poll_fn,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, PoisonError, atomic::Ordering},
     time::Duration,
 };
 use tokio::sync::mpsc;
-use tokio_postgres::{
-    AsyncMessage, Client, Config, Error, Row, Socket,
-    error::SqlState,
-    tls::MakeTlsConnect,
-    types::{ToSql, Type},
-};
+use tokio_postgres::{AsyncMessage, Client, Config, Error, Row, Socket, tls::MakeTlsConnect};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// How long a failed connect is cached.
@@ -50,41 +44,12 @@ const NOTIFICATIONS: usize = 1_024;
 /// True on a standby, and where transactions are read-only by default.
 const IS_READ_ONLY: &str = "SELECT current_setting('transaction_read_only') = 'on'";
 
-/// Values for the parameters `$1`, `$2` and so on of a statement.
-pub(super) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
-
 type Connection =
     tokio_postgres::Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>;
 
 /// A client for a component's server. Cheap to clone; clones share the connections.
 #[derive(Clone)]
-pub struct PostgresClient(Arc<PostgresClientInner>);
-
-struct PostgresClientInner {
-    target: PostgresTarget,
-    context: ConnectorContext,
-    pool: Pool,
-    /// The connection on which reads are pipelined.
-    reader: Mutex<Option<Arc<Object>>>,
-    /// The cached connect failure and its expiry.
-    failure: Mutex<Option<(Mono, PostgresFault)>>,
-    /// Whether the component is known to write.
-    writes: AtomicBool,
-    abandoned: Abandoned,
-}
-
-/// A statement with the types of its values.
-#[derive(Clone, Debug)]
-pub(super) struct Sql {
-    text: String,
-    types: Vec<Type>,
-}
-
-impl Sql {
-    pub(super) fn new(text: impl Into<String>, types: impl Into<Vec<Type>>) -> Self {
-        Self { text: text.into(), types: types.into() }
-    }
-}
+pub struct PostgresClient(Arc<Connections>);
 
 impl PostgresClient {
     /// Reads the settings that all PostgreSQL components have in common, without connecting.
@@ -103,20 +68,10 @@ impl PostgresClient {
             .max_size(target.connections)
             .runtime(Runtime::Tokio1)
             .wait_timeout(Some(target.request_timeout))
-            .create_timeout(Some(target.hosts.patience()))
+            .create_timeout(Some(target.hosts.total_timeout()))
             .build()
             .map_err(|error| settings.unusable("connectionString", &error.to_string()))?;
-        let reader = Mutex::default();
-        let failure = Mutex::default();
-        Ok(Self(Arc::new(PostgresClientInner {
-            target,
-            context: context.clone(),
-            pool,
-            reader,
-            failure,
-            writes: AtomicBool::default(),
-            abandoned: Abandoned::default(),
-        })))
+        Ok(Self(Arc::new(Connections::new(target, context.clone(), pool))))
     }
 
     /// Marks a component that is of no use with a read-only server, so that its ping fails there.
@@ -160,7 +115,7 @@ impl PostgresClient {
 
     /// A connection outside the pool.
     async fn connect(&self) -> Result<(Client, Connection), Error> {
-        let PostgresClientInner { target, context, .. } = &*self.0;
+        let Connections { target, context, .. } = &*self.0;
         let tls = MakeRustlsConnect::new(target.tls.clone());
         let connect = async |config: Config| config.connect(tls.clone()).await;
         target.hosts.connect(&*context.world, connect).await
@@ -170,26 +125,10 @@ impl PostgresClient {
     fn judge(&self, is_read_only: Result<bool, PostgresFault>) -> Result<(), String> {
         if is_read_only.map_err(|fault| fault.to_string())? && self.0.writes.load(Ordering::Relaxed)
         {
-            self.found_read_only();
+            self.0.found_read_only();
             return Err(PostgresFault::timeout(&self.0.target, &read_only(), false).to_string());
         }
         Ok(())
-    }
-
-    /// Closes the idle connections to a server that refuses writes. After a failover its name may stand for another.
-    pub(super) fn found_read_only(&self) {
-        self.0.writes.store(true, Ordering::Relaxed);
-        self.close_unused();
-    }
-
-    /// Closes all connections that are not in use.
-    pub(super) fn close_unused(&self) {
-        *self.shared() = None;
-        self.0.pool.retain(|_, _| false);
-    }
-
-    pub(super) fn abandoned(&self) -> &Abandoned {
-        &self.0.abandoned
     }
 
     pub(super) fn target(&self) -> &PostgresTarget {
@@ -203,7 +142,7 @@ impl PostgresClient {
 
     /// Whether statements are prepared under names. This is known once there is a connection.
     pub(super) fn names_statements(&self) -> bool {
-        self.prepares() && !self.0.target.hosts.has_pooler.load(Ordering::Relaxed)
+        self.0.names_statements()
     }
 
     /// The server's address, for messages.
@@ -232,15 +171,15 @@ impl PostgresClient {
     }
 
     async fn read_once(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, PostgresFault> {
-        let PostgresClientInner { target, context, .. } = &*self.0;
+        let Connections { target, context, .. } = &*self.0;
         let due = self.due();
         let object = self.reader(due).await?;
         let reading = rows(self.names_statements(), &object, &object.statement_cache, sql, values);
         let Ok(result) = within(&*context.world, due, reading).await else {
             // The next read uses another connection.
-            *self.shared() = None;
+            *self.0.reader() = None;
             if let Some(object) = Arc::into_inner(object) {
-                self.abandon(object, None);
+                cancel::abandon(&self.0, object, None);
             }
             return Err(PostgresFault::timeout(target, "did not answer in time", false));
         };
@@ -249,20 +188,16 @@ impl PostgresClient {
 
     /// The connection that reads share. In a pool of one it is returned after each read.
     async fn reader(&self, due: Deadline) -> Result<Arc<Object>, PostgresFault> {
-        let found = self.shared().clone().filter(|object| !object.is_closed());
+        let found = self.0.reader().clone().filter(|object| !object.is_closed());
         if let Some(object) = found {
             return Ok(object);
         }
         let object = self.lease(due).await?.into_object().ok_or_else(|| self.lost())?;
         let object = Arc::new(object);
         if self.0.target.connections > 1 {
-            *self.shared() = Some(Arc::clone(&object));
+            *self.0.reader() = Some(Arc::clone(&object));
         }
         Ok(object)
-    }
-
-    fn shared(&self) -> MutexGuard<'_, Option<Arc<Object>>> {
-        self.0.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Executes a statement and returns the number of changed rows.
@@ -292,12 +227,12 @@ impl PostgresClient {
 
     /// The default deadline of a statement.
     pub(super) fn due(&self) -> Deadline {
-        Deadline::after(&*self.0.context.world, self.0.target.request_timeout)
+        self.0.due()
     }
 
     /// Checks out a connection for one task. Statements that do not finish by `due` fail.
     pub(super) async fn lease(&self, due: Deadline) -> Result<Lease, PostgresFault> {
-        let PostgresClientInner { target, context, pool, failure, .. } = &*self.0;
+        let Connections { target, context, pool, failure, .. } = &*self.0;
         let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((until, fault)) = &*failure()
             && context.world.mono() < *until
@@ -312,7 +247,7 @@ impl PostgresClient {
         let got = within(&*context.world, due, getting).await.map_err(|_| timeout())?;
         let fault = match got {
             Ok(object) => {
-                return Ok(Lease::new(self.clone(), object, due.earliest(self.due())));
+                return Ok(Lease::new(Arc::clone(&self.0), object, due.earliest(self.due())));
             }
             Err(PoolError::Backend(error)) => PostgresFault::of(target, &error).for_read(),
             Err(PoolError::Closed) => {
@@ -338,7 +273,7 @@ impl PostgresClient {
     /// Closes connections that have exceeded the idle timeout.
     pub(super) fn close_idle(&self) {
         let idle = self.0.target.idle;
-        *self.shared() = None;
+        *self.0.reader() = None;
         self.0.pool.retain(|_, metrics| metrics.last_used() < idle);
     }
 
@@ -349,7 +284,7 @@ impl PostgresClient {
 
     /// Listens to `channel` on a dedicated connection. The stream ends when that connection is lost.
     pub(super) async fn listen(&self, channel: &str) -> Result<Notifications, PostgresFault> {
-        let PostgresClientInner { target, context, .. } = &*self.0;
+        let Connections { target, context, .. } = &*self.0;
         let (sender, payloads) = mpsc::channel(NOTIFICATIONS);
         let opening = async {
             let (client, mut connection) = self.connect().await?;
@@ -367,7 +302,7 @@ impl PostgresClient {
             notifications._client.batch_execute(&format!("LISTEN {channel}")).await?;
             Ok(notifications)
         };
-        let due = Deadline::after(&*context.world, target.hosts.patience());
+        let due = Deadline::after(&*context.world, target.hosts.total_timeout());
         let opened = within(&*context.world, due, opening).await;
         let opened =
             opened.map_err(|_| PostgresFault::timeout(target, "did not answer in time", false))?;
@@ -395,51 +330,6 @@ impl Drop for Notifications {
             task.abort();
         }
     }
-}
-
-pub(super) async fn rows(
-    prepares: bool,
-    client: &tokio_postgres::Client,
-    cache: &StatementCache,
-    sql: &Sql,
-    values: Values<'_>,
-) -> Result<Vec<Row>, Error> {
-    if !prepares {
-        return client.query_typed(&sql.text, &typed(sql, values)).await;
-    }
-    let statement = cache.prepare_typed(client, &sql.text, &sql.types).await?;
-    client.query(&statement, values).await.inspect_err(|error| forget_outdated(cache, error))
-}
-
-pub(super) async fn count(
-    prepares: bool,
-    client: &tokio_postgres::Client,
-    cache: &StatementCache,
-    sql: &Sql,
-    values: Values<'_>,
-) -> Result<u64, Error> {
-    if !prepares {
-        return client.execute_typed(&sql.text, &typed(sql, values)).await;
-    }
-    let statement = cache.prepare_typed(client, &sql.text, &sql.types).await?;
-    client.execute(&statement, values).await.inspect_err(|error| forget_outdated(cache, error))
-}
-
-/// Whether the server may have dropped a prepared statement, or a table may have changed under it.
-fn is_outdated(code: Option<&SqlState>) -> bool {
-    let outdated = [SqlState::FEATURE_NOT_SUPPORTED, SqlState::INVALID_SQL_STATEMENT_NAME];
-    code.is_some_and(|code| outdated.contains(code))
-}
-
-/// Has statements prepared again after one was found outdated.
-fn forget_outdated(cache: &StatementCache, error: &Error) {
-    if is_outdated(error.code()) {
-        cache.clear();
-    }
-}
-
-fn typed<'a>(sql: &Sql, values: Values<'a>) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
-    values.iter().copied().zip(sql.types.iter().cloned()).collect()
 }
 
 impl fmt::Debug for PostgresClient {

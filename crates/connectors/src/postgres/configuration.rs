@@ -3,7 +3,8 @@
 //! Changes arrive as notifications from the user's trigger; without a channel the table is polled.
 
 use super::{
-    client::{Notifications, PostgresClient, Sql},
+    client::{Notifications, PostgresClient},
+    statement::Sql,
     tables::name,
 };
 use crate::ConnectorContext;

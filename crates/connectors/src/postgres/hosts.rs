@@ -1,7 +1,7 @@
 //! The hosts of a connection string, which are tried in turn. The driver would wait for ever for one that accepts the connection
 //! and then says nothing.
 
-use super::target::driver;
+use super::connection_string::driver;
 use crate::CONNECT_WITHIN;
 use deadpool_postgres::{ConfigConnectImpl, Connect};
 use outrigger_kernel::{BoxFuture, World};
@@ -50,7 +50,7 @@ impl Hosts {
     }
 
     /// How long it may take to try them all.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn total_timeout(&self) -> Duration {
         self.configs.iter().map(timeout).sum::<Duration>().max(CONNECT_WITHIN)
     }
 
@@ -189,7 +189,7 @@ fn of_host(params: &BTreeMap<String, String>, at: usize) -> BTreeMap<String, Str
 #[test]
 fn one_of_several_hosts_may_be_silent_for_seconds_only() {
     for (text, seconds) in [("host=a", 30), ("host=a,b", 6), ("host=a,b keepalives_idle=9", 18)] {
-        let params = super::target::pairs(text).unwrap();
+        let params = super::connection_string::pairs(text).unwrap();
         let hosts = Hosts::of(&driver(&mut params.clone()).unwrap().0, &params).unwrap();
         assert_eq!(hosts.configs[0].get_tcp_user_timeout(), Some(&Duration::from_secs(seconds)));
     }

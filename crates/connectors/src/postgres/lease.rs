@@ -1,18 +1,24 @@
 //! A connection of the pool that one task has to itself, and the statements and transactions on it.
 
 use super::{
-    client::{PostgresClient, Sql, Values, count, rows},
+    cancel,
+    connections::Connections,
     fault::PostgresFault,
+    statement::{Sql, Values, count, rows},
 };
 use deadpool_postgres::Object;
 use outrigger_kernel::{Deadline, within};
 use std::{pin::pin, sync::Arc};
 use tokio_postgres::{Error, Row, SimpleQueryMessage, error::SqlState, types::Type};
 
+/// `DISCARD ALL`, but for the prepared statements, some of which are the driver's.
+pub(super) const RESET: &str = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; UNLISTEN *; \
+    SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD TEMP; DISCARD SEQUENCES";
+
 /// A connection checked out by one task. If it is dropped with a statement in flight, that is cancelled and the connection
 /// closed.
 pub(super) struct Lease {
-    client: PostgresClient,
+    connections: Arc<Connections>,
     object: Option<Object>,
     due: Deadline,
     busy: bool,
@@ -25,9 +31,9 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub(super) fn new(client: PostgresClient, object: Object, due: Deadline) -> Self {
+    pub(super) fn new(connections: Arc<Connections>, object: Object, due: Deadline) -> Self {
         Self {
-            client,
+            connections,
             object: Some(object),
             due,
             busy: false,
@@ -51,7 +57,7 @@ impl Lease {
 
     /// The types of a statement's parameters. It is not executed.
     pub(super) async fn describe(&mut self, text: &str) -> Result<Vec<Type>, PostgresFault> {
-        let prepares = self.client.names_statements();
+        let prepares = self.connections.names_statements();
         let describing = self.run(async |object| {
             if prepares {
                 return Ok(object.prepare(text).await?.params().to_vec());
@@ -69,7 +75,7 @@ impl Lease {
         sql: &Sql,
         values: Values<'_>,
     ) -> Result<Vec<Row>, PostgresFault> {
-        let prepares = self.client.names_statements();
+        let prepares = self.connections.names_statements();
         self.run(async |object| rows(prepares, object, &object.statement_cache, sql, values).await)
             .await
     }
@@ -79,7 +85,7 @@ impl Lease {
         sql: &Sql,
         values: Values<'_>,
     ) -> Result<u64, PostgresFault> {
-        let prepares = self.client.names_statements();
+        let prepares = self.connections.names_statements();
         self.run(async |object| count(prepares, object, &object.statement_cache, sql, values).await)
             .await
     }
@@ -90,7 +96,7 @@ impl Lease {
         steps: &[(&Sql, Values<'_>)],
         check: impl FnOnce(&[u64]) -> Result<(), T> + Send,
     ) -> Result<Result<(), T>, PostgresFault> {
-        let prepares = self.client.names_statements();
+        let prepares = self.connections.names_statements();
         self.run(async |object| {
             let cache = Arc::clone(&object.statement_cache);
             let transaction = object.transaction().await?;
@@ -126,7 +132,8 @@ impl Lease {
         first: &str,
         due: Deadline,
     ) -> Result<(), PostgresFault> {
-        (self.is_suspect, self.due) = (true, due);
+        self.is_suspect = true;
+        self.due = due;
         self.batch(&format!("BEGIN; {first}")).await
     }
 
@@ -153,18 +160,19 @@ impl Lease {
         &mut self,
         work: impl AsyncFnOnce(&mut Object) -> Result<T, Error>,
     ) -> Result<T, PostgresFault> {
-        let target = self.client.target();
-        let context = self.client.context();
+        let target = &self.connections.target;
+        let context = &self.connections.context;
         let Some(object) = self.object.as_mut() else {
             return Err(PostgresFault::timeout(target, "closed the connection", false));
         };
         self.busy = true;
-        let due = if self.open { self.client.due() } else { self.due };
+        let due = if self.open { self.connections.due() } else { self.due };
         let token = object.cancel_token();
         let mut working = pin!(work(object));
         let Ok(result) = within(&*context.world, due, &mut working).await else {
-            let ended = Box::pin(self.client.cancel(&token, working)).await;
-            (self.busy, self.is_suspect) = (false, true);
+            let ended = Box::pin(cancel::cancel(&self.connections, &token, working)).await;
+            self.busy = false;
+            self.is_suspect = true;
             // Success is not believed: the server also reports it when its wait for a synchronous standby is cancelled.
             let is_undone = !self.commits_early
                 && matches!(ended, Some(Err(error)) if !PostgresFault::of(target, &error).is_uncertain());
@@ -181,7 +189,7 @@ impl Lease {
             // Without a code, client and server may be out of step, as after `COPY FROM STDIN`.
             self.is_suspect |= is_read_only || error.code().is_none();
             if is_read_only {
-                self.client.found_read_only();
+                self.connections.found_read_only();
             }
             PostgresFault::of(target, &error)
         })
@@ -192,7 +200,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let Some(object) = self.object.take() else { return };
         if self.busy {
-            self.client.abandon(object, Some(self.client.abandoned().add()));
+            cancel::abandon(&self.connections, object, Some(self.connections.abandoned.add()));
         } else if self.open || self.is_suspect {
             drop(Object::take(object));
         }

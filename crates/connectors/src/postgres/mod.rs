@@ -2,33 +2,38 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `target.rs`, `tls.rs` | the settings by which a component names its server |
-//! | `client.rs`, `lease.rs` | a pool of connections, and statements on them |
-//! | `cancel.rs` | the end of statements that time out or are abandoned |
+//! | `target.rs`, `connection_string.rs`, `hosts.rs`, `tls.rs` | the settings by which a component names its server |
+//! | `client.rs`, `lease.rs`, `connections.rs`, `statement.rs` | a pool of connections, and statements on them |
+//! | `cancel.rs`, `abandoned.rs` | the end of statements that time out or are abandoned |
 //! | `pooler.rs` | whether statements may have names |
 //! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
-//! | `binding.rs`, `columns.rs` | the SQL output binding |
+//! | `binding.rs`, `parameters.rs`, `columns.rs` | the SQL output binding |
 //! | `two_phase.rs` | that binding as a participant of two-phase commit |
-//! | `outbox.rs`, `trial.rs` | events that an app's own transaction writes |
+//! | `outbox.rs`, `stalls.rs` | events that an app's own transaction writes |
 //! | `server.rs` | connections for the store in PostgreSQL |
 
+mod abandoned;
 mod binding;
 mod cancel;
 mod cancel_request;
 mod client;
 mod columns;
 mod configuration;
+mod connection_string;
+mod connections;
 mod fault;
 mod guard;
 mod hosts;
 mod lease;
 mod outbox;
+mod parameters;
 mod pooler;
 mod server;
 mod stalls;
 mod state;
+mod statement;
 mod tables;
 mod target;
 mod tls;

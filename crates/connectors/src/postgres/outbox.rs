@@ -11,10 +11,11 @@
 //! sends heartbeats. Nothing is kept in the session, so a proxy may give each transaction another connection.
 
 use super::{
-    client::{PostgresClient, Sql},
+    client::PostgresClient,
     fault::PostgresFault,
     lease::Lease,
     stalls::{Destination, Failure, Ruling, Stalls},
+    statement::Sql,
     tables::name,
 };
 use crate::ConnectorContext;
@@ -41,7 +42,7 @@ pub(super) const WILL_BE_PREPARED: &str = "outrigger.two_phase";
 /// Poll interval, for missed notifications, and the interval at which rows that were passed over are tried again.
 const POLL: Duration = Duration::from_secs(10);
 /// First and longest delay after a failure.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(2));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(2));
 /// How long a silent runtime keeps the lock, unless the component's `timeout` is shorter.
 const LEASE: Duration = Duration::from_secs(10);
 /// Timeout for publishing one event.
@@ -142,19 +143,19 @@ impl Outbox {
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
         let ConnectorContext { world, component, .. } = self.client.context();
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         let mut progress = Progress::default();
         loop {
             let Err(Stall(why)) = self.follow(publisher, &mut progress).await;
             publisher.report_stall(&why);
             if progress.stall.is_none() {
-                pauses.reset();
+                backoff.reset();
             }
             if progress.stall.as_ref() != Some(&why) {
                 tracing::warn!("the outbox {} of {component} is stalled: {why}", self.table);
                 progress.stall = Some(why);
             }
-            world.sleep(pauses.fail()).await;
+            world.sleep(backoff.fail()).await;
         }
     }
 

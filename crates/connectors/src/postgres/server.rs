@@ -1,8 +1,8 @@
 //! Unpooled connections from a connection string, for the key space engine in PostgreSQL.
 
 use super::{
+    connection_string::{driver, pairs, place},
     hosts::Hosts,
-    target::{driver, pairs, place},
 };
 use outrigger_kernel::{BoxFuture, World};
 use std::{future::poll_fn, sync::Arc};

@@ -5,9 +5,10 @@
 //! their keys, so that two requests wait for each other in one direction only.
 
 use super::{
-    client::{PostgresClient, Sql, Values},
+    client::PostgresClient,
     fault::PostgresFault,
     guard,
+    statement::{Sql, Values},
     tables::{Tables, Version},
     target::time,
 };
@@ -554,7 +555,7 @@ impl ExternalStore for StateStore {
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
-        crate::state::TRANSACTIONAL
+        crate::capabilities::TRANSACTIONAL
     }
 }
 

@@ -3,8 +3,7 @@
 //! The metadata table (`dapr_metadata`) records the migration level. Each migration runs once, in the process that holds
 //! the lock on its row.
 
-use super::fault::PostgresFault;
-use super::{client::Sql, lease::Lease};
+use super::{fault::PostgresFault, lease::Lease, statement::Sql};
 use outrigger_resources::{Issue, Settings};
 use tokio_postgres::{error::SqlState, types::Type};
 

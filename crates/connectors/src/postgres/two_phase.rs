@@ -1,11 +1,11 @@
 //! The SQL binding as a participant of two-phase commit, through `PREPARE TRANSACTION`.
 
 use super::{
-    binding::{RESET, Text, needs_type, typed},
     client::PostgresClient,
     fault::PostgresFault,
-    lease::Lease,
+    lease::{Lease, RESET},
     outbox::WILL_BE_PREPARED,
+    parameters::{Text, needs_type, typed},
 };
 use outrigger_bindings::{BindingError, Statement, TwoPhase};
 use outrigger_kernel::{BoxFuture, Deadline};

@@ -3,12 +3,12 @@
 use super::{
     fault::Fault,
     intake::{CHECK_INTERVAL, Terms},
-    message::{self, Outgoing, entry},
+    message::{self, Outgoing, entry, short},
     options::{self, MAX_PRIORITY, QUEUE_TYPE},
     publisher::{Destination, Publisher},
     reader::QueueReader,
     server::Server,
-    topology::{Queue, short},
+    topology::Queue,
 };
 use crate::{ConnectorContext, absence::until_gone};
 use lapin::types::{AMQPValue, FieldTable};
@@ -25,7 +25,7 @@ use std::{
 /// The default of `prefetchCount`. The last of these messages must be handled within the server's `consumer_timeout`.
 const PREFETCH: u16 = 16;
 /// The backoff while one message after the other fails.
-const RETRY_PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(10));
+const RETRY_BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(10));
 /// The delay before a failed reader is replaced.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
@@ -207,7 +207,7 @@ impl QueueBinding {
                 Outcome::Handled => failures = 0,
                 Outcome::Failed => {
                     failures = failures.saturating_add(1);
-                    self.world().sleep(RETRY_PAUSES.after(failures)).await;
+                    self.world().sleep(RETRY_BACKOFF.after(failures)).await;
                     reader.give_up(receipt, Cause::Exhausted);
                 }
                 Outcome::BackInQueue => continue,
@@ -252,7 +252,7 @@ impl QueueBinding {
                 return Ok(if result.is_ok() { Outcome::Handled } else { Outcome::Failed });
             }
             reader.put_off(message.receipt);
-            self.world().sleep(RETRY_PAUSES.after(1)).await;
+            self.world().sleep(RETRY_BACKOFF.after(1)).await;
         }
     }
 }

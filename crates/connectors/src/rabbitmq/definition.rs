@@ -6,7 +6,6 @@
 use super::{
     message::text_value,
     options::{QUEUE_MODE, QUEUE_TYPE},
-    topology::Queue,
 };
 use lapin::types::FieldTable;
 
@@ -23,12 +22,12 @@ pub(super) struct Definition {
 }
 
 impl Definition {
-    pub(super) fn of(queue: &Queue) -> Self {
-        let has_type = queue.arguments.contains_key(QUEUE_TYPE);
+    pub(super) fn new(durable: bool, auto_delete: bool, arguments: FieldTable) -> Self {
+        let has_type = arguments.contains_key(QUEUE_TYPE);
         Self {
-            durable: queue.durable,
-            auto_delete: queue.auto_delete,
-            arguments: queue.arguments.clone(),
+            durable,
+            auto_delete,
+            arguments,
             other_types: if has_type { &[] } else { &["classic", "quorum"] },
         }
     }
@@ -66,7 +65,7 @@ fn a_transient_queue_becomes_durable_but_never_the_reverse() {
     let denial = "INTERNAL_ERROR - Feature `transient_nonexcl_queues` is deprecated.";
     let conflict = "PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'";
     for refusal in [denial, conflict] {
-        let mut definition = Definition::of(&Queue::default());
+        let mut definition = Definition::new(false, false, FieldTable::default());
         assert!(definition.adapt(refusal) && definition.durable && !definition.auto_delete);
         assert!(!definition.adapt(refusal));
     }

@@ -1,11 +1,11 @@
 //! Conversion between metadata and the properties of an AMQP message.
 
-use super::{fault::Fault, topology::short};
+use super::fault::Fault;
 use bytes::Bytes;
 use lapin::{
     BasicProperties,
     message::Delivery,
-    types::{AMQPValue, FieldTable, ShortString},
+    types::{AMQPValue, FieldTable, MAX_SHORT_STRING_LENGTH, ShortString},
 };
 use outrigger_events::{Receipt, Received, envelope::Envelope};
 use outrigger_kernel::{Wall, World};
@@ -214,4 +214,15 @@ fn integer(value: &AMQPValue) -> Option<i64> {
         AMQPValue::LongLongInt(number) => number,
         _ => return None,
     })
+}
+
+/// `text` as a name, key or property. `what` says which, for the error.
+pub(super) fn short(what: &str, text: &str) -> Result<ShortString, Fault> {
+    match ShortString::try_new(text) {
+        // The server removes line breaks from the names that it declares.
+        Ok(short) if !text.contains(['\0', '\r', '\n']) => Ok(short),
+        _ => Err(Fault::Invalid(format!(
+            "in RabbitMQ, {what} is one line of at most {MAX_SHORT_STRING_LENGTH} bytes"
+        ))),
+    }
 }

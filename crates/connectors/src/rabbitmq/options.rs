@@ -2,8 +2,7 @@
 
 use super::{
     fault::Fault,
-    message::{self, Metadata, TRANSIENT, entry, text_value},
-    topology::short,
+    message::{self, Metadata, TRANSIENT, entry, short, text_value},
 };
 use lapin::{
     ExchangeKind,

@@ -3,13 +3,13 @@
 use super::{
     fault::Fault,
     intake::Terms,
-    message::{self, EXPIRES, Outgoing, PROPERTY_PREFIX, TRANSIENT, entry, text_value},
+    message::{self, EXPIRES, Outgoing, PROPERTY_PREFIX, TRANSIENT, entry, short, text_value},
     options::{Options, QUEUE_MODE, Subscription},
     publisher::{Destination, Publisher},
     reader::QueueReader,
     server::Server,
     temporary::TemporaryQueue,
-    topology::{DeadLetters, Exchange, Queue, Routing, is_queue_missing, short},
+    topology::{DeadLetters, Exchange, Queue, Routing, is_queue_missing},
 };
 use crate::{
     ConnectorContext,

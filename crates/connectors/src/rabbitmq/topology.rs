@@ -12,19 +12,8 @@ use lapin::{
     Channel, ExchangeKind,
     options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions},
     protocol::{AMQPSoftError, constants::REPLY_SUCCESS},
-    types::{FieldTable, MAX_SHORT_STRING_LENGTH, ShortString},
+    types::{FieldTable, ShortString},
 };
-
-/// `text` as a name, key or property. `what` says which, for the error.
-pub(super) fn short(what: &str, text: &str) -> Result<ShortString, Fault> {
-    match ShortString::try_new(text) {
-        // The server removes line breaks from the names that it declares.
-        Ok(short) if !text.contains(['\0', '\r', '\n']) => Ok(short),
-        _ => Err(Fault::Invalid(format!(
-            "in RabbitMQ, {what} is one line of at most {MAX_SHORT_STRING_LENGTH} bytes"
-        ))),
-    }
-}
 
 pub(super) struct Exchange {
     pub(super) name: ShortString,
@@ -61,7 +50,8 @@ pub(super) struct Queue {
 impl Queue {
     /// Returns whether the queue, as it exists, is deleted with its last consumer.
     pub(super) async fn declare(&self, server: &Server) -> Result<bool, Fault> {
-        let mut definition = Definition::of(self);
+        let mut definition =
+            Definition::new(self.durable, self.auto_delete, self.arguments.clone());
         let mut conflict = None;
         loop {
             let error = match Box::pin(self.declare_as(server, &definition)).await {

@@ -14,9 +14,8 @@ use super::{
     cluster::{KnownNodes, with_source},
     connection::Connection,
     fault::RedisFault,
-    replication::is_read_only,
-    sentinel::{Address, Sentinels},
-    target::{Kind, RedisTarget, with_resp2},
+    sentinel::Sentinels,
+    target::{Address, Kind, RedisTarget, with_resp2},
 };
 use crate::ConnectorContext;
 use arc_swap::ArcSwapOption;
@@ -29,6 +28,7 @@ use redis::{
     RedisError, RedisResult, Script, ScriptInvocation, Value,
     aio::PubSub,
     cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr},
+    cmd,
 };
 use std::{
     fmt,
@@ -397,18 +397,18 @@ impl RedisClient {
     /// Connects, and retries transient failures.
     async fn connect_with_retries(&self, number: u64) -> Result<Connected, RedisFault> {
         let RedisClientInner { target, context, .. } = &*self.0;
-        let mut pauses = Pauses::new(target.backoff.0, target.backoff.1);
+        let mut backoff = Pauses::new(target.backoff.0, target.backoff.1);
         let due = self.due();
         loop {
             let connecting = || self.0.connect(target.response_timeout, Some((self, number)));
             let outcome = self.connect_until(due, connecting).await;
             if outcome.is_err() {
-                self.0.sentinels.iter().for_each(|all| all.doubt());
+                self.0.sentinels.iter().for_each(|all| all.turn_to_next());
             }
             let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
-            let delay = pauses.fail();
+            let delay = backoff.fail();
             if !is_transient
-                || pauses.failures() > target.retries
+                || backoff.failures() > target.retries
                 || due.remaining(context.world.mono()) < delay
             {
                 return outcome;
@@ -447,7 +447,7 @@ impl RedisClient {
         let moved = matches!(error.code(), Some("READONLY" | "NOAUTH"));
         if error.code() == Some("READONLY") {
             self.0.writes.store(true, Ordering::Relaxed);
-            self.0.sentinels.iter().for_each(|all| all.doubt());
+            self.0.sentinels.iter().for_each(|all| all.turn_to_next());
         }
         if !self.is_cluster() && (lost || moved) {
             self.0.forget(shared.number);
@@ -561,4 +561,19 @@ impl fmt::Debug for RedisClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Redis {:?}", self.0.target)
     }
+}
+
+/// Whether the server is a read-only replica; `false` if it does not say.
+async fn is_read_only(client: &RedisClient) -> bool {
+    // Every user may say `HELLO`.
+    let entries = match client.write(&cmd("HELLO")).await {
+        Ok(Value::Map(entries)) => entries,
+        _ => return false,
+    };
+    let text = |text: &str| Value::BulkString(text.into());
+    if !entries.contains(&(text("role"), text("replica"))) {
+        return false;
+    }
+    let info: Result<String, _> = client.write(cmd("INFO").arg("replication")).await;
+    !info.is_ok_and(|info| info.contains("slave_read_only:0"))
 }

@@ -3,10 +3,7 @@
 //! The driver waits for every node that it is given, and reads the map of slots again only when a connection breaks or a node
 //! redirects. A silent node does neither. So a connection begins with one node that answers, and is replaced after a timeout.
 
-use super::{
-    sentinel::Address,
-    target::{RedisTarget, with_resp2},
-};
+use super::target::{Address, RedisTarget, with_resp2};
 use futures_util::future::select_ok;
 use redis::{
     Arg, AsyncConnectionConfig, Cmd, FromRedisValue, RedisResult, Script, ScriptInvocation, Value,

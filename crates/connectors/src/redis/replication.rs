@@ -1,8 +1,8 @@
-//! What a client does about replicas: it waits for them after a strong write, and reports a server that is one.
+//! Waits for the replicas after a strong write.
 
 use super::{RedisClient, RedisFault};
 use outrigger_kernel::{Deadline, World};
-use redis::{Value, cluster_routing::Route, cmd};
+use redis::{cluster_routing::Route, cmd};
 use std::{
     sync::{
         Arc,
@@ -81,19 +81,4 @@ impl ReplicatedWrites {
             self.client.write_at(route, cmd("WAIT").arg(replicas).arg(left)).await?;
         Ok(replicas.saturating_sub(confirmed))
     }
-}
-
-/// Whether the server is a read-only replica; `false` if it does not say.
-pub(super) async fn is_read_only(client: &RedisClient) -> bool {
-    // Every user may say `HELLO`.
-    let entries = match client.write(&cmd("HELLO")).await {
-        Ok(Value::Map(entries)) => entries,
-        _ => return false,
-    };
-    let text = |text: &str| Value::BulkString(text.into());
-    if !entries.contains(&(text("role"), text("replica"))) {
-        return false;
-    }
-    let info: Result<String, _> = client.write(cmd("INFO").arg("replication")).await;
-    !info.is_ok_and(|info| info.contains("slave_read_only:0"))
 }

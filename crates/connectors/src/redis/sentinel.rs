@@ -3,7 +3,7 @@
 //! In a planned failover the old primary goes on acknowledging writes for about ten seconds, and then discards them. So a
 //! client must not wait for its connection to break.
 
-use super::target::{RedisTarget, with_resp2};
+use super::target::{Address, RedisTarget, with_resp2};
 use futures_util::{StreamExt, future::join};
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
 use redis::{ErrorKind, RedisError, RedisResult, aio::MultiplexedConnection, cmd};
@@ -25,9 +25,6 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 const DISCOVERED_MAX: usize = 16;
 /// The least time that one sentinel of several has for its answer.
 const ANSWER_WITHIN_MIN: Duration = Duration::from_secs(1);
-
-/// A host and a port.
-pub(super) type Address = (String, u16);
 
 /// The sentinels of one primary. They are followed from the first question until this is dropped.
 pub(super) struct Sentinels {
@@ -72,7 +69,7 @@ impl Sentinels {
     }
 
     /// Turns to the next sentinel, since the primary that this one names does not work. It may be cut off from the others.
-    pub(super) fn doubt(&self) {
+    pub(super) fn turn_to_next(&self) {
         if let Ok(mut asked) = self.inner.asked.try_lock() {
             *asked = (self.inner.after(&asked.0), None);
         }

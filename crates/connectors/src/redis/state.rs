@@ -395,9 +395,9 @@ impl ExternalStore for RedisState {
 
     fn capabilities(&self) -> &'static [&'static str] {
         if self.client.is_cluster() {
-            crate::state::REDIS_CLUSTER
+            crate::capabilities::REDIS_CLUSTER
         } else {
-            crate::state::TRANSACTIONAL
+            crate::capabilities::TRANSACTIONAL
         }
     }
 }

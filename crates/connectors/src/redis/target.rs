@@ -1,6 +1,5 @@
 //! The connection settings of a Redis component.
 
-use super::sentinel::Address;
 use crate::CONNECT_WITHIN;
 use outrigger_resources::{Issue, Settings, spellings, type_catalog};
 use redis::{
@@ -267,3 +266,6 @@ fn time(settings: &Settings<'_>, name: &'static str) -> Result<Option<Option<Dur
         _ => Err(settings.malformed(name, "a time up to an hour, such as 3s")),
     }
 }
+
+/// A host and a port.
+pub(super) type Address = (String, u16);

@@ -28,7 +28,7 @@ use tokio_util::{
 use tracing::Level;
 
 /// The backoff between two starts.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(2));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(2));
 /// After a run of this length, the backoff begins again.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// The time between two probes, and the time that each may take.
@@ -129,7 +129,7 @@ struct Supervisor {
 
 impl Supervisor {
     async fn run(self) {
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         while !self.stop.is_cancelled() {
             let started = self.world.mono();
             let Err(why) = self.run_once().await else { break };
@@ -140,9 +140,9 @@ impl Supervisor {
                 self.phase.send_replace(Phase::Failing(Arc::new(why)));
             }
             if self.world.mono().since(started) >= STABLE_AFTER {
-                pauses.reset();
+                backoff.reset();
             }
-            self.stop.run_until_cancelled(pauses.wait(&*self.world)).await;
+            self.stop.run_until_cancelled(backoff.wait(&*self.world)).await;
         }
         self.phase.send_replace(Phase::Failing(Arc::new(CompanionError::Stopped)));
     }
