@@ -3,6 +3,7 @@
 use crate::{
     Actors, locked,
     ports::App,
+    stay::{Hosting, TypeSettings},
     table::{Actor, ActorType},
     tables::{ACTIVATIONS, INSTANCES, Nothing, SLOTS, Seen, TYPES},
     turn::Wait,
@@ -14,10 +15,7 @@ use outrigger_work::{Scan, Slot, planted::Bug, until_done};
 use std::{
     collections::BTreeMap,
     convert::Infallible,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::sync::Semaphore;
@@ -31,36 +29,6 @@ const DEACTIVATED_AT_ONCE: usize = 64;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often an instance notes that it hosts actors, and for how long its activations are kept after that.
 const SEEN: (Duration, Duration) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
-
-/// How the actors of a type are run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TypeSettings {
-    /// After how long without a turn an actor is deactivated.
-    pub idle: Duration,
-    /// How long a turn may go on once its actor is to move; `None` for as long as it takes.
-    pub drain: Option<Duration>,
-    /// How deeply reentrant calls may be nested; `None` without reentrancy.
-    pub depth_max: Option<u32>,
-}
-
-impl Default for TypeSettings {
-    fn default() -> Self {
-        Self { idle: Duration::from_secs(3_600), drain: None, depth_max: None }
-    }
-}
-
-/// One stay of the app, for one type.
-pub(crate) struct Hosting {
-    pub(crate) app: Arc<dyn App>,
-    /// The name under which its activations are stored.
-    pub(crate) instance: String,
-    pub(crate) settings: TypeSettings,
-    /// Ends the stay for all types.
-    pub(crate) stop: CancellationToken,
-    pub(crate) firing: Arc<Semaphore>,
-    /// Whether it has had a slot.
-    pub(crate) is_placed: AtomicBool,
-}
 
 impl Actors {
     /// Hosts the actors of `types` until `stop`, which is also cancelled when the app turns out to be away. `instance` names the
@@ -86,7 +54,7 @@ impl Actors {
     ) {
         let shared = &self.shared;
         let instance = format!("{} {instance}", self.shared.app);
-        shared.doubts.fetch_add(1, Relaxed);
+        shared.app_generation.fetch_add(1, Relaxed);
         let hosting = |(name, settings): (String, TypeSettings)| {
             let of = Arc::clone(
                 locked(&self.types)
@@ -324,8 +292,8 @@ impl ActorType {
                         drop(ends);
                     });
                     // A slow hook does not hold up the others.
-                    let patience = Deadline::after(world, Duration::from_secs(1));
-                    within(world, patience, done.cancelled()).await.unwrap_or_default();
+                    let timeout = Deadline::after(world, Duration::from_secs(1));
+                    within(world, timeout, done.cancelled()).await.unwrap_or_default();
                 }
             };
             stream::iter(due).for_each_concurrent(DEACTIVATED_AT_ONCE, deactivate).await;

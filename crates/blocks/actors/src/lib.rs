@@ -9,9 +9,10 @@
 //! |---|---|
 //! | `ports.rs` | [`App`] and [`Peers`], and the messages that they carry |
 //! | `tables.rs` | the stored tables and records |
-//! | `routing.rs` | [`Actors`]: finding the owner of an actor, and trying again while it moves |
+//! | `actors.rs`, `shared.rs`, `stay.rs` | [`Actors`], and what its types share |
+//! | `routing.rs`, `placement.rs` | finding the owner of an actor, and trying again while it moves |
 //! | `hosting.rs` | [`Actors::host`]: joining the groups of the app's types; deactivating idle actors |
-//! | `tenure.rs` | owning a slot, and handing it over |
+//! | `tenure.rs`, `handover.rs` | owning a slot, and handing it over |
 //! | `table.rs` | the actors of a type in this process |
 //! | `turn.rs` | turns, activation and deactivation |
 //! | `write.rs` | [`Actors::write`]: the condition of an actor's writes |
@@ -28,15 +29,20 @@
 
 #![forbid(unsafe_code)]
 
+mod actors;
 pub mod api;
 mod block;
 mod command;
+mod handover;
 mod hosting;
 mod metrics;
 mod ownership;
+mod placement;
 mod ports;
 mod reminders;
 mod routing;
+mod shared;
+mod stay;
 mod table;
 mod tables;
 mod tenure;
@@ -46,14 +52,14 @@ mod timers;
 mod turn;
 mod write;
 
+pub use actors::Actors;
 pub use block::ActorsBlock;
-pub use hosting::TypeSettings;
 pub use ports::{
     ActorError, App, Call, Cause, Header, Message, Peers, Reply, Request, Response, Timer,
 };
 pub use reminders::{Reminder, Setting};
-pub use routing::Actors;
-pub use write::Ownership;
+pub use stay::TypeSettings;
+pub use tenure::Ownership;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

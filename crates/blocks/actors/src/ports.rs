@@ -251,3 +251,8 @@ impl ActorError {
         Cause::Moved.because(fault.into().to_string())
     }
 }
+
+/// Whether an SDK has made up the name of this timer. The actor's activation hook would set such a timer a second time.
+pub(crate) fn is_unnamed(id: &str, name: &str) -> bool {
+    name.strip_prefix(id).is_some_and(|rest| rest.starts_with("_Timer_"))
+}

@@ -1,103 +1,39 @@
-//! [`Actors`], and the way of a message to the owner of its actor.
+//! The way of a message to the owner of its actor.
 //!
 //! A message is sent again only if its host has said, or it is certain, that the app has not seen it.
 
 use crate::{
-    hosting::Hosting,
+    actors::Actors,
     locked,
-    ports::{ActorError, Call, Cause, Message, Order, Peers, Reply, Report, Response, Timer},
-    table::{ActorType, Shared},
+    placement::{Owners, Placement},
+    ports::{ActorError, Call, Cause, Message, Order, Reply, Report, Response, Timer},
     tables::slot_of,
 };
 use outrigger_coordination::GroupStatus;
 use outrigger_kernel::Mono;
-use outrigger_keyspace::{Space, StoreFault};
-use outrigger_server::storage_name;
-use outrigger_work::{Drain, Pauses, Slots};
+use outrigger_keyspace::StoreFault;
+use outrigger_work::Pauses;
 use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tokio::sync::{Notify, watch};
 
-/// How long a message waits for a host: if its type has never had one, and otherwise.
-const HOST_WAITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
+/// How long a message waits for a host, if its type has never had one.
+const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a type that has had one.
+const HOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first and the longest pause before a message is sent again.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(5), Duration::from_millis(100));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(5), Duration::from_millis(100));
 /// For how long the owners of the slots are relied on.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 /// The most types whose owners are kept.
 const PLACEMENTS_MAX: usize = 1_000;
 
-/// The actors as one app sees them: all of its namespace can be called, and some may be hosted.
-pub struct Actors {
-    pub(crate) shared: Arc<Shared>,
-    peers: Arc<dyn Peers>,
-    placements: Mutex<BTreeMap<String, Arc<Placement>>>,
-    /// Every type that has been hosted here.
-    pub(crate) types: Mutex<BTreeMap<String, Arc<ActorType>>>,
-    /// Those that are hosted now.
-    pub(crate) hostings: Mutex<Vec<(Arc<ActorType>, Arc<Hosting>)>>,
-    pub(crate) is_app_new: AtomicBool,
-    /// Tells that a message has found no host for a type that has been hosted here.
-    pub(crate) missed: Notify,
-    /// Whether the runtime stops, and its last turns have ended.
-    pub(crate) has_left: AtomicBool,
-    pub(crate) standby: Option<watch::Receiver<bool>>,
-}
-
-/// The group of a type, and its status when that was last read.
-struct Placement {
-    slots: Slots,
-    known: tokio::sync::Mutex<Option<(Mono, Arc<Owners>)>>,
-}
-
-struct Owners {
-    status: GroupStatus,
-    by_slot: BTreeMap<u32, String>,
+fn message((actor_type, id): (&str, &str), order: Order) -> Message {
+    Message { actor_type: actor_type.to_owned(), id: id.to_owned(), order: Some(order) }
 }
 
 impl Actors {
-    /// The actors in `space`, for the app with this namespace and id. `member` is the name by which `peers` reach this host. After
-    /// `lease` without a sign of it, others take over its actors.
-    #[must_use]
-    pub fn new(
-        space: Space,
-        (namespace, app): (&str, &str),
-        (member, peers): (String, Arc<dyn Peers>),
-        lease: Duration,
-    ) -> Self {
-        let app = storage_name(namespace, app);
-        let namespace = namespace.to_owned();
-        let shared = Arc::new(Shared {
-            space,
-            namespace,
-            app,
-            member,
-            lease,
-            doubts: 0.into(),
-            tasks: Drain::default(),
-            is_finishing: false.into(),
-        });
-        let (placements, types, hostings, is_app_new, missed, has_left) = Default::default();
-        Self {
-            shared,
-            peers,
-            placements,
-            types,
-            hostings,
-            is_app_new,
-            missed,
-            has_left,
-            standby: None,
-        }
-    }
-
     /// Calls a method of the actor with this type and id, wherever it is.
     ///
     /// # Errors
@@ -140,10 +76,6 @@ impl Actors {
         Response { error: done.err(), ..response }
     }
 
-    pub(crate) fn hosted(&self, actor_type: &str) -> Option<Arc<ActorType>> {
-        locked(&self.types).get(actor_type).cloned()
-    }
-
     /// The members of a type's group, and the owners of its slots.
     pub(crate) async fn group(&self, actor_type: &str) -> Result<GroupStatus, StoreFault> {
         Ok(self.owners(actor_type, Some(self.shared.world().mono())).await?.status.clone())
@@ -162,11 +94,11 @@ impl Actors {
     async fn route(&self, message: &Message) -> Result<Response, ActorError> {
         let world = self.shared.world();
         let slot = slot_of(&message.id);
-        let mut pauses = PAUSES;
+        let mut backoff = BACKOFF;
         let mut failed = None::<(Mono, Mono)>;
         loop {
             let began = world.mono();
-            let mut wait = HOST_WAITS.1;
+            let mut wait = HOST_TIMEOUT;
             let result =
                 if self.hosted(&message.actor_type).is_some_and(|of| of.tenure(slot).is_some()) {
                     self.send(&self.shared.member, message).await
@@ -188,7 +120,7 @@ impl Actors {
             // A message that has waited in a queue for long starts over.
             let now = world.mono();
             let first = failed
-                .filter(|_| now.since(began) < HOST_WAITS.0 || error != ActorError::moved())
+                .filter(|_| now.since(began) < FIRST_HOST_TIMEOUT || error != ActorError::moved())
                 .map_or(now, |(first, _)| first);
             if now.since(first) >= wait {
                 return Err(Cause::Moved.because(format!(
@@ -197,7 +129,7 @@ impl Actors {
                 )));
             }
             failed = Some((first, now));
-            world.sleep(pauses.fail()).await;
+            world.sleep(backoff.fail()).await;
         }
     }
 
@@ -213,7 +145,7 @@ impl Actors {
         let owners = self.owners(actor_type, since).await.map_err(ActorError::of_store)?;
         let Some(member) = owners.by_slot.get(&slot_of(&message.id)) else {
             if owners.status.slots.is_empty() {
-                *wait = HOST_WAITS.0;
+                *wait = FIRST_HOST_TIMEOUT;
             } else if owners.status.members.is_empty()
                 && locked(&self.types).contains_key(actor_type)
             {
@@ -273,7 +205,7 @@ impl Actors {
             known.as_ref().filter(|(at, _)| asked.since(*at) < FRESH_FOR && Some(*at) >= since)
         {
             return Ok(Arc::clone(owners));
-        } else if world.mono().since(asked) > HOST_WAITS.0 {
+        } else if world.mono().since(asked) > FIRST_HOST_TIMEOUT {
             return Err(StoreFault::Elapsed);
         }
         let at = world.mono();
@@ -295,15 +227,5 @@ impl Actors {
             known: tokio::sync::Mutex::default(),
         });
         Arc::clone(all.entry(actor_type.to_owned()).or_insert(new))
-    }
-}
-
-fn message((actor_type, id): (&str, &str), order: Order) -> Message {
-    Message { actor_type: actor_type.to_owned(), id: id.to_owned(), order: Some(order) }
-}
-
-impl fmt::Debug for Actors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Actors({})", self.shared.member)
     }
 }

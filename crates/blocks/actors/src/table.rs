@@ -4,73 +4,18 @@
 use crate::{
     locked,
     ports::{Activation, Report},
-    tables::{SLOTS, STORE, slot_of},
+    shared::Shared,
+    tables::{SLOTS, slot_of},
     tenure::Tenure,
-    turn::OpenTurn,
 };
-use outrigger_kernel::{Deadline, Mono, World};
-use outrigger_keyspace::Space;
-use outrigger_server::storage_name;
-use outrigger_work::{Drain, Slots};
+use outrigger_kernel::{Mono, World};
+use outrigger_work::Slots;
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU32},
-    },
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard},
 };
+use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::DropGuard;
-
-/// The timeout of a transaction.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What all types of an app share.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) space: Space,
-    pub(crate) namespace: String,
-    /// The storage name of the app.
-    pub(crate) app: String,
-    /// The name of this host in the groups.
-    pub(crate) member: String,
-    pub(crate) lease: Duration,
-    /// Grows whenever the app may have restarted, and when hosting begins.
-    pub(crate) doubts: AtomicU32,
-    pub(crate) tasks: Drain,
-    /// Whether the runtime stops, and hosts actors only for the calls of its last turns.
-    pub(crate) is_finishing: AtomicBool,
-}
-
-impl Shared {
-    pub(crate) fn world(&self) -> &dyn World {
-        &**self.space.world()
-    }
-
-    pub(crate) fn deadline(&self) -> Deadline {
-        Deadline::after(self.world(), TIMEOUT)
-    }
-
-    /// The name under which a type is stored.
-    pub(crate) fn stored(&self, actor_type: &str) -> String {
-        storage_name(&self.namespace, actor_type)
-    }
-
-    pub(crate) fn slots(&self, actor_type: &str) -> Slots {
-        Slots::new(&self.space, STORE, &self.stored(actor_type), SLOTS)
-            .with_member(&self.member)
-            .with_lease(self.lease)
-    }
-
-    /// Spawns a task that a stop waits for.
-    pub(crate) fn spawn(
-        &self,
-        name: &'static str,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) {
-        self.tasks.spawn(self.world(), name, Box::pin(work));
-    }
-}
 
 /// A type that this process has hosted.
 pub(crate) struct ActorType {
@@ -97,7 +42,7 @@ pub(crate) struct Actor {
     pub(crate) tenure: Option<Arc<Tenure>>,
     /// Whether what the app has cached may differ from the store.
     pub(crate) is_stale: bool,
-    /// [`Shared::doubts`] when the app last showed that it has the actor; 0 if it has not.
+    /// [`Shared::app_generation`] when the app last showed that it has the actor; 0 if it has not.
     pub(crate) confirmed: u32,
     pub(crate) fencing: Fencing,
     /// Tells its activations apart.
@@ -270,4 +215,18 @@ impl ActorType {
         report.actors.truncate(limit);
         report
     }
+}
+
+/// The turn that an actor has.
+pub(crate) struct OpenTurn {
+    /// What it runs, in words.
+    pub(crate) what: String,
+    pub(crate) since: Mono,
+    pub(crate) chain: String,
+    pub(crate) tenure: Arc<Tenure>,
+    /// Whether it began after its tenure had closed.
+    pub(crate) is_late: bool,
+    /// How many `Turn`s share it.
+    pub(crate) depth: u32,
+    pub(crate) _lock: OwnedMutexGuard<()>,
 }

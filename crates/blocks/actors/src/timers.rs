@@ -6,7 +6,7 @@
 
 use crate::{
     locked,
-    ports::{ActorError, Cause, Request, Timer},
+    ports::{ActorError, Cause, Request, Timer, is_unnamed},
     reminders::after_call,
     table::ActorType,
     tables::{CLAIMS, Claim},
@@ -28,11 +28,6 @@ const TIMERS_MAX: usize = 1_000;
 const RESTART_MAX: Duration = Duration::from_secs(300);
 /// The actor id in the key of a marker. No actor has a slash in its id.
 pub(crate) const MARKER_ID: &str = "/timers";
-
-/// Whether an SDK has made up the name of this timer. The actor's activation hook would set such a timer a second time.
-pub(crate) fn is_unnamed(id: &str, name: &str) -> bool {
-    name.strip_prefix(id).is_some_and(|rest| rest.starts_with("_Timer_"))
-}
 
 impl ActorType {
     /// Starts, replaces or removes a timer. It takes no turn, since actors do that during one.

@@ -1,13 +1,13 @@
 //! Turns: waiting for one, and what the app is asked during it.
 
 use crate::{
-    ports::{ActorError, Call, Cause, Reply, Request},
-    table::{ActorType, Shared, Visit},
+    ports::{ActorError, Call, Cause, Reply, Request, is_unnamed},
+    shared::Shared,
+    table::{ActorType, OpenTurn, Visit},
     tables::{ACTIVATIONS, Nothing},
     tenure::Tenure,
-    timers::is_unnamed,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Mono, sandbox::InFlight, within};
+use outrigger_kernel::{BoxFuture, Deadline, sandbox::InFlight, within};
 use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use outrigger_work::planted::Bug;
 use std::{
@@ -26,20 +26,6 @@ const WAITING_MAX: u32 = 1_024;
 pub(crate) const ABANDONED_FOR: Duration = Duration::from_secs(600);
 /// A method that no actor has. A call of it activates the actor.
 pub(crate) const NO_METHOD: &str = "outrigger-activate";
-
-/// The turn that an actor has.
-pub(crate) struct OpenTurn {
-    /// What it runs, in words.
-    pub(crate) what: String,
-    pub(crate) since: Mono,
-    pub(crate) chain: String,
-    pub(crate) tenure: Arc<Tenure>,
-    /// Whether it began after its tenure had closed.
-    pub(crate) is_late: bool,
-    /// How many [`Turn`]s share it.
-    depth: u32,
-    _lock: OwnedMutexGuard<()>,
-}
 
 /// How long a turn is waited for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -230,7 +216,7 @@ impl Visit {
             }
             lock
         }));
-        let Wait::Behind(patience) = wait else { return free.await.ok_or_else(ActorError::moved) };
+        let Wait::Behind(timeout) = wait else { return free.await.ok_or_else(ActorError::moved) };
         if waiting > WAITING_MAX {
             return Err(
                 Cause::Full.because(format!("{WAITING_MAX} calls wait for the actor already"))
@@ -239,7 +225,7 @@ impl Visit {
         let world = self.of.world();
         let mut since = world.mono();
         loop {
-            if let Ok(lock) = within(world, Deadline(since.plus(patience)), &mut free).await {
+            if let Ok(lock) = within(world, Deadline(since.plus(timeout)), &mut free).await {
                 return lock.ok_or_else(ActorError::moved);
             }
             let what = match self.with(|actor| actor.turn().map(|it| (it.what.clone(), it.since))) {
@@ -253,7 +239,7 @@ impl Visit {
                 }
             };
             return Err(Cause::Blocked.because(format!(
-                "the call has waited {patience:?} for {what} to end, and was not made. If that is its caller, enable reentrancy"
+                "the call has waited {timeout:?} for {what} to end, and was not made. If that is its caller, enable reentrancy"
             )));
         }
     }
@@ -294,7 +280,7 @@ impl Turn {
 
     /// Whether the app is known to have the actor.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.visit.with(|actor| actor.confirmed) == self.shared().doubts.load(Relaxed)
+        self.visit.with(|actor| actor.confirmed) == self.shared().app_generation.load(Relaxed)
     }
 
     /// Has the app drop the actor, and forgets it. After a failure the actor stays known.
@@ -373,15 +359,15 @@ impl Turn {
     async fn ask(&self, request: Request<'_>) -> Result<Reply, ActorError> {
         let _in_flight = InFlight::new(self.shared().world(), "a turn of an actor");
         let Visit { of, id, .. } = &self.visit;
-        let doubts = &self.shared().doubts;
-        let before = doubts.load(Relaxed);
+        let app_generation = &self.shared().app_generation;
+        let before = app_generation.load(Relaxed);
         self.is_unanswered.store(true, Relaxed);
         let result = self.tenure.hosting.app.call((&of.name, id), request, &self.chain).await;
         let cause = result.as_ref().err().map(ActorError::cause);
         self.is_unanswered.store(cause == Some(Cause::Unanswered), Relaxed);
         match cause {
             None => self.visit.with(|actor| actor.confirmed = before),
-            Some(Cause::Moved | Cause::Unanswered) => drop(doubts.fetch_add(1, Relaxed)),
+            Some(Cause::Moved | Cause::Unanswered) => drop(app_generation.fetch_add(1, Relaxed)),
             Some(_) => {}
         }
         if cause == Some(Cause::Moved) {

@@ -5,39 +5,11 @@ use crate::{
     ports::{ActorError, Cause},
     table::Visit,
     tables::{SLOTS, slot_of},
-    tenure::Tenure,
+    tenure::{Ownership, Tenure},
     turn::ABANDONED_FOR,
 };
-use bytes::Bytes;
-use outrigger_coordination::Fence;
-use outrigger_keyspace::{TransactError, Tx};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedMutexGuard;
-
-/// The condition of a commit for an actor.
-#[derive(Clone, Debug)]
-pub enum Ownership {
-    /// This host owns its slot.
-    Slot(Box<Fence>),
-    /// The row with this key, the claim of its turn, has this revision.
-    Claim(Bytes, u64),
-}
-
-impl Ownership {
-    /// Whether it holds. `tx` commits only if that stays so.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn holds<E>(&self, tx: &Tx) -> Result<bool, TransactError<E>> {
-        match self {
-            _ if outrigger_work::planted::Bug::WriteActorsUnfenced.is_planted() => Ok(true),
-            Self::Slot(fence) => fence.holds(tx).await,
-            Self::Claim(key, revision) => {
-                Ok(tx.get_raw(key).await?.is_some_and(|it| it.revision == *revision))
-            }
-        }
-    }
-}
 
 /// A write that counts as failed when it is dropped with its visit.
 struct Writing {

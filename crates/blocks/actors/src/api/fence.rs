@@ -10,8 +10,8 @@
 
 use super::{
     codes,
-    operation::{Actor, find},
-    store,
+    names::Actor,
+    service::{find, open_state},
 };
 use crate::table::Fencing;
 use outrigger_kernel::Deadline;
@@ -52,7 +52,7 @@ pub(super) async fn before_read(
     // Another read or a save of the same turn may be under way.
     let _writing = visit.with(|it| it.busy().write_lock.clone()).lock_owned().await;
     let (true, activation) = state() else { return Ok(()) };
-    let open = || store::open(host, trace, actor);
+    let open = || open_state(host, trace, actor);
     // A retry policy does not repeat a write whose outcome is unknown, but a read under it outlasts the outage.
     let is_written = write(open()?, deadline).await
         || open()?.etag(KEY, deadline).await.is_ok() && write(open()?, deadline).await;

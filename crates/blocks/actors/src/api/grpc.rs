@@ -2,9 +2,12 @@
 
 use super::{
     codes,
-    operation::{self, Invocation, hosting, is_upsert, of_store, to_headers},
-    store,
-    stream::{any, subscribe},
+    faults::of_store,
+    headers::to_headers,
+    operation::{self, Invocation, hosting, is_upsert},
+    service::open_state,
+    stream::any,
+    subscribe::subscribe,
     times::{self, Written},
 };
 use crate::{Header, Reminder};
@@ -100,7 +103,7 @@ async fn save(x: Call, request: Request<pb::ExecuteActorStateTransactionRequest>
     let pb::ExecuteActorStateTransactionRequest { actor_type, actor_id, operations } =
         request.into_inner();
     let refused = |fault| operation::refused_save(&x.host, (&actor_type, &actor_id), fault);
-    let scope = store::open(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
+    let scope = open_state(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
     let fences = fences.map_err(refused)?;
     let change = |it: pb::TransactionalActorStateOperation| {
         let value = is_upsert(&it.operation_type, &it.key)?

@@ -2,7 +2,8 @@
 
 use super::{
     ERROR_HEADER,
-    operation::{from_headers, result_too_large, to_headers},
+    faults::result_too_large,
+    headers::{from_headers, to_headers},
 };
 use crate::{ActorError, Call, Cause, Reply, Request, turn::NO_METHOD};
 use http::{StatusCode, request::Parts};

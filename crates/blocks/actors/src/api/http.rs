@@ -1,9 +1,10 @@
 //! Actors over HTTP.
 
 use super::{
+    headers::to_headers,
     messages::{ActorChange, ActorOperation, ActorReminder, ActorSchedule},
-    operation::{self, Invocation, is_upsert, to_headers},
-    store,
+    operation::{self, Invocation, is_upsert},
+    service::open_state,
     times::{self, Written},
 };
 use bytes::Bytes;
@@ -104,7 +105,7 @@ async fn save(
 ) -> Result<Empty, Fault> {
     let [actor_type, id] = request.path()?;
     let refused = |fault| operation::refused_save(x.host, (&actor_type, &id), fault);
-    let scope = store::open(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
+    let scope = open_state(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
     let fences = scope.fences_of(x).map_err(refused)?;
     let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
         let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();

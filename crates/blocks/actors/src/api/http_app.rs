@@ -7,9 +7,12 @@
 //! | `DELETE /actors/TYPE/ID` | a deactivation |
 
 use super::{
-    CHAIN_HEADER, guarded,
-    operation::{from_headers, result_too_large, to_headers},
-    service::Types,
+    CHAIN_HEADER,
+    faults::result_too_large,
+    guarded,
+    headers::{from_headers, to_headers},
+    names::Types,
+    store::UsedStore,
     times,
 };
 use crate::{ActorError, App, Cause, Reply, Request, TypeSettings, metrics};
@@ -51,6 +54,7 @@ const FAILING_APP_INTERVAL: Duration = Duration::from_secs(10);
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct HttpApp {
+    store: Arc<UsedStore>,
     host: Weak<Host>,
     channel: Arc<AppChannel>,
     health: HealthWatch,
@@ -163,9 +167,14 @@ impl HttpApp {
             && host.app.as_ref().is_some_and(|channel| !channel.protocol().is_grpc())
     }
 
-    pub(super) fn new(host: &Arc<Host>, health: HealthWatch) -> Option<Arc<Self>> {
+    pub(super) fn new(
+        host: &Arc<Host>,
+        health: HealthWatch,
+        store: &Arc<UsedStore>,
+    ) -> Option<Arc<Self>> {
         let channel = host.app.clone().filter(|_| Self::is_asked(host))?;
         Some(Arc::new(Self {
+            store: Arc::clone(store),
             host: Arc::downgrade(host),
             channel,
             health,
@@ -414,7 +423,7 @@ impl App for HttpApp {
     ) -> BoxFuture<'a, Result<Reply, ActorError>> {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
-            super::store::admit(&host, actor, request).await?;
+            self.store.admit(&host, actor, request).await?;
             let result =
                 guarded::send(&host, actor, request, self.send(&host, actor, request, chain)).await;
             if result.is_err() && matches!(request, Request::Reminder(..)) {

@@ -10,12 +10,15 @@
 //! | `http_app.rs`, `stream.rs` | the callbacks of an HTTP app, and of one that opens a gRPC stream |
 
 pub(crate) mod codes;
+mod faults;
 mod fence;
 mod grpc;
 mod guarded;
+mod headers;
 pub mod http;
 mod http_app;
 pub mod messages;
+mod names;
 mod operation;
 pub mod operator;
 pub(crate) mod problems;
@@ -23,11 +26,13 @@ pub(crate) mod service;
 mod shared_keys;
 mod store;
 mod stream;
+mod subscribe;
 mod times;
 
 pub use operation::ActorPolicy;
 pub use outrigger_state::api::factory::actor_store::StoreFacts;
-pub use store::{forget_store, recorded_store, store_in_use};
+pub use service::store_in_use;
+pub use store::{forget_store, recorded_store};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

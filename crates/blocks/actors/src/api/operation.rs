@@ -1,12 +1,18 @@
 //! The operations that HTTP and gRPC share.
 
 use super::{
-    CHAIN_HEADER, codes, fence, service::Service, shared_keys::SharedKeys, store, times::Written,
+    CHAIN_HEADER, codes,
+    faults::of_store,
+    fence,
+    headers::from_headers,
+    names::{Actor, NAME_BYTES_MAX, check, check_name, check_type},
+    service::{Service, find, open_state},
+    shared_keys::SharedKeys,
+    times::Written,
 };
-use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Setting, Timer, tables::TYPES};
+use crate::{ActorError, Call, Cause, Ownership, Reply, Setting, Timer, tables::TYPES};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use outrigger_calls::strip_hop_by_hop;
+use http::{HeaderMap, HeaderValue, StatusCode};
 use outrigger_coordination::Fence;
 use outrigger_jobs::Job;
 use outrigger_kernel::{Deadline, within};
@@ -14,7 +20,7 @@ use outrigger_keyspace::{Level, StoreFault, TransactError, Tx, limits::TRANSACTI
 use outrigger_resilience::{Class, Policy, PolicyStates};
 use outrigger_server::{
     Component, Host,
-    errors::{Effect, Entry, Fault, catalogue, malformed},
+    errors::{Effect, Entry, Fault, malformed},
     idempotency::refusal_in,
     names,
     trace::Trace,
@@ -23,25 +29,10 @@ use outrigger_state::{Change, Item, api::Scope};
 use std::{sync::Arc, time::Duration};
 use tonic::Code;
 
-/// The longest type, id, name or method, in bytes.
-const NAME_BYTES_MAX: usize = 512;
 /// How long an operation waits for the types of an app that is starting.
 const START_WAIT: Duration = Duration::from_secs(10);
 /// For how long a write to another system can be on its way: until its connection has timed out.
 const EXTERNAL_WRITE_AGE_MAX: Duration = Duration::from_secs(30);
-/// The headers that are not passed on between a caller and an actor.
-const OWN_HEADERS: [&str; 8] = [
-    "host",
-    "content-length",
-    "date",
-    "expect",
-    "outrigger-gateway",
-    CHAIN_HEADER,
-    names::API_TOKEN,
-    names::ADMIN_TOKEN,
-];
-
-pub(super) type Actor<'a> = (&'a str, &'a str);
 
 /// The policy of the calls to the type of its name; with an empty name, to all other types.
 #[derive(Debug)]
@@ -65,39 +56,6 @@ impl Component for ActorPolicy {
     }
 }
 
-pub(super) fn find(host: &Host) -> Result<&Arc<Service>, Fault> {
-    Service::of(host).ok_or_else(|| {
-        Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, "there is no store for actors")
-    })
-}
-
-pub(super) fn check_name(what: &str, name: &str) -> Result<(), Fault> {
-    let why = match name {
-        "" => "it is empty".to_owned(),
-        "." | ".." => format!("{name:?} is a path traversal sequence"),
-        _ if name.len() > NAME_BYTES_MAX => format!("it has more than {NAME_BYTES_MAX} bytes"),
-        _ => match name.chars().find(|it| it.is_control() || "/\\#?".contains(*it)) {
-            Some(found) => format!("{name:?} contains the forbidden character {found:?}"),
-            None => return Ok(()),
-        },
-    };
-    Err(Fault::new(&catalogue::BAD_REQUEST, format!("invalid {what}: {why}")))
-}
-
-pub(super) fn check_type(name: &str) -> Result<(), Fault> {
-    if name.starts_with("dapr.internal.") {
-        let message = format!(
-            "actor type {name:?} is reserved for the Dapr workflow runtime; direct actor API access is not permitted"
-        );
-        return Err(Fault::new(&codes::TYPE_RESERVED, message));
-    }
-    check_name("actorType", name)
-}
-
-pub(super) fn check((actor_type, id): Actor<'_>) -> Result<(), Fault> {
-    check_type(actor_type).and_then(|()| check_name("actorId", id))
-}
-
 /// The name of a method without the segments that could lead out of its actor.
 fn clean_method(method: &str) -> Result<String, Fault> {
     let mut segments = Vec::new();
@@ -109,29 +67,6 @@ fn clean_method(method: &str) -> Result<String, Fault> {
         }
     }
     check_name("method", &segments.join("_")).map(|()| segments.join("/"))
-}
-
-pub(super) fn from_headers(mut headers: HeaderMap) -> Vec<Header> {
-    strip_hop_by_hop(&mut headers);
-    let passed = headers.iter().filter(|(name, _)| !OWN_HEADERS.contains(&name.as_str()));
-    passed
-        .map(|(name, value)| Header {
-            name: name.as_str().to_owned(),
-            value: Bytes::copy_from_slice(value.as_bytes()),
-        })
-        .collect()
-}
-
-pub(super) fn to_headers(headers: &[Header]) -> HeaderMap {
-    let mut map = HeaderMap::new();
-    for Header { name, value } in headers {
-        if let (Ok(name), Ok(value)) =
-            (HeaderName::try_from(name), HeaderValue::from_maybe_shared(value.clone()))
-        {
-            drop(map.try_append(name, value));
-        }
-    }
-    map
 }
 
 /// A call as its client has sent it.
@@ -161,7 +96,7 @@ pub(super) async fn call(
         .unwrap_or_default()
         .to_owned();
     add_headers(host, trace, &mut sent.headers);
-    let patience =
+    let timeout =
         sent.deadline.map_or(host.settings.request_timeout, |it| it.remaining(world.mono()));
     let deadline = sent.deadline.or((host.settings.call_timeout < Duration::MAX)
         .then(|| Deadline::after(world, host.settings.call_timeout)));
@@ -171,7 +106,7 @@ pub(super) async fn call(
         headers: from_headers(sent.headers),
         body: sent.body,
         chain,
-        patience_ms: patience.as_millis() as u64,
+        patience_ms: timeout.as_millis() as u64,
     };
     let policy = {
         let components = host.components.load();
@@ -226,12 +161,6 @@ fn add_headers(host: &Host, trace: &Trace, headers: &mut HeaderMap) {
     }
 }
 
-pub(super) fn result_too_large(host: &Host) -> ActorError {
-    let limit = host.settings.max_body_bytes;
-    Cause::Failed
-        .because(format!("the result of the actor has over {limit} bytes; raise --max-body-size"))
-}
-
 fn failed(why: &dyn std::fmt::Display) -> Fault {
     Fault::new(&codes::INVOKE, format!("error invoke actor method: {why}"))
 }
@@ -284,7 +213,7 @@ pub(super) async fn get(
     key: &str,
     deadline: Deadline,
 ) -> Result<Option<Item>, Fault> {
-    let scope = store::open(host, trace, actor)?;
+    let scope = open_state(host, trace, actor)?;
     if key == fence::KEY {
         return Ok(None);
     }
@@ -355,10 +284,6 @@ pub(super) async fn save(
     written.map_err(|error| Fault::new(&codes::INSTANCE_MISSING, error.text))?
 }
 
-pub(super) fn of_store(entry: &'static Entry, what: &str, fault: &StoreFault) -> Fault {
-    Fault::new(entry, format!("error {what}: {fault}")).of_store(fault)
-}
-
 /// The service, if its app hosts the type or has done so. `entry` is the code for a failure of the store.
 pub(super) async fn hosting<'a>(
     host: &'a Host,
@@ -368,7 +293,7 @@ pub(super) async fn hosting<'a>(
     let service = check_type(actor_type).and_then(|()| find(host))?;
     let shared = &service.actors.shared;
     let mut types = service.types.subscribe();
-    let is_named = |types: &Option<super::service::Types>| {
+    let is_named = |types: &Option<super::names::Types>| {
         types.as_ref().is_some_and(|it| it.contains_key(actor_type))
     };
     if is_named(&types.borrow()) {

@@ -2,14 +2,16 @@
 
 use super::{
     codes,
+    faults::of_store,
     messages::{
         ActiveActor, ActiveActors, ActorEntry, ActorHost, ActorHosts, ActorReminder,
         ActorReminderPage, ActorStatePage, ReminderSelection, StateSelection,
     },
-    operation::{self, check_type, find, of_store, recoded},
+    names::check_type,
+    operation::{self, recoded},
     problems::stored_types,
-    service::parts_of,
-    store, times,
+    service::{find, open_state, parts_of},
+    times,
 };
 use crate::{Actors, Reminder, ports::Report};
 use futures_util::future::{join_all, try_join_all};
@@ -179,7 +181,7 @@ async fn state(
 ) -> Result<Json<ActorStatePage>, Fault> {
     let [actor_type, id] = request.path()?;
     let StateSelection { after } = request.query();
-    let listed = store::open(x.host, x.trace, (&actor_type, &id))?
+    let listed = open_state(x.host, x.trace, (&actor_type, &id))?
         .list(after.get().unwrap_or_default(), x.deadline)
         .await;
     let (found, next) =

@@ -1,20 +1,27 @@
 //! [`Service`]: the actors of one app in a runtime. It hosts them while the app is there, and connects them to the other hosts.
 
-use super::{http_app::HttpApp, store::UsedStore, stream::StreamApp};
-use crate::{
-    ActorError, Actors, App, Cause, Message, Peers, Response, TypeSettings, locked, ports::Report,
+use super::{
+    http_app::HttpApp,
+    names::{Actor, Types, check, check_type},
+    store::UsedStore,
+    stream::StreamApp,
 };
+use crate::{ActorError, Actors, App, Cause, Message, Peers, Response, locked, ports::Report};
 use bytes::Bytes;
 use outrigger_calls::{Health, RuntimeService};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
-    HealthWatch, Host, calls::presence::until_health, registry::forward::other_processes,
+    HealthWatch, Host,
+    calls::presence::until_health,
+    errors::{Fault, catalogue},
+    registry::forward::other_processes,
+    trace::Trace,
 };
+use outrigger_state::api::Scope;
 use outrigger_work::{LEASE, RETRY_DELAY};
 use prost::Message as _;
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -26,8 +33,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const SILENCE: Duration = Duration::from_secs(3);
 /// The most types of an app.
 const TYPES_MAX: usize = 256;
-
-pub(super) type Types = BTreeMap<String, TypeSettings>;
 
 pub(crate) struct Service {
     pub(crate) actors: Actors,
@@ -42,7 +47,7 @@ pub(crate) struct Service {
     /// The open streams of the app. The latest gets the callbacks.
     pub(super) streams: watch::Sender<Vec<(Arc<StreamApp>, Types)>>,
     health: Mutex<HealthWatch>,
-    pub(super) store: UsedStore,
+    pub(super) store: Arc<UsedStore>,
     host: Weak<Host>,
 }
 
@@ -55,7 +60,7 @@ pub(super) fn parts_of(member: &str) -> [&str; 3] {
 /// Those of an app's types that can be hosted.
 fn valid(types: Types) -> Types {
     let named = types.len();
-    let is_valid = |(name, _): &(String, _)| super::operation::check_type(name).is_ok();
+    let is_valid = |(name, _): &(String, _)| check_type(name).is_ok();
     let types: Types = types.into_iter().filter(is_valid).take(TYPES_MAX).collect();
     if types.len() < named {
         tracing::error!(
@@ -84,16 +89,15 @@ impl Service {
         );
         actors.standby = Some(host.standby.subscribe());
         let is_asked = host.settings.app.port.is_some() && HttpApp::is_asked(host);
-        let (attached, stay, health, leaving, streams, store) = Default::default();
         let service = Arc::new(Self {
             actors,
-            leaving,
-            attached,
-            stay,
+            leaving: CancellationToken::new(),
+            attached: Mutex::default(),
+            stay: tokio::sync::Mutex::default(),
             types: watch::Sender::new((!is_asked).then(Types::new)),
-            streams,
-            health,
-            store,
+            streams: watch::Sender::default(),
+            health: Mutex::default(),
+            store: Arc::default(),
             host: Arc::downgrade(host),
         });
         host.directory.serve(name, Arc::downgrade(&service) as _);
@@ -102,6 +106,11 @@ impl Service {
 
     pub(crate) fn of(host: &Host) -> Option<&Arc<Self>> {
         host.part().get()
+    }
+
+    /// Follows a reload of the components.
+    pub(crate) fn follow_store(&self, host: &Host) {
+        self.store.follow(host, &self.actors);
     }
 
     /// Whether the app has actor types, or has yet to say.
@@ -128,7 +137,7 @@ impl Service {
     /// Hosts the actors of an app that listens.
     pub(crate) fn start(self: &Arc<Self>, host: &Arc<Host>, health: HealthWatch) {
         locked(&self.health).clone_from(&health);
-        let Some(app) = HttpApp::new(host, health.clone()) else { return };
+        let Some(app) = HttpApp::new(host, health.clone(), &self.store) else { return };
         let this = Arc::clone(self);
         let stop = self.leaving.child_token();
         *locked(&self.attached) = Some(stop.clone().drop_guard());
@@ -194,7 +203,7 @@ impl Service {
         let world = self.actors.shared.world();
         let stay = stop.child_token();
         let _only = self.stay.lock().await;
-        let has_store = || self.host.upgrade().is_some_and(|host| self.has_store(&host));
+        let has_store = || self.host.upgrade().is_some_and(|host| self.store.exists(&host));
         let mut types = valid(types);
         let lacks_store = !types.is_empty() && !has_store();
         if lacks_store {
@@ -231,7 +240,7 @@ impl Service {
                 );
                 let noting = Box::pin(async {
                     if let Some(host) = self.host.upgrade() {
-                        self.note_store(&host).await;
+                        self.store.record(&host, &self.actors).await;
                     }
                 });
                 Box::pin(self.actors.host_after(noting, app.clone(), types.clone(), stay.clone()))
@@ -309,4 +318,26 @@ impl Peers for Runtimes {
         let other = other_processes(&host).into_iter().find(|node| node.instance.id == process);
         !is_own && other.is_none_or(|node| node.status.is_some_and(|it| it.is_silent_for(SILENCE)))
     }
+}
+
+pub(super) fn find(host: &Host) -> Result<&Arc<Service>, Fault> {
+    Service::of(host).ok_or_else(|| {
+        Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, "there is no store for actors")
+    })
+}
+
+/// The name of the store that the app's actors keep until a restart, once they have needed one.
+#[must_use]
+pub fn store_in_use(host: &Host) -> Option<String> {
+    Service::of(host)?.store.name()
+}
+
+/// The keys of an actor in the app's store for actors.
+pub(super) fn open_state<'a>(
+    host: &'a Host,
+    trace: &'a Trace,
+    actor: Actor<'_>,
+) -> Result<Scope<'a>, Fault> {
+    check(actor)?;
+    find(host)?.store.open(host, trace, actor)
 }

@@ -3,10 +3,7 @@
 //! Type, id and key are joined by `||`, as in Dapr. So the key `b||c` of the actor `a` is also the key `c` of the actor `a||b`.
 //! Escaping would hide the state that such actors have stored. Instead, the first actor that writes such a key is noted as its owner.
 
-use super::{
-    codes,
-    operation::{Actor, find, of_store},
-};
+use super::{codes, faults::of_store, names::Actor, service::find};
 use crate::tables::{KEY_OWNERS, KeyOwner};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_kernel::Deadline;

@@ -1,8 +1,8 @@
 //! The state store of actors: which one it is, and what follows when a reload changes it.
 
-use super::{operation::Actor, service::Service};
+use super::names::{Actor, check};
 use crate::{
-    ActorError, Cause, Request, locked,
+    ActorError, Actors, Cause, Request, locked,
     tables::{STORES, StoreName},
 };
 use outrigger_kernel::Deadline;
@@ -56,19 +56,22 @@ impl UsedStore {
         *used = settings(host, &name).map(|settings| (name.clone(), settings));
         name
     }
-}
 
-impl Service {
+    /// Its name, once actors have needed a store.
+    pub(super) fn name(&self) -> Option<String> {
+        locked(&self.0).as_ref().map(|(name, _)| name.clone())
+    }
+
     /// Whether actors have a store, or have had one.
-    pub(super) fn has_store(&self, host: &Host) -> bool {
-        self.store.choose(host);
-        locked(&self.store.0).is_some()
+    pub(super) fn exists(&self, host: &Host) -> bool {
+        self.choose(host);
+        locked(&self.0).is_some()
     }
 
     /// Notes which store the app's actors use, and warns if the instance before this one has used another.
-    pub(super) async fn note_store(&self, host: &Host) -> Option<()> {
-        let name = self.store.choose(host);
-        let shared = &self.actors.shared;
+    pub(super) async fn record(&self, host: &Host, actors: &Actors) -> Option<()> {
+        let name = self.choose(host);
+        let shared = &actors.shared;
         let store =
             format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
         let key = &(shared.app.clone(),);
@@ -94,9 +97,57 @@ impl Service {
         Some(())
     }
 
+    /// The keys of an actor in the app's store for actors.
+    pub(super) fn open<'a>(
+        &self,
+        host: &'a Host,
+        trace: &'a Trace,
+        actor: Actor<'_>,
+    ) -> Result<Scope<'a>, Fault> {
+        let name = self.choose(host);
+        let refused = |message| Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message);
+        let start = [actor.0, actor.1, ""].join(KEY_SEPARATOR);
+        let scope = Scope::open(host, trace, &name, &start).map_err(|fault| {
+            refused(format!(
+                "actors have no state store: {}",
+                fault.message().trim_end_matches('.')
+            ))
+        })?;
+        match scope.capabilities().check(Feature::Actors) {
+            // Without transactions, actors can still read.
+            Err(Lacking { capability, .. }) if capability != Capability::Transactions => {
+                Err(refused(format!("actors cannot use {name}, since it {capability}")))
+            }
+            _ => Ok(scope),
+        }
+    }
+
+    /// Holds back a reminder that has failed while the store is missing or unreachable, so that an outage does not use up its retries.
+    pub(super) async fn admit(
+        &self,
+        host: &Host,
+        actor: Actor<'_>,
+        request: Request<'_>,
+    ) -> Result<(), ActorError> {
+        let Request::Reminder(_, job) = request else { return Ok(()) };
+        if job.last.as_ref().is_none_or(|it| it.failure.is_none()) {
+            return Ok(());
+        }
+        let Some(name) = self.name() else { return Ok(()) };
+        let trace = Trace::root(&*host.world, host.settings.sampling_rate.get());
+        let answers = match check(actor).and_then(|()| self.open(host, &trace, actor)) {
+            Ok(scope) => {
+                let deadline = Deadline::after(&*host.world, PROBE_TIMEOUT);
+                Box::pin(scope.get("outrigger-probe", deadline)).await.is_ok()
+            }
+            Err(_) => settings(host, &name).is_some(),
+        };
+        answers.then_some(()).ok_or_else(|| Cause::Full.because("the state store is away"))
+    }
+
     /// Follows a reload of the components.
-    pub(crate) fn follow_store(&self, host: &Host) {
-        let Some((used, known)) = &mut *locked(&self.store.0) else { return };
+    pub(super) fn follow(&self, host: &Host, actors: &Actors) {
+        let Some((used, known)) = &mut *locked(&self.0) else { return };
         let Some(settings) = settings(host, used) else {
             return tracing::warn!(
                 "actors have no state until their store {used} is back, or until a restart"
@@ -104,7 +155,7 @@ impl Service {
         };
         // It may be another server now, with other values than those that the app has in memory.
         if std::mem::replace(known, settings) != settings {
-            self.actors.mark_all_stale();
+            actors.mark_all_stale();
         }
         let named = named(host);
         if named != *used {
@@ -113,12 +164,6 @@ impl Service {
             );
         }
     }
-}
-
-/// The name of the store that the app's actors keep until a restart, once they have needed one.
-#[must_use]
-pub fn store_in_use(host: &Host) -> Option<String> {
-    locked(&Service::of(host)?.store.0).clone().map(|(name, _)| name)
 }
 
 /// The name of the store with which an instance last began to host actors. `app` is the app's storage name.
@@ -141,47 +186,4 @@ pub async fn forget_store(space: &Space, app: &str) -> Result<(), StoreFault> {
     let key = STORES.key(&(app.to_owned(),));
     space.write_making_room(vec![Write::Delete { key }]).await?;
     Ok(())
-}
-
-/// The keys of an actor in the app's store for actors.
-pub(super) fn open<'a>(
-    host: &'a Host,
-    trace: &'a Trace,
-    actor: Actor<'_>,
-) -> Result<Scope<'a>, Fault> {
-    super::operation::check(actor)?;
-    let name = super::operation::find(host)?.store.choose(host);
-    let refused = |message| Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message);
-    let start = [actor.0, actor.1, ""].join(KEY_SEPARATOR);
-    let scope = Scope::open(host, trace, &name, &start).map_err(|fault| {
-        refused(format!("actors have no state store: {}", fault.message().trim_end_matches('.')))
-    })?;
-    match scope.capabilities().check(Feature::Actors) {
-        // Without transactions, actors can still read.
-        Err(Lacking { capability, .. }) if capability != Capability::Transactions => {
-            Err(refused(format!("actors cannot use {name}, since it {capability}")))
-        }
-        _ => Ok(scope),
-    }
-}
-
-/// Holds back a reminder that has failed while the store is missing or away, so that an outage does not use up its retries.
-pub(super) async fn admit(
-    host: &Host,
-    actor: Actor<'_>,
-    request: Request<'_>,
-) -> Result<(), ActorError> {
-    let Request::Reminder(_, job) = request else { return Ok(()) };
-    let has_failed = job.last.as_ref().is_some_and(|it| it.failure.is_some());
-    let used = Service::of(host).filter(|_| has_failed).and_then(|it| locked(&it.store.0).clone());
-    let Some((name, _)) = used else { return Ok(()) };
-    let trace = Trace::root(&*host.world, host.settings.sampling_rate.get());
-    let answers = match open(host, &trace, actor) {
-        Ok(scope) => {
-            let deadline = Deadline::after(&*host.world, PROBE_TIMEOUT);
-            Box::pin(scope.get("outrigger-probe", deadline)).await.is_ok()
-        }
-        Err(_) => settings(host, &name).is_some(),
-    };
-    answers.then_some(()).ok_or_else(|| Cause::Full.because("the state store is away"))
 }

@@ -1,32 +1,22 @@
 //! The callbacks of an app that hosts its actors over a gRPC stream, which it opens.
 
-use super::{
-    ERROR_HEADER, guarded,
-    http_app::{DEPTH, machine},
-    operation::{find, result_too_large},
-    service::{Service, Types},
-};
-use crate::{ActorError, App, Cause, Header, Reply, Request, TypeSettings, locked, metrics};
-use futures_util::{Stream, StreamExt, TryFutureExt};
+use super::{ERROR_HEADER, faults::result_too_large, guarded, http_app::machine, store::UsedStore};
+use crate::{ActorError, App, Cause, Header, Reply, Request, locked, metrics};
+use futures_util::TryFutureExt;
 use outrigger_jobs::Job;
-use outrigger_kernel::{BoxFuture, within};
+use outrigger_kernel::BoxFuture;
 use outrigger_proto::runtime::v1::{
     self as pb, subscribe_actor_events_request_alpha1::RequestType as FromApp,
     subscribe_actor_events_response_alpha1::ResponseType as ToApp,
 };
-use outrigger_server::{
-    Host, fresh_id,
-    grpc::{Answer, Call},
-};
+use outrigger_server::{Host, fresh_id};
 use prost::Message;
 use std::{
     collections::BTreeMap,
-    pin::Pin,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 use tokio::sync::{mpsc, oneshot};
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
@@ -36,83 +26,15 @@ const QUEUED_MAX: usize = 64;
 const HANDLERS_GRACE: Duration = Duration::from_secs(5);
 /// The largest message that gRPC clients take by default. They end their stream for a larger one.
 const CLIENT_MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// The most streams of one app.
-const STREAMS_MAX: usize = 64;
-
-type Requests =
-    Pin<Box<dyn Stream<Item = Result<pb::SubscribeActorEventsResponseAlpha1, Status>> + Send>>;
 
 pub(super) struct StreamApp {
     host: Weak<Host>,
+    store: Arc<UsedStore>,
     pub(super) instance: String,
     pub(super) ended: CancellationToken,
     outgoing: mpsc::Sender<ToApp>,
     /// The requests that await their answers, by id.
     open: Mutex<BTreeMap<String, oneshot::Sender<FromApp>>>,
-}
-
-pub(super) async fn subscribe(
-    x: Call,
-    request: tonic::Request<Streaming<pb::SubscribeActorEventsRequestAlpha1>>,
-) -> Answer<Requests> {
-    let service = Arc::clone(find(&x.host)?);
-    let mut incoming = request.into_inner();
-    if x.host.settings.app.port.is_some() && !x.host.settings.app.is_grpc() {
-        return Err(Status::failed_precondition(
-            "an app with an HTTP port gets the callbacks of its actors there, and not over a stream",
-        ));
-    } else if service.streams.borrow().len() >= STREAMS_MAX {
-        return Err(Status::resource_exhausted(format!(
-            "an app has at most {STREAMS_MAX} streams for actors"
-        )));
-    }
-    let first = within(&*x.host.world, x.deadline, incoming.message()).await.unwrap_or(Ok(None))?;
-    let Some(FromApp::InitialRequest(first)) = first.and_then(|it| it.request_type) else {
-        return Err(Status::invalid_argument(
-            "the first message must be the initial request, with the app's actor types",
-        ));
-    };
-    let (outgoing, requests) = mpsc::channel(QUEUED_MAX);
-    drop(
-        outgoing.try_send(ToApp::InitialResponse(pb::SubscribeActorEventsResponseInitialAlpha1 {})),
-    );
-    let instance = format!("{} stream", machine(&x.host));
-    let ended = x.stop.child_token();
-    let app = Arc::new(StreamApp {
-        host: Arc::downgrade(&x.host),
-        instance,
-        ended: ended.clone(),
-        outgoing,
-        open: Mutex::default(),
-    });
-    service.add_stream(Arc::clone(&app), types(&first));
-    drop(x.host.world.spawn("actor stream", Box::pin(app.read(incoming, service))));
-    let requests = ReceiverStream::new(requests)
-        .map(|it| Ok(pb::SubscribeActorEventsResponseAlpha1 { response_type: Some(it) }));
-    Ok(tonic::Response::new(Box::pin(requests.take_until(ended.cancelled_owned()))))
-}
-
-fn types(all: &pb::SubscribeActorEventsRequestInitialAlpha1) -> Types {
-    let time = |given: Option<prost_types::Duration>| Duration::try_from(given?).ok();
-    let settings = |name: &String| {
-        let own = all.entities_config.iter().rfind(|it| it.entities.contains(name));
-        let (idle, reentrancy) = own.map_or((all.actor_idle_timeout, all.reentrancy), |it| {
-            (it.actor_idle_timeout, it.reentrancy)
-        });
-        let drain = time(
-            own.and_then(|it| it.drain_ongoing_call_timeout).or(all.drain_ongoing_call_timeout),
-        );
-        let drains = own.and_then(|it| it.drain_rebalanced_actors).or(all.drain_rebalanced_actors);
-        let settings = TypeSettings {
-            idle: time(idle).filter(|it| !it.is_zero()).unwrap_or(TypeSettings::default().idle),
-            drain: if drains == Some(false) { Some(Duration::ZERO) } else { drain },
-            depth_max: reentrancy.filter(|it| it.enabled).map(|it| {
-                it.max_stack_depth.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)
-            }),
-        };
-        (name.clone(), settings)
-    };
-    all.entities.iter().map(settings).collect()
 }
 
 /// The data of a reminder or a timer: its JSON as a `BytesValue`.
@@ -131,11 +53,32 @@ impl Drop for Open<'_> {
 }
 
 impl StreamApp {
+    /// Also returns the requests for the app, the first of which confirms its types.
+    pub(super) fn new(
+        host: &Arc<Host>,
+        store: &Arc<UsedStore>,
+        ended: CancellationToken,
+    ) -> (Arc<Self>, mpsc::Receiver<ToApp>) {
+        let (outgoing, requests) = mpsc::channel(QUEUED_MAX);
+        drop(
+            outgoing
+                .try_send(ToApp::InitialResponse(pb::SubscribeActorEventsResponseInitialAlpha1 {})),
+        );
+        let app = Self {
+            host: Arc::downgrade(host),
+            store: Arc::clone(store),
+            instance: format!("{} stream", machine(host)),
+            ended,
+            outgoing,
+            open: Mutex::default(),
+        };
+        (Arc::new(app), requests)
+    }
+
     /// Passes the app's answers on until the stream ends.
-    async fn read(
-        self: Arc<Self>,
+    pub(super) async fn read(
+        &self,
         mut incoming: Streaming<pb::SubscribeActorEventsRequestAlpha1>,
-        service: Arc<Service>,
     ) {
         let warn = |error: &Status| {
             tracing::warn!(error = error.message(), "the app's stream for actors has broken")
@@ -155,7 +98,6 @@ impl StreamApp {
             drop(waiting.map(|it| it.send(answer)));
         }
         self.ended.cancel();
-        service.streams.send_modify(|all| all.retain(|(it, _)| !Arc::ptr_eq(it, &self)));
     }
 
     async fn send(
@@ -279,7 +221,7 @@ impl App for StreamApp {
     ) -> BoxFuture<'a, Result<Reply, ActorError>> {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
-            super::store::admit(&host, actor, request).await?;
+            self.store.admit(&host, actor, request).await?;
             let result =
                 guarded::send(&host, actor, request, self.send(&host, actor, request, chain)).await;
             if result.as_ref().is_err_and(|error| error.cause() == Cause::Unanswered) {

@@ -1,0 +1,40 @@
+//! The names of actors and their types, and which of them are valid.
+
+use super::codes;
+use crate::TypeSettings;
+use outrigger_server::errors::{Fault, catalogue};
+use std::collections::BTreeMap;
+
+/// The longest type, id, name or method, in bytes.
+pub(super) const NAME_BYTES_MAX: usize = 512;
+
+pub(super) type Actor<'a> = (&'a str, &'a str);
+
+pub(super) fn check_name(what: &str, name: &str) -> Result<(), Fault> {
+    let why = match name {
+        "" => "it is empty".to_owned(),
+        "." | ".." => format!("{name:?} is a path traversal sequence"),
+        _ if name.len() > NAME_BYTES_MAX => format!("it has more than {NAME_BYTES_MAX} bytes"),
+        _ => match name.chars().find(|it| it.is_control() || "/\\#?".contains(*it)) {
+            Some(found) => format!("{name:?} contains the forbidden character {found:?}"),
+            None => return Ok(()),
+        },
+    };
+    Err(Fault::new(&catalogue::BAD_REQUEST, format!("invalid {what}: {why}")))
+}
+
+pub(super) fn check_type(name: &str) -> Result<(), Fault> {
+    if name.starts_with("dapr.internal.") {
+        let message = format!(
+            "actor type {name:?} is reserved for the Dapr workflow runtime; direct actor API access is not permitted"
+        );
+        return Err(Fault::new(&codes::TYPE_RESERVED, message));
+    }
+    check_name("actorType", name)
+}
+
+pub(super) fn check((actor_type, id): Actor<'_>) -> Result<(), Fault> {
+    check_type(actor_type).and_then(|()| check_name("actorId", id))
+}
+
+pub(super) type Types = BTreeMap<String, TypeSettings>;
