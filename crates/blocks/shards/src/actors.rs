@@ -5,9 +5,10 @@
 
 use crate::{
     Sharded,
-    change::{MapChange, refused},
-    guards::{TIMEOUT, unusable, unwritten},
+    guards::TIMEOUT,
     map::{Map, Phase},
+    map_change::MapChange,
+    refusals::{refused, unusable, unwritten},
 };
 use futures_util::future::try_join_all;
 use outrigger_keyspace::StoreFault;

@@ -2,71 +2,21 @@
 
 use crate::{
     Sharded,
-    api::{
-        codes,
-        messages::{PlannedMove, PlannedShard, ShardPlan},
-    },
     key::{Prefix, is_actor},
     map::{Map, Phase, Place, Shard, Strategy},
+    map_change::MapChange,
+    messages::{PlannedMove, PlannedShard, ShardPlan},
     plan::Units,
+    refusals::{busy, refused},
     survey::Survey,
 };
-use outrigger_state::{GetError, Refusal};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use outrigger_state::GetError;
 
 /// By how much a shard may miss its share before a rebalancing moves keys.
 const TOLERANCE: f64 = 0.1;
 /// The most pins, and the most ranges.
 const PLACES_MAX: (usize, usize) = (1_000, 4_096);
 const PATTERN_BYTES_MAX: usize = 256;
-
-/// A change of the map.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(rename = "ShardChange")]
-pub enum MapChange {
-    /// Adds a shard, or gives one another weight.
-    Add {
-        /// A store of the setting `shards`.
-        shard: String,
-        /// Up to 1,000; that of the setting by default. With 0 it has only pinned keys.
-        weight: Option<u32>,
-    },
-    /// Moves all keys off a shard, and takes it off the map.
-    Remove {
-        /// The shard.
-        shard: String,
-    },
-    /// Gives a part of one shard to another, which may be new.
-    Split {
-        /// The shard that gives.
-        from: String,
-        /// The shard that takes.
-        to: String,
-        /// With the strategy `range`, the first shard key that moves. Half moves by default.
-        at: Option<String>,
-    },
-    /// Evens out sizes and load, by the weights.
-    Rebalance,
-    /// Keeps a shard key, or all with a prefix, on one shard.
-    Pin {
-        /// A shard key, or a prefix and `*`.
-        pattern: String,
-        /// The shard, which may be new.
-        shard: String,
-    },
-    /// Removes a pin.
-    Unpin {
-        /// Its pattern.
-        pattern: String,
-    },
-    /// Uses a shard again that has lost its data or was restored, with the keys that it has now.
-    Accept {
-        /// The shard.
-        shard: String,
-    },
-}
 
 fn known(map: &Map, name: &str) -> Result<usize, GetError> {
     map.shards
@@ -81,14 +31,6 @@ fn check_cut(map: &Map, (from, to): (&str, &str), at: Option<&str>) -> Result<()
     owner.map_or(Ok(()), |owner| {
         Err(refused(format!("that key is in a range of {owner}, not of {from}")))
     })
-}
-
-pub(crate) fn refused(why: impl Into<String>) -> GetError {
-    GetError::Refused(Refusal(&codes::CHANGE, why.into()))
-}
-
-pub(crate) fn busy() -> GetError {
-    GetError::Refused(Refusal(&codes::BUSY, "keys are moving for another change".to_owned()))
 }
 
 impl Sharded {

@@ -2,10 +2,8 @@
 
 use crate::{
     MapChange,
-    api::{
-        http::{ChangeShards, GetShards},
-        messages::{ChangeQuery, ShardQuery, ShardStatus},
-    },
+    api::http::{ChangeShards, GetShards},
+    messages::{ChangeQuery, ShardQuery, ShardStatus},
 };
 use outrigger_command::{
     Commands, Context, Outcome,

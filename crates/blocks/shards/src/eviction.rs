@@ -1,6 +1,6 @@
 //! Shards that evict keys when their memory is full. Such a store takes no keys from others, and is reported if it has some.
 
-use crate::{Sharded, change::refused};
+use crate::{Sharded, refusals::refused};
 use outrigger_state::GetError;
 use std::{collections::BTreeMap, convert::Infallible, sync::PoisonError, time::Duration};
 

@@ -1,20 +1,21 @@
-//! How a runtime that has no map finds the one in its shards, or makes the first.
+//! The map that a runtime works with. One that has none finds the one in its shards, or makes the first.
 
 use crate::{
     ShardSettings, Sharded,
-    guards::{TIMEOUT, unusable},
+    guards::TIMEOUT,
     map::{Layout, Map, Phase, Place, Shard},
     plan::Units,
+    refusals::unusable,
 };
 use futures_util::future::join_all;
 use outrigger_state::{AnyStore, EncryptionMark, GetError, Store};
 use std::{sync::Arc, time::Duration};
 
 /// How long a runtime without a map waits for all shards, before it goes on with those that have answered.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FIRST_LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Sharded {
-    pub(crate) async fn first_map(&self) -> Result<Arc<Map>, GetError> {
+    async fn first_map(&self) -> Result<Arc<Map>, GetError> {
         let _turn = self.turns[""].lock().await;
         loop {
             match self.known_map() {
@@ -22,18 +23,18 @@ impl Sharded {
                     self.advance(&map, map.followed_by(Phase::Settled)).await?;
                 }
                 Some(map) => return Ok(map),
-                None if self.look(PATIENCE).await == Ok(true) || self.look(TIMEOUT).await? => {}
+                None if self.look(FIRST_LOOK_TIMEOUT).await == Ok(true)
+                    || self.look(TIMEOUT).await? => {}
                 None => self.create().await?,
             }
         }
     }
 
     /// Reads all guards, and returns whether there is a map. It fails only if it finds none.
-    async fn look(&self, patience: Duration) -> Result<bool, GetError> {
+    async fn look(&self, timeout: Duration) -> Result<bool, GetError> {
         let names = self.settings.stores.iter().map(|(name, ..)| name);
         let all =
-            join_all(names.clone().map(|name| self.in_time(patience, name, self.fetch(name))))
-                .await;
+            join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
         self.check_one_map(&all).await?;
         let all: Vec<_> = names
             .zip(all)
@@ -141,6 +142,24 @@ impl Sharded {
             phase: Phase::Joining,
         };
         self.put(first, None, &map).await.map(drop)
+    }
+
+    /// The newest map that this runtime has seen.
+    pub(crate) async fn map(&self) -> Result<Arc<Map>, GetError> {
+        match self.known_map().filter(|map| !matches!(map.phase, Phase::Joining)) {
+            Some(map) => Ok(map),
+            None => self.in_time(TIMEOUT, "a shard", Box::pin(self.first_map())).await,
+        }
+    }
+
+    /// The map that is in force.
+    pub(crate) async fn current_map(&self) -> Result<Arc<Map>, GetError> {
+        loop {
+            let map = self.map().await?;
+            if self.confirmed(&map.shards[0].name, &map).await?.is_some() {
+                return Ok(map);
+            }
+        }
     }
 }
 

@@ -1,18 +1,18 @@
 //! [`Sharded`], and the guards of its shards: how a runtime learns the map, brings it to a shard, and decides the next.
 
 use crate::{
-    api::codes,
     key::Prefix,
-    map::{Map, Phase, Strategy},
-    survey::Recent,
+    map::{Map, Strategy},
+    recent::Recent,
+    refusals::{unusable, unwritten},
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Refusal, Set, Store, StoredKey,
+    AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Set, Store, StoredKey,
 };
-use outrigger_work::Streak;
+use outrigger_work::{Streak, planted::Bug};
 use serde::{Deserialize, Serialize};
 use std::{
     borrow::Cow,
@@ -77,18 +77,6 @@ struct Guard<'a> {
     /// The name of the shard that it is in.
     shard: Cow<'a, str>,
     map: Cow<'a, Map>,
-}
-
-pub(crate) fn unusable(why: String) -> GetError {
-    GetError::Refused(Refusal(&codes::UNUSABLE, why))
-}
-
-/// The error of a request that needed a write of the store's own.
-pub(crate) fn unwritten(error: ApplyError) -> GetError {
-    match error {
-        ApplyError::Store(fault) if !fault.is_uncertain() => fault.into(),
-        other => StoreFault::Unavailable(other.to_string()).into(),
-    }
 }
 
 pub(crate) fn json(key: &str, value: &impl Serialize) -> Set {
@@ -156,14 +144,6 @@ impl Sharded {
 
     pub(crate) fn known_map(&self) -> Option<Arc<Map>> {
         self.known().map.clone()
-    }
-
-    /// The newest map that this runtime has seen.
-    pub(crate) async fn map(&self) -> Result<Arc<Map>, GetError> {
-        match self.known_map().filter(|map| !matches!(map.phase, Phase::Joining)) {
-            Some(map) => Ok(map),
-            None => self.in_time(TIMEOUT, "a shard", Box::pin(self.first_map())).await,
-        }
     }
 
     /// The map in a shard's guard, and its etag.
@@ -318,16 +298,6 @@ impl Sharded {
         Ok(None)
     }
 
-    /// The map that is in force.
-    pub(crate) async fn current_map(&self) -> Result<Arc<Map>, GetError> {
-        loop {
-            let map = self.map().await?;
-            if self.confirmed(&map.shards[0].name, &map).await?.is_some() {
-                return Ok(map);
-            }
-        }
-    }
-
     /// Brings `map` to all its shards. Returns `false` if there is a newer one.
     pub(crate) async fn spread(&self, map: &Map) -> Result<bool, GetError> {
         Ok(try_join_all(map.shards.iter().map(|it| self.confirmed(&it.name, map)))
@@ -344,6 +314,38 @@ impl Sharded {
         };
         let is_decided = self.put(first, Some(&etag), &next).await?;
         self.read_guard(first).await.map(|_| is_decided)
+    }
+
+    /// The shard key of a stored key that has been [checked](Sharded::checked).
+    pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> &'a str {
+        self.prefix.placed(stored, true).unwrap_or_default()
+    }
+
+    /// Applies changes if the shard's guard has this etag, and returns whether it had.
+    pub(crate) async fn commit(
+        &self,
+        (shard, etag): (&str, &str),
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> Result<bool, ApplyError> {
+        let guard = &*self.guard_key;
+        let store = self.guarded(shard).map_err(GetError::before_write)?;
+        let applied = match self.store(shard) {
+            Ok(plain)
+                if Bug::GuardWithoutLock.is_planted()
+                    && matches!(store.get_with_guard(guard, &[]).await, Ok((_, Some(now))) if now == etag) =>
+            {
+                Box::pin(plain.apply(changes, Vec::new(), deadline)).await
+            }
+            _ => store.apply_with_guard((guard, etag), changes, deadline).await,
+        };
+        match applied {
+            Err(ApplyError::EtagMismatch { key }) if key == guard => {
+                self.forget(shard, etag);
+                Ok(false)
+            }
+            applied => applied.map(|()| true),
+        }
     }
 }
 

@@ -16,8 +16,9 @@
 //! |---|---|
 //! | `key.rs`, `map.rs` | the shard key of a key, and its shard |
 //! | `guards.rs`, `first_map.rs` | reading, deciding and spreading maps |
-//! | `store.rs`, `list.rs` | the requests of apps |
-//! | `plan.rs`, `survey.rs`, `change.rs` | what an operator changes, and which keys move for that |
+//! | `scan.rs`, `eviction.rs` | what one shard holds, and whether it keeps that |
+//! | `store.rs`, `read.rs`, `list.rs` | the requests of apps |
+//! | `map_change.rs`, `plan.rs`, `survey.rs`, `change.rs` | what an operator changes, and which keys move for that |
 //! | `copy.rs`, `mover.rs` | copying a key; passing over all, and deleting the old ones |
 #![forbid(unsafe_code)]
 
@@ -25,7 +26,9 @@ mod actors;
 pub mod api;
 mod block;
 mod change;
+mod codes;
 mod command;
+mod component;
 mod copy;
 mod eviction;
 mod first_map;
@@ -33,13 +36,20 @@ mod guards;
 mod key;
 mod list;
 mod map;
+mod map_change;
+pub mod messages;
 mod metrics;
 mod mover;
 mod plan;
+mod read;
+mod recent;
+mod refusals;
+mod scan;
 mod store;
 mod survey;
 
-pub use block::{ShardedComponent, ShardsBlock};
-pub use change::MapChange;
+pub use block::ShardsBlock;
+pub use component::ShardedComponent;
 pub use guards::{ShardSettings, Sharded};
 pub use map::Strategy;
+pub use map_change::MapChange;

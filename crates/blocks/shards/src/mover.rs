@@ -4,8 +4,9 @@
 use crate::{
     Sharded,
     copy::markers,
-    guards::{TIMEOUT, json, unwritten},
+    guards::{TIMEOUT, json},
     map::{Map, Phase},
+    refusals::unwritten,
 };
 use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::Mono;

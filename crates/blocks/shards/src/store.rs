@@ -1,17 +1,17 @@
-//! Reads and writes: each goes to the shard of its keys, and starts again if that has a newer map.
+//! The store as apps see it, and its writes: each goes to the shard of its keys, and starts again if that has a newer map.
 
 use crate::{
     Sharded,
     map::{Map, Phase, Place},
+    read::KEY_BYTES_MAX,
 };
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, AnyStore, ApplyError, Capabilities, Capability, Change, ExternalStore,
     GetError, Item, Listing, OPERATIONS_MAX, Refusal, Set, Shards, StoredKey,
 };
-use outrigger_work::planted::Bug;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -19,17 +19,6 @@ use std::{
 
 /// How long the inbox ids of a store that has become the first shard, or was copied here, are looked up under their keys of that time.
 const OLD_IDS_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
-
-/// PostgreSQL cannot index much longer keys.
-const KEY_BYTES_MAX: usize = 2_600;
-
-/// An item with the etag that apps see.
-pub(crate) fn with_epoch(mut item: Item, place: &Place) -> Item {
-    if place.since > 0 && !item.etag.is_empty() {
-        item.etag = format!("{}.{}", place.since, item.etag);
-    }
-    item
-}
 
 /// The shard's own etag; `None` if `etag` is from before the key came there.
 fn without_epoch<'a>(etag: &'a str, place: &Place) -> Option<&'a str> {
@@ -40,132 +29,6 @@ fn without_epoch<'a>(etag: &'a str, place: &Place) -> Option<&'a str> {
 impl Sharded {
     /// What a sharded store can do.
     pub const CAPABILITIES: Capabilities = Capabilities::EXTERNAL;
-
-    /// The shard key of a stored key that has been [checked](Sharded::checked).
-    pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> &'a str {
-        self.prefix.placed(stored, true).unwrap_or_default()
-    }
-
-    /// The stored form of a key of the app.
-    fn checked(&self, key: &str) -> Result<String, GetError> {
-        let stored = self.prefix.stored(key);
-        let foreign = || {
-            Refusal::unsupported(match self.prefix.actor(key) {
-                Some(_) => format!(
-                    "the key {key:?} is one of an actor, but the store {}",
-                    Capability::ActorKeys
-                ),
-                None => format!("the key {key:?} is not one of the app that the shards belong to"),
-            })
-        };
-        self.recent.note(
-            self.prefix
-                .placed(&stored, self.is_for_actors)
-                .ok_or_else(foreign)
-                .map_err(GetError::Refused)?,
-            &*self.world,
-        );
-        Ok(stored)
-    }
-
-    /// The values of stored keys.
-    pub(crate) async fn read(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
-        'attempt: loop {
-            let map = &self.map().await?;
-            self.check_actors_placed(map, keys.iter().map(String::as_str))?;
-            if let [key] = keys {
-                match self.read_at(map, &map.layout.place(self.shard_key(key)).shard, keys).await? {
-                    Some(found) => return Ok(found),
-                    None => continue,
-                }
-            }
-            let places: Vec<_> =
-                keys.iter().map(|key| map.layout.place(self.shard_key(key))).collect();
-            let mut groups = BTreeMap::<&str, Vec<String>>::new();
-            places
-                .iter()
-                .zip(keys)
-                .for_each(|(place, key)| groups.entry(&place.shard).or_default().push(key.clone()));
-            let all =
-                try_join_all(groups.iter().map(|(shard, keys)| self.read_at(map, shard, keys)))
-                    .await?;
-            let mut found = BTreeMap::new();
-            for (shard, items) in groups.keys().zip(all) {
-                let Some(items) = items else { continue 'attempt };
-                found.insert(*shard, items.into_iter());
-            }
-            let item = |place: &&Place| found.get_mut(&*place.shard)?.next()?;
-            return Ok(places.iter().map(item).collect());
-        }
-    }
-
-    /// `None` if the guard has changed.
-    async fn read_at(
-        &self,
-        map: &Map,
-        shard: &str,
-        keys: &[String],
-    ) -> Result<Option<Vec<Option<Item>>>, GetError> {
-        let etag = match self.ready(map, shard, keys.iter().map(String::as_str)).await {
-            Ok(Some(etag)) => etag,
-            Ok(None) => return Ok(None),
-            Err(_) if keys.iter().any(|key| map.source(self.shard_key(key)).is_some()) => {
-                return Box::pin(self.read_unmoved(map, shard, keys)).await;
-            }
-            Err(error) => return Err(error),
-        };
-        let (items, now) = self.guarded(shard)?.get_with_guard(&self.guard_key, keys).await?;
-        if now.as_deref() != Some(&*etag) {
-            self.forget(shard, &etag);
-            return Ok(None);
-        }
-        let placed = |(key, item): (&String, Option<Item>)| {
-            Some(with_epoch(item?, map.layout.place(self.shard_key(key))))
-        };
-        Ok(Some(keys.iter().zip(items).map(placed).collect()))
-    }
-
-    /// Reads keys that `shard` cannot take, as when it is full. One that has no marker there is as its frozen old shard has it.
-    async fn read_unmoved(
-        &self,
-        map: &Map,
-        shard: &str,
-        keys: &[String],
-    ) -> Result<Option<Vec<Option<Item>>>, GetError> {
-        let (Phase::Moving(before), Some(guard)) = (&map.phase, self.guard(shard, map).await?)
-        else {
-            return Ok(None);
-        };
-        let Some(unmoved) = self.unmoved(map, shard, keys).await? else { return Ok(None) };
-        let old = self.at_sources(map, &unmoved).await?;
-        let mut all = Vec::new();
-        for key in keys {
-            let (item, layout) = if unmoved.contains(key) {
-                (old.get(key).cloned(), before)
-            } else {
-                (self.store(shard)?.get(key).await?, &map.layout)
-            };
-            all.push(item.map(|item| with_epoch(item, layout.place(self.shard_key(key)))));
-        }
-        Ok((self.confirmed(shard, map).await? == Some(guard)).then_some(all))
-    }
-
-    /// The etag of a shard's guard, once those of `keys` that are moving there have arrived. `None` if the guard has changed.
-    async fn ready<'a>(
-        &self,
-        map: &Map,
-        shard: &str,
-        keys: impl Iterator<Item = &'a str>,
-    ) -> Result<Option<std::sync::Arc<str>>, GetError> {
-        let moving: Vec<_> = keys
-            .filter(|key| map.source(self.shard_key(key)).is_some())
-            .map(str::to_owned)
-            .collect();
-        if !moving.is_empty() && Box::pin(self.copy(map, shard, moving)).await?.is_none() {
-            return Ok(None);
-        }
-        self.guard(shard, map).await
-    }
 
     /// Applies the changes of each shard atomically.
     async fn write(
@@ -283,33 +146,6 @@ impl Sharded {
                 Err(ApplyError::EtagMismatch { key: id })
             }
             (applied, _) => applied,
-        }
-    }
-
-    /// Applies changes if the shard's guard has this etag, and returns whether it had.
-    pub(crate) async fn commit(
-        &self,
-        (shard, etag): (&str, &str),
-        changes: Vec<Change>,
-        deadline: Deadline,
-    ) -> Result<bool, ApplyError> {
-        let guard = &*self.guard_key;
-        let store = self.guarded(shard).map_err(GetError::before_write)?;
-        let applied = match self.store(shard) {
-            Ok(plain)
-                if Bug::GuardWithoutLock.is_planted()
-                    && matches!(store.get_with_guard(guard, &[]).await, Ok((_, Some(now))) if now == etag) =>
-            {
-                Box::pin(plain.apply(changes, Vec::new(), deadline)).await
-            }
-            _ => store.apply_with_guard((guard, etag), changes, deadline).await,
-        };
-        match applied {
-            Err(ApplyError::EtagMismatch { key }) if key == guard => {
-                self.forget(shard, etag);
-                Ok(false)
-            }
-            applied => applied.map(|()| true),
         }
     }
 
@@ -433,7 +269,7 @@ impl ExternalStore for Sharded {
             loop {
                 let map = &*self.current_map().await?;
                 if !matches!(map.phase, Phase::Settled) {
-                    return Err(crate::change::busy());
+                    return Err(crate::refusals::busy());
                 }
                 let next = Map {
                     epoch: map.epoch + 1,

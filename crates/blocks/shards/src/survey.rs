@@ -1,35 +1,11 @@
 //! How sizes and requests are spread over the shard keys.
 
 use crate::{Sharded, map::Map};
-use outrigger_kernel::{Mono, World};
 use outrigger_state::GetError;
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 /// The most keys that a survey keeps. Beyond, it keeps a sample.
 const SAMPLES_MAX: usize = 65_536;
-/// One request in so many is noted; so many are kept; and from so many on they count.
-const REQUESTS: (u64, usize, usize) = (16, 4_096, 256);
-/// How long a request counts.
-const RECENT: Duration = Duration::from_secs(600);
-
-/// The shard keys of some of this runtime's requests.
-#[derive(Default)]
-pub(crate) struct Recent(Mutex<VecDeque<(Mono, String)>>);
-
-impl Recent {
-    pub(crate) fn note(&self, shard_key: &str, world: &dyn World) {
-        if world.random().is_multiple_of(REQUESTS.0)
-            && let Ok(mut all) = self.0.try_lock()
-        {
-            all.truncate(REQUESTS.1 - 1);
-            all.push_front((world.mono(), shard_key.chars().take(256).collect()));
-        }
-    }
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
@@ -73,13 +49,9 @@ impl Sharded {
             }
         }
         let bytes: f64 = samples.iter().map(|(.., bytes)| bytes).sum();
-        let mut requests = self.recent.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        requests.retain(|(at, _)| self.world.mono().since(*at) < RECENT);
-        let count = requests.len();
-        let requests = requests
-            .into_iter()
-            .filter(|_| count >= REQUESTS.2)
-            .map(|(_, key)| (key, 1.0 / count as f64));
+        let requests = self.recent.sample(&*self.world);
+        let share = 1.0 / requests.len() as f64;
+        let requests = requests.into_iter().map(|key| (key, share));
         for (shard_key, cost) in
             samples.into_iter().map(|(_, key, size)| (key, size / bytes)).chain(requests)
         {

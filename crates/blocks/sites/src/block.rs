@@ -1,286 +1,34 @@
 //! The description of the block, and the component `state.replicated`.
 
 use crate::{
-    Network, Site,
-    api::{self, messages::SiteStatus},
+    api,
     command::Command,
+    component::{ReplicatedComponent, WATCHED_EVERY},
     metrics,
 };
 use futures_util::future::join_all;
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
+use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_server::{
-    Block, Component, Description, Host,
-    clock::instant,
+    Block, Description, Host,
     factory::Factory,
     ownership::{Mobility, Owned, Owner, Ownership, StoredRow},
-    problems::{ListedProblem, Severity, command_line},
+    problems::ListedProblem,
     roles::{ComponentTypes, Diagnostics, Lifecycle, Roles, Storage},
 };
-use outrigger_state::{Store, api::factory::StoreFactory};
-use outrigger_work::{Slot, Slots};
-use std::{
-    collections::BTreeSet,
-    convert::Infallible,
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
-use tokio_util::sync::{CancellationToken, DropGuard};
-
-/// How often the status is read for metrics and problems.
-const WATCHED_EVERY: Duration = Duration::from_secs(2);
-/// How long after its start a runtime reports peers that are not connected, and the lag from which it reports those that are.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(60));
-/// How long two sites with one name are reported. They are found again each time that they have reconnected.
-const SHARED_NAME_REPORTED: Duration = Duration::from_secs(60);
+use outrigger_state::api::factory::StoreFactory;
+use std::sync::Arc;
 
 /// The block of replicated state stores.
 #[derive(Debug)]
 pub struct SitesBlock;
-
-/// The site behind the state store of the same name.
-#[derive(Debug)]
-pub struct ReplicatedComponent {
-    pub(crate) shared: Arc<Shared>,
-    /// All its settings. A reload that changes none leaves the links as they are.
-    whole: String,
-    /// Its work starts once the component is in use, and ends with it.
-    running: Arc<OnceLock<DropGuard>>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) site: Arc<Site>,
-    network: Network,
-    /// What the app's keys begin with.
-    pub(crate) prefix: String,
-    conflict_topic: Option<(String, String)>,
-    status: Mutex<Option<SiteStatus>>,
-    disagreement: Mutex<Option<String>>,
-    started: Mono,
-    stop: CancellationToken,
-    stopped: CancellationToken,
-}
-
-impl Component for ReplicatedComponent {
-    fn keep(&mut self, old: &Self) {
-        if self.whole == old.whole {
-            (self.shared, self.running) = (Arc::clone(&old.shared), Arc::clone(&old.running));
-        }
-    }
-}
-
-impl ReplicatedComponent {
-    /// The component of `site` for the app whose keys have this `prefix`. Conflicts go to a broker and a topic.
-    #[must_use]
-    pub fn new(
-        site: Arc<Site>,
-        network: Network,
-        (prefix, conflict_topic): (String, Option<(String, String)>),
-        whole: String,
-    ) -> Self {
-        let started = site.world().mono();
-        let stop = CancellationToken::new();
-        let stopped = CancellationToken::new();
-        let shared = Shared {
-            site,
-            network,
-            prefix,
-            conflict_topic,
-            status: Mutex::default(),
-            disagreement: Mutex::default(),
-            started,
-            stop,
-            stopped,
-        };
-        Self { shared: Arc::new(shared), whole, running: Arc::default() }
-    }
-}
-
-impl Shared {
-    async fn work(self: Arc<Self>, host: Weak<Host>) {
-        let site = &*self.site;
-        let store = &self.site.settings.store;
-        self.warn_of_former_keys().await;
-        let links = |slot: Slot| {
-            let own = Arc::clone(&self);
-            async move {
-                let working = async {
-                    futures_util::join!(own.network.connect(&own.site), own.site.keep_up())
-                };
-                slot.draining.run_until_cancelled(Box::pin(working)).await;
-            }
-        };
-        let announcements = |slot: Slot| {
-            let own = Arc::clone(&self);
-            let host = Weak::clone(&host);
-            async move {
-                let Some(topic) = &own.conflict_topic else { return };
-                slot.draining
-                    .run_until_cancelled(Box::pin(own.site.announce(&host, &own.prefix, topic)))
-                    .await;
-            }
-        };
-        let announcing = async {
-            if self.conflict_topic.is_some() {
-                let group = format!("{store}/{}", self.prefix);
-                Slots::new(&site.space, "site conflicts", &group, 1)
-                    .run(self.stop.cancelled(), announcements)
-                    .await;
-            }
-        };
-        let member = format!("{:016x} {}", site.world().random(), self.topology());
-        let slots = Slots::new(&site.space, "site links", store, 1).with_member(&member);
-        let answering = async {
-            // Peers would take a drill for this site, and on one host the two would even share the port.
-            site.space.while_held().await;
-            self.network.listen(site).await
-        };
-        let own = async { futures_util::join!(answering, self.watch(&host), self.compare(&slots)) };
-        futures_util::join!(
-            Box::pin(slots.run(self.stop.cancelled(), links)),
-            Box::pin(announcing),
-            self.stop.run_until_cancelled(Box::pin(own))
-        );
-        self.stopped.cancel();
-    }
-
-    /// A component whose type was changed does not see the keys that it had.
-    async fn warn_of_former_keys(&self) {
-        let site = &self.site;
-        let store = &self.site.settings.store;
-        let former = Store::new(site.space.clone(), store).list(&self.prefix, None, 1).await;
-        if former.is_ok_and(|it| !it.entries.is_empty())
-            && site
-                .look()
-                .await
-                .is_ok_and(|it| it.vector.revisions.values().all(|revision| *revision == 0))
-        {
-            tracing::warn!(
-                "{store} is empty, and the embedded store has keys under its name: outrigger state copy embedded:{store} {store} takes them over"
-            );
-        }
-    }
-
-    /// The name of the site, and a hash of those of its peers.
-    fn topology(&self) -> String {
-        let settings = &self.site.settings;
-        let peers: BTreeSet<_> = settings.peers.iter().collect();
-        let hash = format!("{peers:?}")
-            .bytes()
-            .fold(0_u64, |hash, it| hash.wrapping_mul(131).wrapping_add(it.into()));
-        format!("{:.100} {hash:x}", settings.site)
-    }
-
-    /// Notes whether another runtime has other settings for the same data. Any of them may be the one that makes the connections.
-    async fn compare(&self, slots: &Slots) -> Infallible {
-        let own = self.topology();
-        let store = &self.site.settings.store;
-        let site = &self.site.settings.site;
-        loop {
-            let members = slots.status().await.unwrap_or_default().members;
-            let others = members
-                .iter()
-                .filter_map(|it| Some(it.name.split_once(' ')?.1))
-                .filter(|it| *it != own);
-            let found = others.filter_map(|it| it.split(' ').next()).max_by_key(|it| it != site).map(|other| match other == site {
-                true => format!("another runtime has other peers for {store}, and only one list is used"),
-                false => format!("another runtime calls this site {other} for {store}; both have the same data, writer and resets"),
-            });
-            let known = std::mem::replace(
-                &mut *self.disagreement.lock().unwrap_or_else(PoisonError::into_inner),
-                found.clone(),
-            );
-            if let Some(what) = found.filter(|it| known.as_ref() != Some(it)) {
-                tracing::warn!("{what}");
-            }
-            self.site.world().sleep(PATIENCE.0 / 3).await;
-        }
-    }
-
-    async fn watch(&self, host: &Weak<Host>) -> Infallible {
-        loop {
-            let status = self.site.status().await.ok();
-            if let Some((status, host)) = status.as_ref().zip(host.upgrade()) {
-                metrics::record(&host.metrics, &self.site.settings.store, status);
-            }
-            *self.status.lock().unwrap_or_else(PoisonError::into_inner) = status;
-            self.site.world().sleep(WATCHED_EVERY).await;
-        }
-    }
-
-    fn problems(&self, host: &Host) -> Vec<ListedProblem> {
-        let store = &*self.site.settings.store;
-        let app = host.storage_name();
-        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
-        let peers = status
-            .iter()
-            .flat_map(|it| &it.peers)
-            .filter(|_| host.world.mono().since(self.started) >= PATIENCE.0);
-        let problems = peers.filter_map(|peer| {
-            let problem = match (&peer.cause, Duration::from_millis(peer.lag_ms)) {
-                (Some(cause), _) => {
-                    let what = format!("{store} is cut off from the site {}", peer.site);
-                    let problem = ListedProblem::new(Severity::Error, "site-cut-off", &app, what)
-                        .cause(cause);
-                    peer.last_contact
-                        .as_deref()
-                        .and_then(instant)
-                        .into_iter()
-                        .fold(problem, ListedProblem::since)
-                }
-                (None, lag) if lag >= PATIENCE.1 => {
-                    let what = format!(
-                        "the site {} lacks writes of {store} that are {} s old",
-                        peer.site,
-                        lag.as_secs()
-                    );
-                    ListedProblem::new(Severity::Warning, "site-lags", &app, what)
-                }
-                _ => return None,
-            };
-            Some(
-                problem
-                    .next(command_line("site status", &[store], Some(&app)))
-                    .about("target", store),
-            )
-        });
-        let ahead = self.site.space.now().since(host.world.host_wall());
-        let clock = (ahead >= PATIENCE.1).then(|| {
-            let what = format!("the time of {store} is {} s ahead of the clock, so lifetimes and the order of writes differ between sites", ahead.as_secs());
-            ListedProblem::new(Severity::Warning, "site-clock-ahead", &app, what)
-                .cause("a clock of this site has been ahead, and the time of a store never goes back")
-                .next("outrigger clock show")
-        });
-        let disagreement = self.disagreement.lock().unwrap_or_else(PoisonError::into_inner).clone().map(|what| {
-            ListedProblem::new(Severity::Error, "site-settings-differ", &app, what)
-                .cause("components of one name are one store, in all apps and namespaces that share Outrigger's store")
-                .next("give them the same site and peers, or another name")
-        });
-        problems.chain(clock).chain(disagreement).chain(self.shared_name(&app)).collect()
-    }
-
-    fn shared_name(&self, app: &str) -> Option<ListedProblem> {
-        let (name, found_at) =
-            self.site.shared_name.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        if self.site.world().mono().since(found_at) > SHARED_NAME_REPORTED {
-            return None;
-        }
-        let what = format!("two running sites of {} are called {name}", self.site.settings.store);
-        Some(
-            ListedProblem::new(Severity::Error, "site-name-shared", app, what)
-                .cause("they interrupt each other's links, and both take writes if that is the name of the writer")
-                .next("stop or rename one"),
-        )
-    }
-}
 
 impl Block for SitesBlock {
     fn describe(&self) -> Description {
         Description {
             name: "sites",
             routes: api::ROUTES,
-            errors: api::codes::ALL,
+            errors: crate::codes::ALL,
             metrics: metrics::DECLARED,
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0f00..=0x0fff),

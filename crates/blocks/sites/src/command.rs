@@ -1,7 +1,7 @@
 //! `outrigger site`: shows a site of a replicated store, and changes its role.
 
-use crate::api::{
-    http::{GetSite, ListConflicts, PromoteSite, ResetSite},
+use crate::{
+    api::http::{GetSite, ListConflicts, PromoteSite, ResetSite},
     messages::{ConflictQuery, Promotion, SiteConflict, SiteReset, SiteStatus},
 };
 use outrigger_command::{

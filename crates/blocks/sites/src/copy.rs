@@ -9,10 +9,11 @@
 
 use crate::{
     Link, Row, Site, SiteError,
-    link::{Body, Versions, rolled_back, unexpected},
-    serve::BATCH,
-    site::{Step, View, abort},
-    tables::{Copying, Entry, Floor, Origin, STAGED, STATE, State, Stored, VERSIONS},
+    link::{Body, Versions, unexpected},
+    log::BATCH,
+    site::{Step, View, abort, rolled_back},
+    tables::{Copying, Entry, Floor, STAGED, Stored, VERSIONS},
+    vector::Origin,
 };
 use outrigger_kernel::{Wall, logical};
 use outrigger_keyspace::{Direction, Record, Tx, Write};
@@ -125,13 +126,6 @@ impl Site {
                 return Err(SiteError::link("a copy is complete"));
             }
         }
-    }
-
-    /// Replaces the state, if it is unchanged since the transaction began.
-    pub(crate) async fn store(&self, tx: &Tx, state: &State) -> Step<()> {
-        tx.get_raw(&STATE.key(&self.name)).await?;
-        tx.put(&STATE, &self.name, state, None);
-        Ok(())
     }
 
     async fn stage(&self, tx: Tx, view: View, (id, token): (u64, u64), body: &Body) -> Step<()> {

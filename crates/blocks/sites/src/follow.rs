@@ -2,10 +2,11 @@
 
 use crate::{
     Link, Message, Row, Site, SiteError, Vector,
-    link::{Body, Entries, Hello, rolled_back, unexpected},
-    serve::{BATCH, NOTED_EVERY},
-    site::{Step, View, abort},
-    tables::{Floor, HEARD, Heard, STATE, State, VERSIONS},
+    link::{Body, Entries, Hello, unexpected},
+    log::BATCH,
+    serve::NOTED_EVERY,
+    site::{Step, View, abort, rolled_back},
+    tables::{Floor, STATE, State, VERSIONS},
 };
 use outrigger_kernel::{
     Deadline, Mono,
@@ -19,7 +20,7 @@ use std::{collections::BTreeSet, convert::Infallible, sync::PoisonError, time::D
 /// The shortest pause between two acknowledgements.
 const ACKNOWLEDGED_EVERY: Duration = Duration::from_millis(250);
 /// How long a follower at a jump waits for other links to bring the next of its writes, before it asks for a copy.
-const JUMP_PATIENCE: Duration = Duration::from_secs(3);
+const JUMP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How far a batch was applied.
 enum Applied {
@@ -192,7 +193,7 @@ impl Site {
         let world = self.world();
         let mut changes = self.space.watch(KeyRange::prefix(STATE.key(&self.name)));
         let mut lacking = u128::MAX;
-        let mut until = Deadline::after(world, JUMP_PATIENCE);
+        let mut until = Deadline::after(world, JUMP_TIMEOUT);
         loop {
             let view = self.look().await?;
             let now = wanted
@@ -203,41 +204,13 @@ impl Site {
             if now == 0 || view.is_merging() {
                 return Ok(true);
             } else if now < lacking {
-                (lacking, until) = (now, Deadline::after(world, JUMP_PATIENCE));
+                lacking = now;
+                until = Deadline::after(world, JUMP_TIMEOUT);
             }
             if until.expired(world.mono()) || within(world, until, changes.changed()).await.is_err()
             {
                 return Ok(false);
             }
         }
-    }
-
-    pub(crate) async fn note_heard(&self, peer: &str) -> Result<(), SiteError> {
-        self.note_link(peer, |heard| {
-            *heard = Heard { at_ms: self.space.now().0, cause: String::new() }
-        })
-        .await
-    }
-
-    /// Stores why a peer is not followed, for the status.
-    pub(crate) async fn note_failure(&self, peer: &str, cause: &str) {
-        drop(self.note_link(peer, |heard| cause.clone_into(&mut heard.cause)).await);
-    }
-
-    async fn note_link(&self, peer: &str, change: impl Fn(&mut Heard)) -> Result<(), SiteError> {
-        let key = &self.and(peer.to_owned());
-        let change = &change;
-        self.run(|tx, _| async move {
-            let old = tx.peek(&HEARD, key).await?.unwrap_or_default();
-            let mut new = old.clone();
-            change(&mut new);
-            if new != old {
-                tx.put(&HEARD, key, &new, None);
-                tx.relaxed();
-                tx.making_room();
-            }
-            Ok(())
-        })
-        .await
     }
 }

@@ -10,9 +10,10 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `site.rs`, `rows.rs`, `vector.rs` | a site's identity, its versions, and what it has seen |
+//! | `site.rs`, `row.rs`, `rows.rs`, `vector.rs` | a site's identity, its versions, and what it has seen |
+//! | `log.rs`, `heard.rs`, `writer.rs` | its log; what it knows of its peers; which site takes writes |
 //! | `write.rs`, `session.rs` | the requests of apps |
-//! | `serve.rs`, `follow.rs`, `link.rs` | the two ends of a link, and their messages |
+//! | `serve.rs`, `follow.rs`, `link.rs`, `exchange.rs` | the two ends of a link, their messages, and the greeting |
 //! | `copy.rs` | catching up when the log no longer reaches back |
 //! | `reencrypt.rs` | changing the encryption key |
 //! | `upkeep.rs`, `network.rs`, `announce.rs` | trimming and promotion; connections; conflicts as events |
@@ -21,13 +22,20 @@
 mod announce;
 pub mod api;
 mod block;
+mod codes;
 mod command;
+mod component;
 mod copy;
+mod exchange;
 mod follow;
+mod heard;
 mod link;
+mod log;
+pub mod messages;
 mod metrics;
 mod network;
 mod reencrypt;
+mod row;
 mod rows;
 mod serve;
 mod session;
@@ -37,11 +45,14 @@ mod tables;
 mod upkeep;
 mod vector;
 mod write;
+mod writer;
 
-pub use block::{ReplicatedComponent, SitesBlock};
+pub use block::SitesBlock;
+pub use component::ReplicatedComponent;
 pub use link::{Link, Message};
 pub use network::Network;
-pub use rows::{Row, Version};
+pub use row::Row;
+pub use rows::Version;
 pub use session::Session;
 pub use site::{Site, SiteError, SiteSettings};
 pub use vector::Vector;

@@ -1,6 +1,6 @@
 //! The metrics of replicated stores.
 
-use crate::api::messages::SiteStatus;
+use crate::messages::SiteStatus;
 use outrigger_server::metrics::{AppMetrics, LabelNames, LabelValue, of_component};
 
 const STORE: LabelNames<1> = of_component(["component"]);

@@ -2,59 +2,29 @@
 
 use crate::{
     Site, Vector,
+    row::Row,
     site::{Step, View},
-    tables::{CONFLICTS, Conflict, Content, Entry, Origin, Stored, VERSIONS, Versions},
+    tables::{CONFLICTS, Conflict, Content, Entry, Stored, VERSIONS, Versions},
+    vector::Origin,
 };
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Direction, KeyRange, Record, Tx, Write};
 use outrigger_server::idempotency::digest;
-use outrigger_state::{Item, counter_of};
-use std::collections::{BTreeMap, BTreeSet};
+use outrigger_state::Item;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// How long a conflict is listed at least.
+pub(crate) const CONFLICTS_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
 /// The largest value that the report of a conflict has.
 const REPORTED_BYTES_MAX: usize = 64 << 10;
 /// More versions than a row has in practice.
 const VERSIONS_PER_ROW: usize = 16;
-
-/// What has versions: a state key, or a member of a set or map.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub struct Row {
-    #[prost(uint32, tag = "1")]
-    pub(crate) kind: u32,
-    #[prost(string, tag = "2")]
-    pub(crate) key: String,
-    #[prost(string, tag = "3")]
-    pub(crate) member: String,
-}
-
-impl Row {
-    pub(crate) const STATE: u8 = 0;
-    pub(crate) const SET: u8 = 1;
-    pub(crate) const MAP: u8 = 2;
-    /// The rows with which sites agree on their writer.
-    pub(crate) const ROLE: u8 = 3;
-
-    pub(crate) fn new(kind: u8, key: &str, member: &str) -> Self {
-        Self { kind: kind.into(), key: key.to_owned(), member: member.to_owned() }
-    }
-
-    /// The row of a state key.
-    #[must_use]
-    pub fn state(key: &str) -> Self {
-        Self::new(Self::STATE, key, "")
-    }
-
-    pub(crate) fn kind(&self) -> u8 {
-        u8::try_from(self.kind).unwrap_or(u8::MAX)
-    }
-
-    /// Whether it is a stripe of a counter, whose versions are the subtotals of their sites.
-    pub(crate) fn is_counter(&self) -> bool {
-        self.kind() == Self::STATE && counter_of(&self.key).is_some()
-    }
-}
 
 /// One value of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -335,12 +305,8 @@ impl Rows<'_> {
     /// Adds the conflicts to the transaction, and returns their number.
     pub(crate) fn report(&self, tx: &Tx) -> u64 {
         let prefix = CONFLICTS.start_with(&self.site.name);
-        let expires_at = Some(
-            self.site
-                .space
-                .now()
-                .plus(self.site.settings.keep_log.max(crate::upkeep::CONFLICTS_KEPT)),
-        );
+        let expires_at =
+            Some(self.site.space.now().plus(self.site.settings.keep_log.max(CONFLICTS_KEPT)));
         for conflict in &self.conflicts {
             tx.write(Write::PutStamped {
                 prefix: prefix.clone(),

@@ -2,17 +2,14 @@
 
 use crate::{
     Link, Site, SiteError,
-    link::{Body, Entries, Hello, unexpected},
-    site::Step,
-    tables::{ACKNOWLEDGED, Acknowledged, Entry, FLOOR, Floor, LOG, Position},
+    link::{Body, Hello, unexpected},
+    log::BATCH,
+    tables::{FLOOR, Floor, LOG, Position},
 };
 use outrigger_kernel::{Deadline, Mono, within};
-use outrigger_keyspace::{Direction, Stamp, Tx};
 use prost::Message;
 use std::{convert::Infallible, time::Duration};
 
-/// The most entries of one message, and the size after which it ends.
-pub(crate) const BATCH: (usize, usize) = (256, 1 << 20);
 /// That size for the first message. It grows with what has been sent, so that a link which keeps breaking still delivers.
 const FIRST_BYTES: usize = 16 << 10;
 /// The longest pause between two messages.
@@ -24,54 +21,6 @@ pub(crate) const NOTED_EVERY: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_secs(2));
 
 impl Site {
-    /// The entries after `position`, up to `end`, and whether there are more. What is trimmed comes as a jump.
-    pub(crate) async fn read_log(
-        &self,
-        tx: &Tx,
-        id: u64,
-        (mut position, end): (Position, Option<Stamp>),
-        bytes_max: usize,
-    ) -> Step<(Entries, bool)> {
-        let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default();
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        if position.stamp() < floor.position.stamp() {
-            entries.push(Entry { jump: Some(floor.vector), ..Entry::default() });
-            position = floor.position;
-        }
-        position.site = id;
-        let page = tx
-            .scan(&LOG.range_after(&self.name, position.stamp()), BATCH.0, Direction::Forward)
-            .await?;
-        for row in page.entries {
-            let (_, at) = LOG.decode_key(&row.key)?;
-            let entry = LOG.decode(row.value.bytes)?;
-            let is_past_end = end.is_some_and(|end| at > end);
-            if is_past_end || bytes > bytes_max {
-                return Ok((Entries { entries, position }, !is_past_end));
-            }
-            (position, bytes) =
-                (Position::of(id, at, entry.origin.stamp), bytes + entry.encoded_len());
-            entries.push(Entry { origin: entry.origin.stored_at(at.revision), ..entry });
-        }
-        Ok((Entries { entries, position }, page.more))
-    }
-
-    /// The end of the log.
-    pub(crate) async fn log_end(&self, tx: &Tx, id: u64) -> Step<Position> {
-        Ok(match tx.scan(&LOG.range(&self.name), 1, Direction::Backward).await?.entries.pop() {
-            Some(last) => Position::of(
-                id,
-                LOG.decode_key(&last.key)?.1,
-                LOG.decode(last.value.bytes)?.origin.stamp,
-            ),
-            None => Position {
-                site: id,
-                ..tx.peek(&FLOOR, &self.name).await?.unwrap_or_default().position
-            },
-        })
-    }
-
     /// Where the log begins for a follower that has read it up to `given`; `None` if that was another log.
     async fn start(&self, id: u64, given: Position) -> Result<Option<Position>, SiteError> {
         if given.site != id {
@@ -83,28 +32,6 @@ impl Site {
             let is_same = given.stamp() <= floor.stamp()
                 || found.is_some_and(|it| it.origin.stamp == given.check);
             Ok(is_same.then_some(given))
-        })
-        .await
-    }
-
-    /// Stores what a peer has, so that the log is kept for the rest.
-    pub(crate) async fn note_acknowledged(
-        &self,
-        peer: &str,
-        id: u64,
-        has: &Floor,
-    ) -> Result<(), SiteError> {
-        self.run(|tx, view| async move {
-            view.expect(id)?;
-            tx.put(
-                &ACKNOWLEDGED,
-                &self.and(peer.to_owned()),
-                &Acknowledged { has: has.clone(), at_ms: self.space.now().0 },
-                None,
-            );
-            tx.relaxed();
-            tx.making_room();
-            Ok(())
         })
         .await
     }

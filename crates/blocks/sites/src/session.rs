@@ -1,8 +1,7 @@
 //! [`Session`]: a site as the state store of one request, which waits for the request's context and gives it a new one.
 
 use crate::{
-    Row, Site, SiteError, Vector,
-    api::codes,
+    Row, Site, SiteError, Vector, codes,
     rows::{etag, item, subtotal},
     site::{Step, View},
     tables::{Content, STATE, Stored, VERSIONS},

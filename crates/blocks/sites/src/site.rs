@@ -286,4 +286,17 @@ impl Site {
             .chain([Write::Put { key: STATE.key(name), value, expires_at: None }]);
         Ok(self.space.write(writes.collect()).await.map(drop)?)
     }
+
+    /// Replaces the state, if it is unchanged since the transaction began.
+    pub(crate) async fn store(&self, tx: &Tx, state: &State) -> Step<()> {
+        tx.get_raw(&STATE.key(&self.name)).await?;
+        tx.put(&STATE, &self.name, state, None);
+        Ok(())
+    }
+}
+
+pub(crate) fn rolled_back(site: &str) -> SiteError {
+    SiteError::Link(format!(
+        "the site {site} has lost writes that another has, as when its files are put back: run outrigger site reset there"
+    ))
 }

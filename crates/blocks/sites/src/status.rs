@@ -2,7 +2,7 @@
 
 use crate::{
     Row, Site, SiteError,
-    api::messages::{PeerStatus, SiteConflict, SiteStatus, SiteVersion},
+    messages::{PeerStatus, SiteConflict, SiteStatus, SiteVersion},
     site::Step,
     tables::{ACKNOWLEDGED, CONFLICTS, Conflict, HEARD, Position, Stored},
 };
@@ -48,7 +48,7 @@ impl Site {
         let has = acknowledged.has;
         let at_ms = heard.at_ms.min(acknowledged.at_ms);
         let position = if has.position.site == id { has.position } else { Position::default() };
-        let (batch, _) = self.read_log(tx, id, (position, None), crate::serve::BATCH.1).await?;
+        let (batch, _) = self.read_log(tx, id, (position, None), crate::log::BATCH.1).await?;
         let oldest = batch.entries.iter().find(|it| !it.is_within(&has.vector));
         // Of what is trimmed, only the time of the last acknowledgement is known.
         let since = oldest

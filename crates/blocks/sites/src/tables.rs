@@ -14,7 +14,7 @@
 //! | `0x0f09` | stamp | [`Conflict`]; expires |
 //! | `0x0f0a` | key prefix of an app | [`Position`]: the last conflict that was announced |
 
-use crate::{Row, Vector};
+use crate::{Row, Vector, vector::Origin};
 use bytes::Bytes;
 use outrigger_keyspace::{Stamp, Table};
 use std::collections::BTreeMap;
@@ -124,28 +124,6 @@ pub(crate) struct Floor {
     pub(crate) position: Position,
     #[prost(message, required, tag = "2")]
     pub(crate) vector: Vector,
-}
-
-/// Where and when a write was made.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Origin {
-    #[prost(fixed64, tag = "1")]
-    pub(crate) id: u64,
-    /// Stored as 0 at the site itself, where it is the revision of the row.
-    #[prost(uint64, tag = "2")]
-    pub(crate) revision: u64,
-    #[prost(string, tag = "3")]
-    pub(crate) site: String,
-    /// By the hybrid clock.
-    #[prost(fixed64, tag = "4")]
-    pub(crate) stamp: u64,
-}
-
-impl Origin {
-    /// With its revision, if the row that it is stored in has this one.
-    pub(crate) fn stored_at(self, revision: u64) -> Self {
-        Self { revision: if self.revision == 0 { revision } else { self.revision }, ..self }
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

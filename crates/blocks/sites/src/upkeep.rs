@@ -4,32 +4,25 @@
 //! last write. So when the answer arrives, everything before it has.
 
 use crate::{
-    Row, Site, SiteError,
-    api::codes,
+    Site, SiteError, codes,
     copy::ABANDONED_AFTER,
-    site::{Step, View, abort},
-    tables::{ACKNOWLEDGED, Content, FLOOR, Floor, LOG, Position, STAGED, State, VERSIONS},
+    site::{View, abort},
+    tables::{ACKNOWLEDGED, Content, FLOOR, Floor, LOG, Position, STAGED, State},
     write::{Condition, Edit},
+    writer::role,
 };
-use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Direction, KeyRange, Tx, Write};
+use outrigger_keyspace::{Direction, KeyRange, Write};
 use outrigger_state::Refusal;
 use outrigger_work::until_done;
 use std::{convert::Infallible, time::Duration};
 
-/// How long a conflict is listed at least.
-pub(crate) const CONFLICTS_KEPT: Duration = Duration::from_secs(24 * 3_600);
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long the log keeps what all peers have, for the links that are still reading it.
 const KEPT_AT_LEAST: Duration = Duration::from_secs(5);
 /// How long a request for promotion stands.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(20);
-
-fn role(name: &str) -> Row {
-    Row::new(Row::ROLE, name, "")
-}
 
 fn naming(row: &str, site: Option<&str>, expires_at: Option<Wall>) -> Edit {
     let content = site.map(|site| Content {
@@ -127,22 +120,6 @@ impl Site {
             Ok(())
         })
         .await
-    }
-
-    /// The site that one of the rows about the writer names. The commit depends on it.
-    async fn named(&self, tx: &Tx, view: &View, row: &Row) -> Step<Option<String>> {
-        let origins = view.origins();
-        let keys: Vec<_> = origins.iter().map(|id| self.key(&VERSIONS, row, *id)).collect();
-        try_join_all(keys.iter().map(|key| tx.get_raw(key))).await?;
-        let versions = self.rows(tx, &VERSIONS, [row.clone()].into(), &origins).await?.live(row);
-        Ok(versions.first().map(|it| String::from_utf8_lossy(&it.content.data).into_owned()))
-    }
-
-    /// The only site that takes writes, if there is one.
-    pub(crate) async fn writer(&self, tx: &Tx, view: &View) -> Step<Option<String>> {
-        let Some(first) = &self.settings.writer else { return Ok(None) };
-        let named = Box::pin(self.named(tx, view, &role("writer"))).await?;
-        Ok(named.or_else(|| Some(first.clone())))
     }
 
     async fn hand_over(&self) -> Result<(), SiteError> {

@@ -1,6 +1,5 @@
 //! [`Vector`]: a version vector in the form in which it is stored and sent.
 
-use crate::tables::Origin;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_server::idempotency::digest;
 use prost::Message;
@@ -82,5 +81,27 @@ impl Vector {
             }
         }
         Some((all, others))
+    }
+}
+
+/// Where and when a write was made.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Origin {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) id: u64,
+    /// Stored as 0 at the site itself, where it is the revision of the row.
+    #[prost(uint64, tag = "2")]
+    pub(crate) revision: u64,
+    #[prost(string, tag = "3")]
+    pub(crate) site: String,
+    /// By the hybrid clock.
+    #[prost(fixed64, tag = "4")]
+    pub(crate) stamp: u64,
+}
+
+impl Origin {
+    /// With its revision, if the row that it is stored in has this one.
+    pub(crate) fn stored_at(self, revision: u64) -> Self {
+        Self { revision: if self.revision == 0 { revision } else { self.revision }, ..self }
     }
 }

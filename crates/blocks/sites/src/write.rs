@@ -1,14 +1,12 @@
 //! The writes of this site: each replaces the versions that it sees, and is appended to the log by the same commit.
 
 use crate::{
-    Row, Site, SiteError, Vector,
-    api::codes,
-    link::rolled_back,
+    Row, Site, SiteError, Vector, codes,
     rows::{etag, subtotal},
-    site::{Step, View, abort},
-    tables::{Content, Entry, LAST_WRITE, LOG, Nothing, Origin, Replacement, Stored, VERSIONS},
+    site::{Step, View, abort, rolled_back},
+    tables::{Content, Entry, LAST_WRITE, Nothing, Replacement, Stored, VERSIONS},
+    vector::Origin,
 };
-use bytes::Bytes;
 use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, logical};
 use outrigger_keyspace::{Record, Tx, Write};
@@ -233,15 +231,5 @@ impl Site {
             ..Content::default()
         };
         Ok(())
-    }
-
-    pub(crate) fn append(&self, tx: &Tx, entry: Entry) {
-        let value = Entry { at_ms: self.space.now().0, ..entry }.encode_record();
-        tx.write(Write::PutStamped {
-            prefix: LOG.start_with(&self.name),
-            suffix: Bytes::new(),
-            value,
-            expires_at: None,
-        });
     }
 }

@@ -1,13 +1,10 @@
 //! The routes of sharded stores.
 
-use super::{
-    codes,
-    messages::{ChangeQuery, ShardInfo, ShardMove, ShardPlace, ShardPlan, ShardQuery, ShardStatus},
-};
 use crate::{
-    MapChange, Sharded, ShardedComponent, Strategy,
+    MapChange, Sharded, ShardedComponent, Strategy, codes,
     key::is_actor,
     map::{Map, Phase, Place, SLOTS},
+    messages::{ChangeQuery, ShardInfo, ShardMove, ShardPlace, ShardPlan, ShardQuery, ShardStatus},
 };
 use futures_util::future::join_all;
 use outrigger_server::{
@@ -20,7 +17,7 @@ use outrigger_state::GetError;
 use std::{sync::Arc, time::Duration};
 
 /// How long the status waits for a shard.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 routes! {
     /// Returns the map of a sharded store, whether each shard can be used, and how far a change has come.
@@ -94,12 +91,11 @@ impl Sharded {
     pub async fn status(&self, key: Option<&str>) -> Result<ShardStatus, GetError> {
         let (map, states) = loop {
             let map = self.map().await?;
-            let states = join_all(
-                map.shards
-                    .iter()
-                    .map(|it| self.in_time(PATIENCE, &it.name, self.confirmed(&it.name, &map))),
-            )
-            .await;
+            let states =
+                join_all(map.shards.iter().map(|it| {
+                    self.in_time(STATUS_TIMEOUT, &it.name, self.confirmed(&it.name, &map))
+                }))
+                .await;
             if !states.contains(&Ok(None)) {
                 break (map, states);
             }
@@ -159,8 +155,12 @@ impl Sharded {
             Phase::Moving(_) => "copying",
             Phase::Sweeping(_) => "deleting",
         };
-        let progress =
-            self.in_time(PATIENCE, "", self.progress(map)).await.ok().flatten().unwrap_or_default();
+        let progress = self
+            .in_time(STATUS_TIMEOUT, "", self.progress(map))
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         Some(ShardMove {
             step: step.to_owned(),
             shard: progress.shard,

@@ -1,11 +1,12 @@
 //! Sets and maps: each member is a row, so changes of different members never conflict, and an addition outlasts a removal that did not
 //! see it.
 
-use super::{
-    http::{in_context, open, unread, unwritten},
+use super::http::{in_context, open, unread, unwritten};
+use crate::{
+    Row, Session,
     messages::{MapPage, MemberQuery, SetPage},
+    tables::VERSIONS,
 };
-use crate::{Row, Session, tables::VERSIONS};
 use bytes::Bytes;
 use outrigger_resources::json::{Json as Value, without_bom};
 use outrigger_server::{
@@ -157,7 +158,7 @@ async fn get_map(
         let item = session.site.settings.encryption.decrypt(item);
         let item = item.map_err(|why| {
             Fault::new(
-                &super::codes::STORE,
+                &crate::codes::STORE,
                 format!("the field {} cannot be read: {why}", row.member),
             )
         })?;

@@ -1,13 +1,14 @@
 //! The routes of sites and siblings, and what all routes of the block share.
 
-use super::{
+use crate::{
+    ReplicatedComponent, Row, Session, SiteError,
+    announce::is_own,
     codes,
+    component::Shared,
     messages::{
         ConflictQuery, Promoted, Promotion, Siblings, SiteConflicts, SiteReset, SiteStatus,
     },
-};
-use crate::{
-    ReplicatedComponent, Row, Session, SiteError, announce::is_own, block::Shared, rows::etag,
+    rows::etag,
     tables::CONFLICTS,
 };
 use outrigger_keyspace::{Direction, KeyRange, Stamp};
