@@ -9,6 +9,7 @@
 use crate::{
     api::codes,
     audit, guard,
+    options::ConsoleOptions,
     tables::{Action, Token},
     tokens::{Tokens, hash, new_secret},
 };
@@ -39,17 +40,6 @@ const ASSETS: [(&str, &str, &[u8]); 4] = [
 ];
 /// How long the token in the banner of `run` lasts.
 const TERMINAL_TOKEN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
-
-/// The settings of a console that concern its requests.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConsoleOptions {
-    /// The [names](crate::host_name) under which browsers reach it, besides those of loopback.
-    pub hosts: Vec<String>,
-    /// Whether a proxy stands in front of it.
-    pub is_behind_proxy: bool,
-    /// The link from a trace to another tool, with `{id}` in it.
-    pub trace_url: Option<String>,
-}
 
 /// The console of one process.
 pub struct Console {

@@ -21,6 +21,7 @@ mod block;
 mod command;
 mod front;
 mod guard;
+mod options;
 mod quotes;
 mod tables;
 #[cfg(test)]
@@ -30,6 +31,7 @@ mod tokens;
 
 pub use audit::record_action;
 pub use block::ConsoleBlock;
-pub use front::{Console, ConsoleOptions};
+pub use front::Console;
 pub use guard::host_name;
-pub use tls::tls_config;
+pub use options::ConsoleOptions;
+pub use tls::{CertificateError, tls_config};

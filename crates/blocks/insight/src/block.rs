@@ -1,30 +1,31 @@
 //! The description of the block, and its part in the life of a process.
 
 use crate::{
-    api::{self, codes, slos::SloStatus},
+    api::{self, codes},
     busy,
     command::Command,
-    failing, metrics,
+    failing,
+    insight::Insight,
+    messages::slos::SloStatus,
+    metrics,
     recorder::Recorder,
-    slo::{alerts, known_apps::KnownApps, status::Slos},
+    slo::{known_apps::KnownApps, status::Slos},
 };
-use futures_util::future::join;
 use outrigger_command::CommandSet;
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
-    Block, Blocks, Description, Fault, FromStore, Host,
+    Block, Blocks, Description, FromStore, Host,
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, Severity, most_urgent},
-    registry::forward::other_processes,
     roles::{Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 /// How long the end of an app waits for its last counts to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -37,32 +38,6 @@ pub struct InsightBlock;
 /// without it, nothing is recorded.
 #[derive(Clone, Copy, Debug)]
 pub struct HistorySize(pub u64);
-
-/// What the apps of one process share.
-pub(crate) struct Insight {
-    pub(crate) recorder: Arc<Recorder>,
-    pub(crate) slos: Slos,
-    /// The apps that are served. The background work ends with the last of them.
-    served: Mutex<(Vec<Weak<Host>>, Option<DropGuard>)>,
-}
-
-impl Insight {
-    pub(crate) fn of(host: &Host) -> Result<&Arc<Self>, Fault> {
-        let part = host.metrics.node().part().get();
-        part.ok_or_else(|| Fault::new(&codes::INSIGHT_STORE, "this runtime has no store"))
-    }
-
-    fn served(&self) -> MutexGuard<'_, (Vec<Weak<Host>>, Option<DropGuard>)> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    async fn run(self: Arc<Self>) {
-        let host = || self.served().0.iter().find_map(Weak::upgrade);
-        let others = || host().map_or(0, |host| other_processes(&host).len());
-        let processes = || u32::try_from(others() + 1).unwrap_or(u32::MAX);
-        join(Box::pin(self.recorder.run(processes)), Box::pin(alerts::run(&self.slos, host))).await;
-    }
-}
 
 /// The status of the SLOs of `apps`.
 async fn statuses(host: &Arc<Host>, apps: &Apps) -> Result<Vec<SloStatus>, StoreFault> {

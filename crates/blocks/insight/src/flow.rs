@@ -3,7 +3,7 @@
 //! Publishers and consumers come from counts. That handling one event publishes another comes from traces.
 
 use crate::{
-    api::messages::{EventFlow, EventName, FlowApp, Trace},
+    messages::{EventFlow, EventName, FlowApp, Trace},
     tables::Edge,
 };
 use outrigger_server::observation::EdgeKind;

@@ -1,9 +1,9 @@
 //! The counts in the store, at three resolutions: adding to them, reading them, and removing the oldest.
 
 use crate::{
-    counts::{Naming, merge_edges},
+    naming::{Naming, merge_edges},
+    objective::Objective,
     quotes,
-    slo::objective::Objective,
     tables::{COUNTS, ERASURE, Edge, Edges, SIZES},
 };
 use outrigger_kernel::{Deadline, within};

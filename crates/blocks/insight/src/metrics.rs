@@ -1,6 +1,6 @@
 //! The gauges of SLOs, and of the recorder itself.
 
-use crate::api::slos::SloStatus;
+use crate::messages::slos::SloStatus;
 use outrigger_server::metrics::{Declared, Sample};
 
 const fn gauge(

@@ -3,8 +3,8 @@
 //! The numbers stay. Those of a path go to the operation `other` of its target, or to the name that an SLO has for the path.
 
 use crate::{
-    counts::OTHER,
-    slo::{objective::Objective, status},
+    naming::OTHER,
+    objective::{Objective, objectives},
     tables::{COUNTS, ERASURE, Edge, Edges, Erasure, SIZES},
 };
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Write};
@@ -16,7 +16,7 @@ use outrigger_server::{
 /// Erases the quotes of all that has been counted so far, also of what a runtime has yet to write.
 pub(crate) async fn erase(space: &Space) -> Result<(), StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let objectives = status::objectives(&*snapshot).await?;
+    let objectives = objectives(&*snapshot).await?;
     drop(snapshot);
     // Every commit of counts reads this row. So it either comes before the scan, or erases its own quotes.
     let value = Erasure { time_ms: space.now().0 }.encode_record();

@@ -4,13 +4,11 @@
 
 use crate::{
     absent_callees,
-    api::messages::{Span, SpanOutcome},
-    counts::{
-        EDGES_MAX, FAILING_EDGES_MAX, Naming, OTHER, add_latency, merge_edges, micros, push_name,
-        push_without_ids,
-    },
+    counts::{add_latency, micros, push_name, push_without_ids},
     history::{self, FINEST, Increments},
-    slo::{objective::Objective, status},
+    messages::{Span, SpanOutcome},
+    naming::{FAILING_EDGES_MAX, Naming, OPERATIONS_MAX, OTHER, TARGETS_MAX, merge_edges},
+    objective::{Objective, objectives},
     spans::Spans,
     tables::{Edge, Example},
 };
@@ -147,7 +145,7 @@ impl Recorder {
     async fn read_objectives(&self) {
         let reading = async {
             let snapshot = self.space.snapshot(Level::Local).await.ok()?;
-            status::objectives(&*snapshot).await.ok()
+            objectives(&*snapshot).await.ok()
         };
         let deadline = Deadline::after(self.world(), OBJECTIVES_TIMEOUT);
         if let Ok(Some(objectives)) = within(self.world(), deadline, Box::pin(reading)).await {
@@ -271,8 +269,8 @@ impl Observer for AppObserver {
         // Beyond the limits, first the operation and then the target lose their names.
         let mut names = *seen;
         let named_max =
-            if matches!(seen.outcome, Outcome::Ok) { EDGES_MAX.0 } else { FAILING_EDGES_MAX };
-        for limit in [named_max, EDGES_MAX.1, usize::MAX] {
+            if matches!(seen.outcome, Outcome::Ok) { OPERATIONS_MAX } else { FAILING_EDGES_MAX };
+        for limit in [named_max, TARGETS_MAX, usize::MAX] {
             key.clear();
             key.push(char::from(b'0' + names.kind as u8));
             push_target(key, &names);
@@ -289,7 +287,8 @@ impl Observer for AppObserver {
                 naming.keeps(edges.len(), seen.kind, target, operation)
             };
             if edges.len() < limit || is_watched() {
-                let is_partial = edges.len() >= EDGES_MAX.0 && operation != OTHER && !is_watched();
+                let is_partial =
+                    edges.len() >= OPERATIONS_MAX && operation != OTHER && !is_watched();
                 let target = target.to_owned();
                 let operation = operation.to_owned();
                 let shared_prefix = seen.shared_prefix.map(ToOwned::to_owned);

@@ -1,7 +1,7 @@
 //! The review of an architecture: known mistakes, found in observed traffic. A pure function of counts and traces.
 
 use crate::{
-    api::messages::{Finding, Span, SpanOutcome, Trace},
+    messages::{Finding, Span, SpanOutcome, Trace},
     tables::Edge,
     traces::serving_app,
 };

@@ -2,7 +2,7 @@
 //!
 //! Under load only a share of the traces is kept. The choice depends on the trace's id alone, so all processes keep the same ones.
 
-use crate::api::messages::Span;
+use crate::messages::Span;
 use std::{
     collections::VecDeque,
     sync::{

@@ -1,154 +1,16 @@
-//! Traces: gathers their spans from all processes, and nests them.
+//! Traces: nests the spans of all processes.
 //!
 //! Apps pass a trace's id on, but the parent id that comes with it may be that of a span of their own, or of one further up. So
 //! a span is drawn below the request that was open in its app when it began.
 
-use crate::{
-    api::{
-        http::ListOwnSpans,
-        messages::{OwnSpans, Span, SpanOutcome, SpanQuery, Trace},
-    },
-    recorder::Recorder,
-    review::CHATTY_FROM,
-};
-use outrigger_server::{
-    Host,
-    errors::{Fault, malformed},
-    observation::EdgeKind,
-    registry::forward::gather,
-};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use crate::messages::{Span, Trace};
+use outrigger_server::observation::EdgeKind;
 
 /// The most spans of a trace that one process returns, and that are nested.
-const SPANS_MAX: usize = 2_000;
-/// The most spans that one process returns.
-const RETURNED_MAX: usize = 20_000;
-/// The most traces in a list.
-const LISTED_MAX: usize = 50;
-/// How many traces of each edge a sample has, and how many in all.
-const SAMPLE: (usize, usize) = (3, 1_000);
+pub(crate) const SPANS_MAX: usize = 2_000;
+
 /// By how much the clocks of two hosts may differ.
 const SKEW_US: u64 = 250_000;
-
-/// What this process answers to `query`.
-pub(crate) fn answer(recorder: &Recorder, query: &SpanQuery) -> Result<OwnSpans, Fault> {
-    recorder.spans.note_thinning(recorder.now_us());
-    let only = query.traces.first().filter(|_| query.traces.len() == 1);
-    let id = only.and_then(|id| u128::from_str_radix(id, 16).ok());
-    let thinned_until_us = id.map_or(0, |id| recorder.spans.thinned_until_us(id));
-    Ok(OwnSpans { spans: own(recorder, query)?, thinned_until_us })
-}
-
-/// The spans of this process that `query` selects: all those of the traces that it names, or else one span of each of the newest
-/// traces that match.
-pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, Fault> {
-    if !query.traces.is_empty() {
-        let mut left: HashMap<&str, usize> =
-            query.traces.iter().map(|id| (&**id, SPANS_MAX)).collect();
-        let mut total = 0;
-        return Ok(recorder.spans.select(|span| {
-            let left =
-                left.get_mut(&*span.trace_id).filter(|left| **left > 0 && total < RETURNED_MAX);
-            left.map(|left| (*left, total) = (*left - 1, total + 1)).is_some()
-        }));
-    }
-    let least_ms = query.least_ms.get().map(|text| text.trim().parse::<f64>());
-    let least_us = 1_000.0
-        * least_ms
-            .unwrap_or(Ok(0.0))
-            .map_err(|_| malformed("minMs must be a number of milliseconds"))?;
-    let selection = query.selection()?;
-    let is_failed = query.failed.get() == Some("true");
-    let mut found = recorder.spans.select(|span| {
-        selection.has(&span.app, span.kind, &span.target, &span.operation)
-            && query
-                .involving
-                .get()
-                .is_none_or(|app| app == span.app || span.serving_app() == Some(app))
-            && query.subject.get().is_none_or(|subject| subject == span.subject)
-            && span.duration_us as f64 >= least_us
-            && (!is_failed || span.outcome == SpanOutcome::Failed)
-    });
-    newest(&mut found, query.sample.get() == Some("true"));
-    Ok(found)
-}
-
-/// Keeps one span of each of the newest traces; for a sample, of the newest traces of each edge, and the [`repeated`] ones.
-fn newest(spans: &mut Vec<Span>, is_sample: bool) {
-    spans.sort_by_key(|span| std::cmp::Reverse(span.start_us + span.duration_us));
-    let repeated = if is_sample { repeated(spans) } else { Vec::new() };
-    let mut traces = BTreeSet::new();
-    let mut of_edge = BTreeMap::<_, usize>::new();
-    spans.retain(|span| {
-        let taken = of_edge
-            .entry((span.app.clone(), span.kind, span.target.clone(), span.operation.clone()))
-            .or_default();
-        let is_kept = (!is_sample || *taken < SAMPLE.0) && traces.insert(span.trace_id.clone());
-        *taken += usize::from(is_kept);
-        is_kept
-    });
-    spans.truncate(if is_sample { SAMPLE.1 } else { LISTED_MAX });
-    spans.extend(repeated);
-}
-
-/// For each edge, enough spans of the first trace that may be chatty on it to show that. Later requests would hide a rare one.
-fn repeated(spans: &[Span]) -> Vec<Span> {
-    let mut of_trace = HashMap::<_, Vec<&Span>>::new();
-    let mut found = BTreeMap::new();
-    for span in spans.iter().filter(|span| span.kind == EdgeKind::Call) {
-        let edge = (&span.app, &span.target, &span.operation);
-        let same = of_trace.entry((edge, &span.trace_id)).or_default();
-        same.push(span);
-        if same.len() == CHATTY_FROM {
-            found.entry(edge).or_insert_with(|| same.clone());
-        }
-    }
-    found.into_values().take(SAMPLE.1).flatten().cloned().collect()
-}
-
-/// The traces that `query` selects, the newest first, and the processes that were not heard.
-pub(crate) async fn find(
-    host: &Host,
-    recorder: &Recorder,
-    query: &SpanQuery,
-) -> Result<(Vec<Trace>, Vec<String>), Fault> {
-    let mut missing = BTreeSet::new();
-    let mut ask = async |query: &SpanQuery| {
-        let own = answer(recorder, query)?;
-        let (mut answers, gaps) = gather::<ListOwnSpans, OwnSpans>(host, query).await;
-        answers.insert(0, own);
-        let thinned_until_us = answers.iter().map(|answer| answer.thinned_until_us).max();
-        let spans: Vec<Span> = answers.into_iter().flat_map(|answer| answer.spans).collect();
-        if spans.iter().any(|span| Some(span.start_us) < thinned_until_us) {
-            missing.insert(
-                "some operations, perhaps: a runtime has been too busy to keep all".to_owned(),
-            );
-        }
-        for (node, why) in gaps {
-            let apps = node.app_names().collect::<Vec<_>>().join(", ");
-            missing.insert(format!("process {} ({apps}): {why}", node.instance.pid));
-        }
-        Ok::<_, Fault>(spans)
-    };
-    let mut ids = query.traces.clone();
-    if ids.is_empty() {
-        let mut found = ask(query).await?;
-        newest(&mut found, query.sample.get() == Some("true"));
-        ids = found.into_iter().map(|span| span.trace_id).collect();
-    }
-    let mut by_trace = BTreeMap::<_, Vec<Span>>::new();
-    if !ids.is_empty() {
-        for span in ask(&SpanQuery { traces: ids.clone(), ..SpanQuery::default() }).await? {
-            by_trace.entry(span.trace_id.clone()).or_default().push(span);
-        }
-    }
-    let mut traces = Vec::new();
-    for (id, spans) in ids.iter().filter_map(|id| by_trace.remove_entry(id)) {
-        traces.push(nested(id, spans));
-        tokio::task::coop::consume_budget().await;
-    }
-    Ok((traces, missing.into_iter().collect()))
-}
 
 /// The trace of `spans`: each after its parent, with its depth.
 pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
@@ -242,7 +104,7 @@ pub(crate) fn serving_app<'a>(app: &'a str, kind: EdgeKind, target: &'a str) -> 
 }
 
 impl Span {
-    fn serving_app(&self) -> Option<&str> {
+    pub(crate) fn serving_app(&self) -> Option<&str> {
         serving_app(&self.app, self.kind, &self.target)
     }
 

@@ -1,11 +1,9 @@
 //! Sums of the stored counts: by edge, by app, and over time.
 
-use super::{
-    messages::{AppTraffic, EdgeList, Figures, LastFailure, Point, Series, ShownEdge},
-    selection::{Range, Selection, server},
-};
+use super::selection::{Range, Selection, server};
 use crate::{
     history,
+    messages::{AppTraffic, EdgeList, Figures, LastFailure, Point, Series, ShownEdge},
     recorder::Recorder,
     tables::{Counts, Edge, Example},
 };

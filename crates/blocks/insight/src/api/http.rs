@@ -2,22 +2,32 @@
 
 use super::{
     codes, edges,
-    messages::{
-        EdgeList, EdgeQuery, Flow, OwnSpans, RangeQuery, Review, Series, ShownTrace, SpanOutcome,
-        SpanQuery, Trace, TraceList, TraceSummary,
-    },
+    own_spans::{answer, newest},
     selection::Range,
     slos, with_store,
 };
-use crate::{block::Insight, flow, review, tables::Edge, traces};
+use crate::{
+    flow,
+    insight::Insight,
+    messages::{
+        EdgeList, EdgeQuery, Flow, OwnSpans, RangeQuery, Review, Series, ShownTrace, Span,
+        SpanOutcome, SpanQuery, Trace, TraceList, TraceSummary,
+    },
+    recorder::Recorder,
+    review,
+    tables::Edge,
+    traces::{self, nested},
+};
 use outrigger_kernel::Wall;
 use outrigger_server::{
+    Host,
     clock::rfc3339,
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json},
+    registry::forward::gather,
     routes,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 routes! {
     /// Returns the rate, failures and latency of each edge, for all apps that share the store.
@@ -99,7 +109,7 @@ async fn list_traces(
     request: Request<'_, ListTraces>,
 ) -> Result<Json<TraceList>, Fault> {
     let (found, missing) =
-        traces::find(x.host, &Insight::of(x.host)?.recorder, &request.query()).await?;
+        find_traces(x.host, &Insight::of(x.host)?.recorder, &request.query()).await?;
     Ok(Json(TraceList { traces: found.into_iter().map(summary).collect(), missing }))
 }
 
@@ -136,7 +146,7 @@ async fn get_trace(
         malformed(&format!("{given:?} is not the id of a trace, which has 32 hexadecimal digits"))
     })?;
     let query = SpanQuery { traces: vec![id.clone()], ..SpanQuery::default() };
-    let (mut found, missing) = traces::find(x.host, &Insight::of(x.host)?.recorder, &query).await?;
+    let (mut found, missing) = find_traces(x.host, &Insight::of(x.host)?.recorder, &query).await?;
     let unheard: String = missing.iter().map(|one| format!("; not heard: {one}")).collect();
     let trace = found.pop().ok_or_else(|| {
         Fault::new(&codes::TRACE_NOT_FOUND, format!("no runtime remembers the trace {id}{unheard}"))
@@ -148,7 +158,7 @@ async fn list_own_spans(
     x: &Exchange<'_>,
     request: Request<'_, ListOwnSpans>,
 ) -> Result<Json<OwnSpans>, Fault> {
-    traces::answer(&Insight::of(x.host)?.recorder, &request.query()).map(Json)
+    answer(&Insight::of(x.host)?.recorder, &request.query()).map(Json)
 }
 
 /// The operations in a range, a sample of its traces, and the processes that were not heard.
@@ -160,7 +170,7 @@ async fn observed(
     let range = Range::parse(x.host, &query.since, &query.until)?;
     let operations = with_store(x, edges::operations(&recorder.space, range)).await?;
     let sample = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
-    let (mut found, missing) = traces::find(x.host, recorder, &sample).await?;
+    let (mut found, missing) = find_traces(x.host, recorder, &sample).await?;
     found.retain(|trace| {
         trace.spans.iter().any(|it| (range.from_ms..range.to_ms).contains(&(it.start_us / 1_000)))
     });
@@ -185,4 +195,48 @@ async fn get_review(
         traces: traces.len(),
         missing,
     }))
+}
+
+/// The traces that `query` selects, the newest first, and the processes that were not heard.
+async fn find_traces(
+    host: &Host,
+    recorder: &Recorder,
+    query: &SpanQuery,
+) -> Result<(Vec<Trace>, Vec<String>), Fault> {
+    let mut missing = BTreeSet::new();
+    let mut ask = async |query: &SpanQuery| {
+        let own = answer(recorder, query)?;
+        let (mut answers, gaps) = gather::<ListOwnSpans, OwnSpans>(host, query).await;
+        answers.insert(0, own);
+        let thinned_until_us = answers.iter().map(|answer| answer.thinned_until_us).max();
+        let spans: Vec<Span> = answers.into_iter().flat_map(|answer| answer.spans).collect();
+        if spans.iter().any(|span| Some(span.start_us) < thinned_until_us) {
+            missing.insert(
+                "some operations, perhaps: a runtime has been too busy to keep all".to_owned(),
+            );
+        }
+        for (node, why) in gaps {
+            let apps = node.app_names().collect::<Vec<_>>().join(", ");
+            missing.insert(format!("process {} ({apps}): {why}", node.instance.pid));
+        }
+        Ok::<_, Fault>(spans)
+    };
+    let mut ids = query.traces.clone();
+    if ids.is_empty() {
+        let mut found = ask(query).await?;
+        newest(&mut found, query.sample.get() == Some("true"));
+        ids = found.into_iter().map(|span| span.trace_id).collect();
+    }
+    let mut by_trace = BTreeMap::<_, Vec<Span>>::new();
+    if !ids.is_empty() {
+        for span in ask(&SpanQuery { traces: ids.clone(), ..SpanQuery::default() }).await? {
+            by_trace.entry(span.trace_id.clone()).or_default().push(span);
+        }
+    }
+    let mut traces = Vec::new();
+    for (id, spans) in ids.iter().filter_map(|id| by_trace.remove_entry(id)) {
+        traces.push(nested(id, spans));
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok((traces, missing.into_iter().collect()))
 }

@@ -3,12 +3,16 @@
 pub(crate) mod codes;
 mod edges;
 pub mod http;
-pub mod messages;
+pub(crate) mod own_spans;
 pub(crate) mod selection;
 pub mod slos;
 
+pub use crate::messages;
+
+use crate::insight::Insight;
 use outrigger_keyspace::StoreFault;
-use outrigger_server::{errors::Fault, http::route::Route};
+use outrigger_server::{Host, errors::Fault, http::route::Route};
+use std::sync::Arc;
 
 pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES, slos::ROUTES];
 
@@ -26,4 +30,11 @@ async fn with_store<T>(
     }
     let done = outrigger_kernel::within(&*x.host.world, x.deadline, Box::pin(work)).await;
     done.unwrap_or(Err(StoreFault::Elapsed)).map_err(fault)
+}
+
+impl Insight {
+    pub(crate) fn of(host: &Host) -> Result<&Arc<Self>, Fault> {
+        let part = host.metrics.node().part().get();
+        part.ok_or_else(|| Fault::new(&codes::INSIGHT_STORE, "this runtime has no store"))
+    }
 }

@@ -1,7 +1,11 @@
 //! The ranges of time and selections of edges that requests name.
 
-use super::messages::{EdgeQuery, SpanQuery};
-use crate::{history::Resolution, slo::objective::Objective, traces::serving_app};
+use crate::{
+    history::Resolution,
+    messages::{EdgeQuery, SpanQuery},
+    objective::Objective,
+    traces::serving_app,
+};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     Host,

@@ -1,7 +1,7 @@
 //! `outrigger flow`: who reacts to which event.
 
-use crate::api::{
-    http::GetFlow,
+use crate::{
+    api::http::GetFlow,
     messages::{EventFlow, EventName, FlowApp, RangeQuery},
 };
 use outrigger_command::{

@@ -1,9 +1,6 @@
 //! `outrigger review`: mistakes of architecture in the observed traffic.
 
-use crate::{
-    api::{http::GetReview, messages::RangeQuery},
-    review::RULES,
-};
+use crate::{api::http::GetReview, messages::RangeQuery, review::RULES};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},

@@ -1,11 +1,10 @@
 //! `outrigger slo`: service level objectives.
 
 use crate::{
-    api::slos::{DeleteSlo, GetSlo, ListSlos, SetSlo, SloSpec, SloStatus},
-    slo::{
-        document::{is_meant_as_slo, slip},
-        objective::Objective,
-    },
+    api::slos::{DeleteSlo, GetSlo, ListSlos, SetSlo},
+    messages::slos::{SloSpec, SloStatus},
+    objective::Objective,
+    slo::document::{is_meant_as_slo, slip},
 };
 use outrigger_command::{
     Context, Outcome,
@@ -115,7 +114,7 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
         }
         let spec = serde_json::from_value(json["spec"].take())
             .map_err(|error| wrong(format!("spec: {error}")))?;
-        Objective::new(&name, &spec).map_err(wrong)?;
+        Objective::new(&name, &spec).map_err(|why| wrong(why.to_string()))?;
         if !names.insert(name.clone()) {
             return Err(wrong(format!("there is another SLO named {name} in this file")));
         }

@@ -1,7 +1,7 @@
 //! `outrigger trace`: recent traces, and the story of one.
 
-use crate::api::{
-    http::{GetTrace, ListTraces},
+use crate::{
+    api::http::{GetTrace, ListTraces},
     messages::{Span, SpanOutcome, SpanQuery, Trace},
 };
 use outrigger_command::{

@@ -3,9 +3,10 @@
 //! The process that holds a lease does this every 30 seconds. The change and its message are one commit, and the message is
 //! removed when the webhook has taken it. Without SLOs, nothing runs.
 
-use super::status::{Evaluated, Slos, objectives};
+use super::status::{Evaluated, Slos};
 use crate::{
-    api::slos::Alert,
+    messages::slos::Alert,
+    objective::objectives,
     tables::{ALERTS, AlertState, Example, LEASE, Lease, SLOS},
 };
 use futures_util::{StreamExt, stream};

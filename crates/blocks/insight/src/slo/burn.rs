@@ -1,7 +1,10 @@
 //! Burn rates and alerts, by the multi-window rules of Google's SRE workbook. Pure.
 
-use crate::history::{HOURS, MINUTES};
-use std::{collections::BTreeMap, iter::Sum};
+use crate::{
+    history::{HOURS, MINUTES},
+    objective::Tally,
+};
+use std::collections::BTreeMap;
 
 /// The window of an error budget, in minutes.
 pub(crate) const BUDGET_MINUTES: u64 = 30 * 24 * 60;
@@ -25,28 +28,6 @@ pub(crate) const RULES: [Rule; 3] = [
     Rule { severity: "page", rate: 6.0, long: WINDOWS[3], short: WINDOWS[1] },
     Rule { severity: "ticket", rate: 1.0, long: WINDOWS[4], short: WINDOWS[3] },
 ];
-
-/// Operations, and the bad ones among them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
-    pub(crate) total: u64,
-    pub(crate) bad: u64,
-}
-
-impl Sum for Tally {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |a, b| Self { total: a.total + b.total, bad: a.bad + b.bad })
-    }
-}
-
-impl Tally {
-    /// How many times faster than `percent` allows the budget is spent; `None` without operations.
-    pub(crate) fn burn_rate(self, percent: f64) -> Option<f64> {
-        let rate = || self.bad as f64 / self.total as f64 / (1.0 - percent / 100.0);
-        // Rounded, so that a rate that is exactly a limit does not exceed it by the error of the division.
-        (self.total > 0).then(|| (rate() * 1e6).round() / 1e6)
-    }
-}
 
 /// The tallies of one SLO, by the start of their minutes and hours.
 #[derive(Clone, Debug, Default)]

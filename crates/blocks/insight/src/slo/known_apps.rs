@@ -1,7 +1,7 @@
 //! Whether the apps that an SLO names exist. An SLO of a misspelt app counts nothing, and so never alerts.
 
 use super::status::Slos;
-use crate::api::slos::{SloSpec, SloStatus};
+use crate::messages::slos::{SloSpec, SloStatus};
 use outrigger_resources::spellings::nearest;
 use outrigger_server::{
     Host,

@@ -4,5 +4,4 @@ pub(crate) mod alerts;
 pub(crate) mod burn;
 pub(crate) mod document;
 pub(crate) mod known_apps;
-pub(crate) mod objective;
 pub(crate) mod status;

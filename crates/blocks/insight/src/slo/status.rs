@@ -1,14 +1,12 @@
 //! The stored SLOs, and their status. The tallies of each interval are kept in memory until its counts change, so an evaluation
 //! reads only what is new.
 
-use super::{
-    burn::{BUDGET_MINUTES, Tallies, Tally, WINDOWS},
-    objective::Objective,
-};
+use super::burn::{BUDGET_MINUTES, Tallies, WINDOWS};
 use crate::{
-    api::slos::{Alert, BurnRate, SloFailure, SloSpec, SloStatus},
     counts::BOUNDS_US,
     history::{self, HOURS, MINUTES, Resolution},
+    messages::slos::{Alert, BurnRate, SloFailure, SloSpec, SloStatus},
+    objective::{Objective, Tally, objectives},
     tables::{ALERTS, AlertState, Edge, SLOS, StoredSlo},
     traces::title,
 };
@@ -149,14 +147,6 @@ impl Slos {
         }
         Ok(all)
     }
-}
-
-/// The stored SLOs. One that this release cannot read is left out.
-pub(crate) async fn objectives(snapshot: &dyn Snapshot) -> Result<Vec<Objective>, StoreFault> {
-    let rows = Scan::new(snapshot, &SLOS, SLOS.range(&())).rows().await?;
-    let read =
-        |name: &str, json: &str| Objective::new(name, &serde_json::from_str(json).ok()?).ok();
-    Ok(rows.iter().filter_map(|row| read(&row.key.0, &row.value.spec)).collect())
 }
 
 impl Cache {

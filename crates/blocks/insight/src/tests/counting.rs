@@ -2,13 +2,14 @@
 
 use super::{edge, space, store};
 use crate::{
-    api::messages::SpanQuery,
-    counts::{EDGES_MAX, add_latency, push_without_ids},
+    api::own_spans,
+    counts::{add_latency, push_without_ids},
     history::{self, FINEST, HOURS, MINUTES, Resolution},
+    messages::SpanQuery,
+    naming::TARGETS_MAX,
     recorder::Recorder,
     slo::status::Slos,
     tables::{Counts, Edge},
-    traces,
 };
 use outrigger_kernel::{Deadline, TaskHandle, TraceContext};
 use outrigger_keyspace::{Level, Space};
@@ -100,7 +101,7 @@ async fn names_beyond_the_limits_count_as_other() {
         recorder.flush().await;
     }
     let edges = stored(&space, HOURS).await;
-    assert_eq!((edges.len(), total(&space, HOURS).await), (EDGES_MAX.1 + 1, 2_000));
+    assert_eq!((edges.len(), total(&space, HOURS).await), (TARGETS_MAX + 1, 2_000));
     assert!(edges.iter().all(|edge| edge.operation.len() < 210));
 }
 
@@ -127,7 +128,7 @@ async fn the_edges_of_an_slo_keep_their_names_beyond_the_limits() {
     recorder.flush().await;
     let evaluated = slos.evaluate(None).await.unwrap();
     assert_eq!(evaluated.iter().map(|it| it.status.total).collect::<Vec<_>>(), [1, 2]);
-    assert!(stored(&space, HOURS).await.len() <= EDGES_MAX.1 + 3);
+    assert!(stored(&space, HOURS).await.len() <= TARGETS_MAX + 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +186,7 @@ async fn a_sample_keeps_a_chatty_trace_behind_ordinary_ones() {
         space.world().sleep(Duration::from_millis(10)).await;
     }
     let query = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
-    let sample = traces::own(&recorder, &query).unwrap();
+    let sample = own_spans::own(&recorder, &query).unwrap();
     let ids = sample.iter().map(|span| u128::from_str_radix(&span.trace_id, 16).unwrap());
     assert_eq!(ids.collect::<BTreeSet<_>>(), [1, 17, 18, 19].into());
 }
@@ -197,7 +198,7 @@ async fn an_app_is_involved_in_the_calls_that_it_makes_and_serves() {
     observer.observe(&Observation { trace, ..call("till", "/") });
     for (app, count) in [("shop", 1), ("till", 1), ("other", 0)] {
         let query = SpanQuery { involving: Some(app.to_owned()).into(), ..SpanQuery::default() };
-        assert_eq!(traces::own(&recorder, &query).unwrap().len(), count, "{app}");
+        assert_eq!(own_spans::own(&recorder, &query).unwrap().len(), count, "{app}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Alerts on the series of `promtool test rules`, which checks the same expectations against the rules in PromQL.
 
-use crate::slo::burn::{Tallies, Tally};
+use crate::{objective::Tally, slo::burn::Tallies};
 use serde_json::Value;
 
 const MINUTE: u64 = 60_000;

@@ -2,8 +2,9 @@
 
 use super::edge;
 use crate::{
-    api::messages::{Span, Trace},
-    flow, review,
+    flow,
+    messages::{Span, Trace},
+    review,
     tables::{Edge, Example},
     traces::nested,
 };

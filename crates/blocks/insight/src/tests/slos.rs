@@ -2,9 +2,10 @@
 
 use super::{edge, space, store};
 use crate::{
-    api::slos::{SloSpec, SloStatus},
-    counts::{Naming, merge_edges},
-    slo::{alerts, burn::Tally, objective::Objective, status::Slos},
+    messages::slos::{SloSpec, SloStatus},
+    naming::{Naming, merge_edges},
+    objective::{Objective, Tally},
+    slo::{alerts, status::Slos},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::Space;
@@ -195,7 +196,7 @@ fn mistakes_name_their_field_and_the_remedy() {
         (json!({ "workflow": { "app": "a" } }), "exactly one"),
         (json!({ "webhook": "hooks.test" }), "webhook"),
     ] {
-        let error = Objective::new("a", &spec(more)).unwrap_err();
+        let error = Objective::new("a", &spec(more)).unwrap_err().to_string();
         assert!(error.contains(message), "{error}");
     }
 }

@@ -1,6 +1,8 @@
 //! Counts, traces, the flow of events and the review, as the API shows them. Apps are named `namespace/id` outside the default
 //! namespace, and topics `pubsub/topic`.
 
+pub mod slos;
+
 use outrigger_server::{http::query::Parameter, observation::EdgeKind, parameters};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,16 +1,18 @@
 //! [`Objective`]: an SLO that has been checked, and which operations are good and bad for it.
 
-use super::burn::Tally;
 use crate::{
-    api::slos::SloSpec,
     counts::{BOUNDS_US, push_without_ids},
-    tables::Edge,
+    messages::slos::SloSpec,
+    tables::{Edge, SLOS},
 };
-use outrigger_calls::ServiceUrl;
-use outrigger_resources::spellings;
+use outrigger_calls::{BoxError, ServiceUrl};
+use outrigger_keyspace::{Snapshot, StoreFault};
+use outrigger_resources::spellings::{self, Misspelt};
 use outrigger_server::{names, observation::EdgeKind, storage_name};
+use outrigger_work::Scan;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
+use std::iter::Sum;
 
 /// An SLO that has been checked.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,14 +32,41 @@ pub(crate) struct Objective {
     pub(crate) webhook: Option<ServiceUrl>,
 }
 
+/// Why the definition of an SLO is refused. Each message names the field.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SloError {
+    #[error("the name {0:?} must have 1 to 100 letters, digits, hyphens, underscores or dots")]
+    Name(String),
+    #[error("spec needs exactly one of calls, events and workflow")]
+    Subject,
+    #[error("app must name an app")]
+    NoApp,
+    #[error("degraded is good or bad, not {0:?}")]
+    Degraded(String),
+    #[error("webhook takes no user or password: put a secret in its path or query")]
+    WebhookLogin,
+    #[error("webhook: {0}")]
+    Webhook(BoxError),
+    #[error("target is in percent: write 99.9% rather than {0}")]
+    TargetAsShare(String),
+    #[error("target must be above 0% and below 100%, such as 99.9%, not {0}")]
+    Target(String),
+    #[error("latency needs a unit: write {0}ms or {0}s")]
+    LatencyWithoutUnit(String),
+    #[error("latency: {0}")]
+    Latency(Misspelt),
+    #[error(
+        "latency must be 1, 2, 3 or 5 times a power of ten milliseconds, which latencies are counted by: write {}",
+        nearest.join(" or ")
+    )]
+    LatencyBetweenBuckets { nearest: Vec<String> },
+}
+
 impl Objective {
-    /// Checks `spec`. The error names the field.
-    pub(crate) fn new(name: &str, spec: &SloSpec) -> Result<Self, String> {
+    pub(crate) fn new(name: &str, spec: &SloSpec) -> Result<Self, SloError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if name.is_empty() || name.len() > 100 || !name.bytes().all(is_plain) {
-            return Err(format!(
-                "the name {name:?} must have 1 to 100 letters, digits, hyphens, underscores or dots"
-            ));
+            return Err(SloError::Name(name.to_owned()));
         }
         let (kind, app, target, operation) = match (&spec.calls, &spec.events, &spec.workflow) {
             (Some(it), None, None) => {
@@ -55,19 +84,17 @@ impl Objective {
             (None, None, Some(it)) => {
                 (EdgeKind::Workflow, Some(app_name(&it.app)?), it.name.clone(), None)
             }
-            _ => return Err("spec needs exactly one of calls, events and workflow".to_owned()),
+            _ => return Err(SloError::Subject),
         };
         let is_degraded_bad = match spec.degraded.as_deref().map(str::to_ascii_lowercase).as_deref()
         {
             None | Some("good") => false,
             Some("bad") => true,
-            Some(other) => return Err(format!("degraded is good or bad, not {other:?}")),
+            Some(other) => return Err(SloError::Degraded(other.to_owned())),
         };
         let has_login = |url: &str| url.split('/').nth(2).is_some_and(|host| host.contains('@'));
         if spec.webhook.as_deref().is_some_and(has_login) {
-            return Err(
-                "webhook takes no user or password: put a secret in its path or query".to_owned()
-            );
+            return Err(SloError::WebhookLogin);
         }
         let webhook = spec.webhook.as_deref().map(|url| ServiceUrl::parse(url.trim())).transpose();
         Ok(Self {
@@ -79,7 +106,7 @@ impl Objective {
             operation,
             latency_bucket: spec.latency.as_ref().map(latency_bucket).transpose()?,
             is_degraded_bad,
-            webhook: webhook.map_err(|error| format!("webhook: {error}"))?,
+            webhook: webhook.map_err(SloError::Webhook)?,
         })
     }
 
@@ -157,14 +184,14 @@ fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
 }
 
 /// The storage name of an app that is given as `id`, `namespace/id` or, as in calls, `id.namespace`.
-fn app_name(given: &str) -> Result<String, String> {
+fn app_name(given: &str) -> Result<String, SloError> {
     let given = given.trim();
     let dotted = given
         .split_once('.')
         .filter(|_| !given.contains('/'))
         .map(|(id, namespace)| (namespace, id));
     match dotted.or(given.split_once('/').filter(|_| !given.contains(':'))).unwrap_or(("", given)) {
-        (_, "") => Err("app must name an app".to_owned()),
+        (_, "") => Err(SloError::NoApp),
         (namespace, id) => Ok(storage_name(namespace, id)),
     }
 }
@@ -194,26 +221,55 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned)
 }
 
-fn percent(given: &Value) -> Result<f64, String> {
+fn percent(given: &Value) -> Result<f64, SloError> {
     let text = text(given);
     match spellings::percent(&text) {
-        Ok(share) if share <= 1.0 && !text.contains('%') => {
-            Err(format!("target is in percent: write 99.9% rather than {text}"))
-        }
+        Ok(share) if share <= 1.0 && !text.contains('%') => Err(SloError::TargetAsShare(text)),
         Ok(share) if share > 0.0 && share < 100.0 => Ok(share),
-        _ => Err(format!("target must be above 0% and below 100%, such as 99.9%, not {text}")),
+        _ => Err(SloError::Target(text)),
     }
 }
 
-fn latency_bucket(given: &Value) -> Result<usize, String> {
+fn latency_bucket(given: &Value) -> Result<usize, SloError> {
     let text = text(given);
     if text.trim().parse::<f64>().is_ok() {
-        return Err(format!("latency needs a unit: write {text}ms or {text}s"));
+        return Err(SloError::LatencyWithoutUnit(text));
     }
-    let latency = spellings::duration(&text).map_err(|error| format!("latency: {error}"))?;
+    let latency = spellings::duration(&text).map_err(SloError::Latency)?;
     BOUNDS_US.binary_search(&crate::counts::micros(latency)).map_err(|above| {
         let nearest = BOUNDS_US[above.saturating_sub(1)..BOUNDS_US.len().min(above + 1)].iter();
-        let nearest: Vec<_> = nearest.map(|us| format!("{:?}", std::time::Duration::from_micros(*us))).collect();
-        format!("latency must be 1, 2, 3 or 5 times a power of ten milliseconds, which latencies are counted by: write {}", nearest.join(" or "))
+        let nearest: Vec<_> =
+            nearest.map(|us| format!("{:?}", std::time::Duration::from_micros(*us))).collect();
+        SloError::LatencyBetweenBuckets { nearest }
     })
+}
+
+/// Operations, and the bad ones among them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally {
+    pub(crate) total: u64,
+    pub(crate) bad: u64,
+}
+
+impl Sum for Tally {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |a, b| Self { total: a.total + b.total, bad: a.bad + b.bad })
+    }
+}
+
+impl Tally {
+    /// How many times faster than `percent` allows the budget is spent; `None` without operations.
+    pub(crate) fn burn_rate(self, percent: f64) -> Option<f64> {
+        let rate = || self.bad as f64 / self.total as f64 / (1.0 - percent / 100.0);
+        // Rounded, so that a rate that is exactly a limit does not exceed it by the error of the division.
+        (self.total > 0).then(|| (rate() * 1e6).round() / 1e6)
+    }
+}
+
+/// The stored SLOs. One that this release cannot read is left out.
+pub(crate) async fn objectives(snapshot: &dyn Snapshot) -> Result<Vec<Objective>, StoreFault> {
+    let rows = Scan::new(snapshot, &SLOS, SLOS.range(&())).rows().await?;
+    let read =
+        |name: &str, json: &str| Objective::new(name, &serde_json::from_str(json).ok()?).ok();
+    Ok(rows.iter().filter_map(|row| read(&row.key.0, &row.value.spec)).collect())
 }
