@@ -1,6 +1,6 @@
 //! [`Archive`]: the generations of one store's backups, in a bucket or a folder.
 
-use crate::{Client, Generation, Keys, client::if_found, generation::MANIFEST};
+use crate::{Client, Generation, Keys, client::if_found, generation::MANIFEST, location::Location};
 use object_store::{ObjectStore, ObjectStoreExt};
 use outrigger_buckets::{OpenError, folder_of};
 use outrigger_kernel::{Wall, disk::Disk};
@@ -30,11 +30,8 @@ enum Refusal {
 /// The backups at one location. Methods that return [`io::Result`] block.
 #[derive(Clone)]
 pub struct Archive {
-    pub(crate) location: String,
-    pub(crate) objects: Arc<dyn ObjectStore>,
-    pub(crate) client: Client,
-    pub(crate) keys: Arc<Keys>,
-    pub(crate) is_paced: bool,
+    pub(crate) location: Location,
+    keys: Arc<Keys>,
 }
 
 impl Archive {
@@ -50,31 +47,30 @@ impl Archive {
     /// See [`OpenError`].
     pub fn open(location: &str, client: Client, keys: Keys) -> Result<Self, OpenError> {
         let objects = client.buckets.create(location)?;
+        let name = location.trim_end_matches('/').to_owned();
         Ok(Self {
-            location: location.trim_end_matches('/').to_owned(),
-            objects,
-            client,
+            location: Location { name, objects, client, is_paced: false },
             keys: Arc::new(keys),
-            is_paced: false,
         })
     }
 
     /// The same with pauses in large uploads, which leave the processor to the runtime's own work.
     #[must_use]
-    pub fn paced(self) -> Self {
-        Self { is_paced: true, ..self }
+    pub fn paced(mut self) -> Self {
+        self.location.is_paced = true;
+        self
     }
 
     /// Where it is.
     #[must_use]
     pub fn location(&self) -> &str {
-        &self.location
+        &self.location.name
     }
 
     /// Its client.
     #[must_use]
     pub fn client(&self) -> &Client {
-        &self.client
+        &self.location.client
     }
 
     /// Whether it has the backups of the store `id`.
@@ -82,7 +78,7 @@ impl Archive {
     /// # Errors
     /// If it cannot be read.
     pub fn belongs_to(&self, id: u64) -> io::Result<bool> {
-        let owner = self.client.get(&*self.objects, &OWNER.into())?;
+        let owner = self.location.client.get(&*self.location.objects, &OWNER.into())?;
         Ok(owner.is_some_and(|it| it.starts_with(owner_line(id).as_bytes())))
     }
 
@@ -96,7 +92,7 @@ impl Archive {
         let encrypted = format!("{plain}{ENCRYPTED}");
         let own = if self.keys.has_recipients() { &encrypted } else { &plain };
         self.create_folder("")?;
-        match self.client.get(&*self.objects, &OWNER.into())? {
+        match self.location.client.get(&*self.location.objects, &OWNER.into())? {
             Some(owner) if owner == plain || owner == own => {}
             Some(owner) if owner == encrypted => {
                 return Err(io::Error::other(Refusal::Unencrypted));
@@ -105,10 +101,15 @@ impl Archive {
             _ => return Err(io::Error::other(Refusal::Foreign)),
         }
         // It is written each time, so that a rule of the bucket for old objects does not delete it.
-        self.client.wait(self.objects.put(&OWNER.into(), own.clone().into()))?;
-        let name = format!("{revision:020}-{}-{:08x}", now.0, self.client.world.random() >> 32);
+        self.location.client.wait(self.location.objects.put(&OWNER.into(), own.clone().into()))?;
+        let name =
+            format!("{revision:020}-{}-{:08x}", now.0, self.location.client.world.random() >> 32);
         self.create_folder(&name)?;
-        Ok(Generation::new(self.clone(), name, now))
+        Ok(self.generation(name, now))
+    }
+
+    fn generation(&self, name: String, began: Wall) -> Arc<Generation> {
+        Generation::new(self.location.clone(), Arc::clone(&self.keys), name, began)
     }
 
     fn has_backups(&self) -> io::Result<bool> {
@@ -117,14 +118,14 @@ impl Archive {
                 return Ok(true);
             }
         }
-        Ok(self.client.get(&*self.objects, &MANIFEST.into())?.is_some())
+        Ok(self.location.client.get(&*self.location.objects, &MANIFEST.into())?.is_some())
     }
 
     /// A folder that the library creates could be read by everybody. A bucket has no folders.
     fn create_folder(&self, name: &str) -> io::Result<()> {
-        let location = format!("{}/{name}", self.location);
+        let location = format!("{}/{name}", self.location.name);
         if folder_of(&location).is_some() {
-            self.client.buckets.create(&location).map_err(io::Error::other)?;
+            self.location.client.buckets.create(&location).map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -134,13 +135,17 @@ impl Archive {
     /// # Errors
     /// If it cannot be listed.
     pub fn generations(&self) -> io::Result<Vec<Arc<Generation>>> {
-        let mut folders = self.client.wait(self.objects.list_with_delimiter(None))?.common_prefixes;
+        let mut folders = self
+            .location
+            .client
+            .wait(self.location.objects.list_with_delimiter(None))?
+            .common_prefixes;
         folders.sort();
         let generation = |name: &str| {
             let [revision, began, _] = Vec::from_iter(name.split('-'))[..] else { return None };
             let is_ours = format!("{:020}", revision.parse::<u64>().ok()?) == revision;
             let began = Wall(began.parse().ok()?);
-            is_ours.then(|| Generation::new(self.clone(), name.to_owned(), began))
+            is_ours.then(|| self.generation(name.to_owned(), began))
         };
         Ok(folders.iter().rev().filter_map(|it| generation(it.filename()?)).collect())
     }
@@ -148,6 +153,6 @@ impl Archive {
 
 impl fmt::Debug for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Archive({})", self.location)
+        write!(f, "Archive({})", self.location.name)
     }
 }

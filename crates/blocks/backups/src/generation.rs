@@ -4,7 +4,8 @@
 //! to replace `X` is written to `X` at once.
 
 use crate::{
-    Archive,
+    Keys,
+    location::Location,
     transfer::{Download, Input, Output, Upload},
 };
 use futures_util::TryStreamExt;
@@ -27,9 +28,9 @@ pub(crate) const MANIFEST: &str = "BACKUP";
 pub(crate) const NEW: &str = ".new";
 
 /// A full backup and the commits since.
-#[derive(Debug)]
 pub struct Generation {
-    archive: Archive,
+    location: Location,
+    keys: Arc<Keys>,
     name: String,
     began: Wall,
     /// Set from the creation of a file until its sync.
@@ -37,8 +38,8 @@ pub struct Generation {
 }
 
 impl Generation {
-    pub(crate) fn new(archive: Archive, name: String, began: Wall) -> Arc<Self> {
-        Arc::new(Self { archive, name, began, is_writing: Arc::default() })
+    pub(crate) fn new(location: Location, keys: Arc<Keys>, name: String, began: Wall) -> Arc<Self> {
+        Arc::new(Self { location, keys, name, began, is_writing: Arc::default() })
     }
 
     /// The name of its folder.
@@ -64,7 +65,7 @@ impl Generation {
     /// # Errors
     /// If a request fails.
     pub fn delete(&self) -> io::Result<()> {
-        let Archive { client, objects, .. } = &self.archive;
+        let Location { client, objects, .. } = &self.location;
         self.list()?.iter().try_for_each(|name| client.wait(objects.delete(&self.path(name))))
     }
 
@@ -73,30 +74,33 @@ impl Generation {
     }
 }
 
+impl fmt::Debug for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Generation({self})")
+    }
+}
+
 impl fmt::Display for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.archive.location, self.name)
+        write!(f, "{}/{}", self.location.name, self.name)
     }
 }
 
 impl Disk for Generation {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let download = Download::open(self.archive.clone(), self.path(name))?;
-        let input = if download.is_encrypted() {
-            self.archive.keys.decrypt(download)?
-        } else {
-            Box::new(download)
-        };
+        let download = Download::open(self.location.clone(), self.path(name))?;
+        let input =
+            if download.is_encrypted() { self.keys.decrypt(download)? } else { Box::new(download) };
         Ok(Arc::new(File(Mutex::new(Stream::Reading { input, position: Some(0) }))))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         self.is_writing.store(true, Relaxed);
-        let upload = Upload::new(self.archive.clone(), self.path(name));
+        let upload = Upload::new(self.location.clone(), self.path(name));
         let output = if name.starts_with(MANIFEST) {
             Box::new(upload)
         } else {
-            self.archive.keys.encrypt(upload)?
+            self.keys.encrypt(upload)?
         };
         Ok(Arc::new(File(Mutex::new(Stream::Writing {
             output,
@@ -115,9 +119,9 @@ impl Disk for Generation {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let listing = self.archive.objects.list(Some(&self.name.as_str().into()));
+        let listing = self.location.objects.list(Some(&self.name.as_str().into()));
         let names = listing.map_ok(|it| it.location.filename().unwrap_or_default().to_owned());
-        let mut names: Vec<_> = self.archive.client.wait(names.try_collect())?;
+        let mut names: Vec<_> = self.location.client.wait(names.try_collect())?;
         names.sort();
         Ok(names)
     }

@@ -31,6 +31,7 @@ mod error;
 mod files;
 mod generation;
 mod hold;
+mod location;
 pub mod payloads;
 mod restore;
 mod schedule;

@@ -1,6 +1,6 @@
 //! Uploads and downloads of one object, with one part in memory.
 
-use crate::Archive;
+use crate::location::Location;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use object_store::{MultipartUpload, ObjectStoreExt, path::Path};
@@ -30,7 +30,7 @@ pub(crate) trait Output: Write + Send {
 }
 
 pub(crate) struct Upload {
-    archive: Archive,
+    location: Location,
     path: Path,
     part: Vec<u8>,
     part_began: Mono,
@@ -39,10 +39,10 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    pub(crate) fn new(archive: Archive, path: Path) -> Self {
+    pub(crate) fn new(location: Location, path: Path) -> Self {
         Self {
-            part_began: archive.client.world.mono(),
-            archive,
+            part_began: location.client.world.mono(),
+            location,
             path,
             part: Vec::new(),
             parts: None,
@@ -50,7 +50,7 @@ impl Upload {
     }
 
     fn send_part(&mut self) -> io::Result<()> {
-        let Archive { client, objects, is_paced, .. } = &self.archive;
+        let Location { client, objects, is_paced, .. } = &self.location;
         if *is_paced {
             let took = client.world.mono().since(self.part_began);
             client.wait(client.world.sleep(pause_after(took)).map(Ok))?;
@@ -89,7 +89,7 @@ impl Write for Upload {
 impl Output for Upload {
     fn complete(mut self: Box<Self>) -> io::Result<()> {
         let last = std::mem::take(&mut self.part).into();
-        let Archive { client, objects, .. } = &self.archive;
+        let Location { client, objects, .. } = &self.location;
         let Some(parts) = &mut self.parts else {
             return client.wait(objects.put(&self.path, last)).map(drop);
         };
@@ -104,13 +104,13 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(parts) = &mut self.parts {
             // If this fails too, the parts stay until a rule of the bucket removes them.
-            drop(self.archive.client.wait(parts.abort()));
+            drop(self.location.client.wait(parts.abort()));
         }
     }
 }
 
 pub(crate) struct Download {
-    archive: Archive,
+    location: Location,
     path: Path,
     length: u64,
     position: u64,
@@ -119,10 +119,10 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    pub(crate) fn open(archive: Archive, path: Path) -> io::Result<Self> {
-        let length = archive.client.wait(archive.objects.head(&path))?.size;
+    pub(crate) fn open(location: Location, path: Path) -> io::Result<Self> {
+        let length = location.client.wait(location.objects.head(&path))?.size;
         let mut download =
-            Self { archive, path, length, position: 0, part: Bytes::new(), part_start: 0 };
+            Self { location, path, length, position: 0, part: Bytes::new(), part_start: 0 };
         download.unread()?;
         Ok(download)
     }
@@ -141,7 +141,7 @@ impl Download {
             // The end is not cut to the length, so a manifest that was replaced meanwhile is read whole.
             let range = self.position..self.position + PART_BYTES as u64;
             self.part =
-                self.archive.client.wait(self.archive.objects.get_range(&self.path, range))?;
+                self.location.client.wait(self.location.objects.get_range(&self.path, range))?;
             self.part_start = self.position;
             self.length = self.length.max(self.position + self.part.len() as u64);
         }

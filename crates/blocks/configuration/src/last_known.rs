@@ -4,38 +4,17 @@
 
 use crate::{
     Follower, GetError, Store, Version,
+    copy::{LastKnown, SharedValues, Values, lock},
     limits::{ANSWER_BYTES_MAX, KEYS_MAX},
 };
-use outrigger_kernel::TaskHandle;
 use outrigger_keyspace::{ReadError, StoreFault};
 use outrigger_work::until_done;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How long a read waits for the store before the copy answers: longer than most elections take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a read waits when there is no copy.
-pub(crate) const PATIENCE_WITHOUT_COPY: Duration = Duration::from_secs(5);
-
-/// The copy of a store, and the task that keeps it current.
-#[derive(Debug)]
-pub(crate) struct LastKnown {
-    values: SharedValues,
-    task: Option<TaskHandle>,
-}
-
-/// `None` until the store has been read, and for a store that is too large.
-type SharedValues = Arc<Mutex<Option<Values>>>;
-
-#[derive(Debug, Default)]
-struct Values {
-    /// The keys that have a value, with the revision that wrote it.
-    by_key: BTreeMap<String, (u64, Version)>,
-    bytes: usize,
-}
+pub(crate) const READ_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(5);
 
 impl Store {
     /// This store with a copy of its values in memory, if it can be away. During an outage, [`crate::AnyStore`] answers
@@ -90,8 +69,8 @@ impl Store {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
         keys.iter().try_for_each(|key| self.current_key(key).map(drop))?;
-        let patience = if lock(values).is_some() { PATIENCE } else { PATIENCE_WITHOUT_COPY };
-        let why = match self.space().unless_away(patience, read).await {
+        let timeout = if lock(values).is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
+        let why = match self.space().unless_away(timeout, read).await {
             Ok(Err(GetError::Store(StoreFault::Unavailable(why)))) => ReadError::Unavailable(why),
             Ok(read) => return read,
             Err(why) => why,
@@ -100,42 +79,13 @@ impl Store {
     }
 }
 
-impl Values {
-    /// The entries of `keys`; all if there are none.
-    fn of<'a>(
-        &'a self,
-        keys: &'a [String],
-    ) -> impl Iterator<Item = (&'a String, &'a (u64, Version))> {
-        let all = keys.is_empty().then(|| self.by_key.iter()).into_iter().flatten();
-        all.chain(keys.iter().filter_map(|key| self.by_key.get_key_value(key)))
-    }
-
-    /// Applies the changes that `follower` has reported. Returns whether the copy is within its size limit.
-    fn apply(&mut self, changed: BTreeMap<String, Version>, follower: &Follower) -> bool {
-        for (key, version) in changed {
-            self.bytes -= self.by_key.remove(&key).map_or(0, |(_, old)| bytes(&key, &old));
-            if let Some(revision) = follower.seen.get(&key).filter(|_| version.value.is_some()) {
-                self.bytes += bytes(&key, &version);
-                self.by_key.insert(key, (*revision, version));
-            }
-        }
-        self.bytes <= ANSWER_BYTES_MAX
-    }
-}
-
-fn bytes(key: &str, version: &Version) -> usize {
-    let Version { value, metadata, author, note, .. } = version;
-    let texts = value.iter().chain([author, note]).chain(metadata.keys()).chain(metadata.values());
-    key.len() + texts.map(String::len).sum::<usize>()
-}
-
 /// Keeps `shared` current, until the store is too large.
 async fn copy(store: Store, shared: SharedValues) {
     let read_all = || async {
         let mut follower = store.follow_from_nothing(&[]);
         let mut values = Values::default();
         while follower.has_unread() {
-            if !values.apply(follower.read_changes().await?, &follower) {
+            if !values.apply(follower.read_changes().await?, &follower.seen) {
                 return Ok(None);
             }
         }
@@ -146,7 +96,7 @@ async fn copy(store: Store, shared: SharedValues) {
         *lock(&shared) = Some(values);
         loop {
             let changed = follower.changed().await;
-            if !lock(&shared).as_mut().is_some_and(|values| values.apply(changed, &follower)) {
+            if !lock(&shared).as_mut().is_some_and(|values| values.apply(changed, &follower.seen)) {
                 break;
             }
         }
@@ -156,18 +106,6 @@ async fn copy(store: Store, shared: SharedValues) {
         store = store.name(),
         "the configuration is larger than {ANSWER_BYTES_MAX} bytes, so it cannot be read while the store is away"
     );
-}
-
-fn lock(values: &SharedValues) -> MutexGuard<'_, Option<Values>> {
-    values.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Drop for LastKnown {
-    fn drop(&mut self) {
-        if let Some(task) = self.task.take() {
-            task.abort();
-        }
-    }
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ mod apply;
 mod block;
 mod change;
 pub mod command;
+mod copy;
 mod error;
 mod external;
 pub mod flags;
@@ -65,10 +66,12 @@ mod store;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod version;
 
 pub use block::ConfigurationBlock;
 pub use change::{Action, Change, Signature};
 pub use error::{ApplyError, GetError, IllegalKey};
 pub use external::{AnyFollower, AnyStore, ExternalStore, ExternalWatch};
 pub use follow::Follower;
-pub use store::{Store, Version};
+pub use store::Store;
+pub use version::Version;

@@ -1,14 +1,13 @@
-//! The configuration [`Store`], and the [`Version`] of a key as readers see it.
+//! The configuration [`Store`], and the keys of its rows.
 
 use crate::{
     IllegalKey,
-    last_known::LastKnown,
+    copy::LastKnown,
     limits::KEY_BYTES_MAX,
-    tables::{CURRENT, HISTORY, VersionRow},
+    tables::{CURRENT, HISTORY},
 };
-use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{KeyRange, Space};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// A named region of a key space holding configuration. Cheap to clone; clones are the same store.
 #[derive(Clone, Debug)]
@@ -17,27 +16,6 @@ pub struct Store {
     name: String,
     section: u8,
     pub(crate) last_known: Option<Arc<LastKnown>>,
-}
-
-/// A version of a key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Version {
-    /// Its number: 1 for the first.
-    pub number: u64,
-    /// The version as an external store names it, in place of a number.
-    pub label: Option<String>,
-    /// The value; `None` for a deletion.
-    pub value: Option<String>,
-    /// Metadata stored with the value.
-    pub metadata: BTreeMap<String, String>,
-    /// When it was written.
-    pub at: Wall,
-    /// The author; empty where none was given.
-    pub author: String,
-    /// The reason; empty where none was given.
-    pub note: String,
-    /// The hybrid clock of the process that wrote it.
-    pub stamp: HybridStamp,
 }
 
 impl Store {
@@ -92,13 +70,5 @@ impl Store {
     /// The range of the history of `key`.
     pub(crate) fn history_range(&self, key: &str) -> KeyRange {
         HISTORY.range(&(self.name.clone(), self.section, key.to_owned()))
-    }
-}
-
-impl From<VersionRow> for Version {
-    fn from(row: VersionRow) -> Self {
-        let VersionRow { number, value, metadata, at, author, note, stamp } = row;
-        let stamp = HybridStamp::from_bits(stamp);
-        Self { number, label: None, value, metadata, at: Wall(at), author, note, stamp }
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, watch};
 /// How soon the key set is fetched again after a failure, or when it lacks the requested key.
 const REFETCH_AFTER: Duration = Duration::from_secs(5);
 /// Requests for a cached key wait for a fetch, which may replace the key, until that fetch has taken this long.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fetches the JWKS document, or returns an error message.
 pub type Fetch = Arc<dyn Fn() -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
@@ -61,7 +61,7 @@ impl KeySet {
         if !is_cached {
             self.refresh(name).await;
         } else if self.is_due(name) {
-            let deadline = Deadline::after(&*self.world, self.patience_left());
+            let deadline = Deadline::after(&*self.world, self.timeout_left());
             _ = within(&*self.world, deadline, self.refresh(name)).await;
         }
         let cache = self.cache.borrow();
@@ -74,9 +74,11 @@ impl KeySet {
         }
     }
 
-    fn patience_left(&self) -> Duration {
+    fn timeout_left(&self) -> Duration {
         let began = self.cache.borrow().fetching_since;
-        began.map_or(PATIENCE, |began| PATIENCE.saturating_sub(self.world.mono().since(began)))
+        began.map_or(FETCH_TIMEOUT, |began| {
+            FETCH_TIMEOUT.saturating_sub(self.world.mono().since(began))
+        })
     }
 
     fn is_due(&self, name: &str) -> bool {

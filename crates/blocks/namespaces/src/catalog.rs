@@ -1,7 +1,11 @@
 //! The list of namespaces, and its changes. Every function takes the whole store.
 
+pub use crate::limits::HEARD_WITHIN;
+
 use crate::{
-    NamespaceError, pods, process_name, split_topic,
+    NamespaceError, leaving,
+    limits::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX, RECEIVERS_MAX},
+    pods, process_name, split_topic,
     tables::{
         self, COMMON, Grant, Granted, LAST_RANGE, NAMESPACES, Namespace, Originals, Phase, USAGE,
         prefix_of,
@@ -18,15 +22,8 @@ use std::{
     time::Duration,
 };
 
-pub(crate) const NAME_BYTES_MAX: usize = 63;
-pub(crate) const NAMESPACES_MAX: usize = 20_000;
-pub(crate) const GRANTS_MAX: usize = 2_000;
-/// With more, the copies of a batch of delayed events would not fit into one commit.
-pub(crate) const RECEIVERS_MAX: usize = 30;
 const PAGE_ROWS: usize = 1_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(30);
-/// Nodes and runtimes that are connected have heard of a change by then, so that the next line of a script can rely on it.
-pub const HEARD_WITHIN: Duration = Duration::from_millis(500);
 
 /// Namespaces by name.
 pub type Catalog = BTreeMap<String, Namespace>;
@@ -228,7 +225,7 @@ pub(crate) async fn create_empty(
         while let Some(last) = tx.scan(&rest, PAGE_ROWS, Direction::Forward).await?.entries.pop() {
             rest = rest.after(&last.key);
         }
-        pods::check_unused(store, name).await.map_err(TransactError::Refused)?;
+        leaving::check_unused(store, name).await.map_err(TransactError::Refused)?;
         draft.row(name).range = draft.new_range(name).map_err(TransactError::Refused)?;
         draft.row(name).was_in_use = was_in_use;
         draft.write(&before, &tx).map_err(TransactError::Refused)

@@ -1,6 +1,6 @@
 //! Why a namespace cannot be changed or used.
 
-use crate::catalog::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX, RECEIVERS_MAX};
+use crate::limits::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX, RECEIVERS_MAX};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::TopicLog;
 use outrigger_keyspace::{CommitError, StoreFault};

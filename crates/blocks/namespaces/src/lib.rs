@@ -10,14 +10,14 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `tables`, `catalog` | the namespaces with their ranges, quotas and grants |
+//! | `tables`, `limits`, `catalog` | the namespaces with their ranges, quotas and grants |
 //! | `confined` | what a host that is bound to a namespace may do with the store |
 //! | `governor` | quotas and granted topics, applied to each commit where the engine runs |
 //! | `sender`, `receiver` | the two sides of a granted topic |
 //! | `split_topic` | a topic that a new namespace gets as a copy and by a grant |
 //! | `survey` | what a range holds, by the blocks' word on each row |
 //! | `plan`, `transfer`, `removal` | the data of a namespace when it is created or restored, and of an app that is removed |
-//! | `pods` | the isolation of a Kubernetes namespace at its first pod |
+//! | `pods`, `leaving` | the isolation of a Kubernetes namespace at its first pod |
 //! | `erasure` | the request of `outrigger compact`, and the nodes' reports |
 //! | `quotes` | the error messages and paths that blocks have copied, which `outrigger compact` erases first |
 #![forbid(unsafe_code)]
@@ -30,6 +30,8 @@ pub mod erasure;
 mod error;
 mod follower;
 mod governor;
+mod leaving;
+mod limits;
 pub mod plan;
 pub mod pods;
 pub mod process_name;

@@ -4,10 +4,12 @@
 //! the operator.
 
 use crate::{
-    NamespaceError, catalog, pods,
+    NamespaceError, catalog,
+    leaving::Leaving,
     survey::{Extent, Rows, Survey, has_key_prefix, is_group_of},
     tables::{COMMON, Namespace},
 };
+use outrigger_calls::app_namespace;
 use outrigger_coordination::Registry;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
@@ -161,8 +163,8 @@ impl Plan {
         let catalog = catalog::all(store).await?;
         let has_left =
             |namespace: &str| catalog.get(namespace).is_some_and(Namespace::has_left_common_range);
-        let namespace = pods::app_namespace(name);
-        let leaving = pods::Leaving::read(store, name).await?;
+        let namespace = app_namespace(name);
+        let leaving = Leaving::read(store, name).await?;
         let survey = Survey::read(rows).await?;
         let apps = survey.apps().into_iter().filter(|app| !has_left(app.namespace()));
         let (own, others) = apps.partition(|app| leaving.contains(*app));

@@ -3,6 +3,7 @@
 //! The namespace `default` and that of the store's nodes have to stay in the common range. Their pods get the range `NAME.pods`,
 //! while their apps keep the namespace `NAME`.
 
+pub use crate::leaving::Leaving;
 use crate::{
     NamespaceError, catalog,
     plan::{Action, Plan},
@@ -10,11 +11,10 @@ use crate::{
 };
 use outrigger_calls::PODS_SUFFIX;
 pub use outrigger_calls::app_namespace;
-use outrigger_coordination::{RegisteredProcess, Registry, RegistryError};
+use outrigger_coordination::Registry;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::Blocks;
-use std::collections::BTreeSet;
 
 /// The name of the range that only the pods of `namespace` use.
 #[must_use]
@@ -57,36 +57,6 @@ pub async fn isolate(store: &Space, blocks: &Blocks, name: &str) -> Result<(), N
     catalog::create_empty(store, name, plan.was_in_use).await
 }
 
-/// The apps that leave the common range when a namespace is created.
-#[derive(Debug)]
-pub struct Leaving {
-    namespace: String,
-    /// The storage names of the apps on the nodes, if the new range is only for pods.
-    staying: BTreeSet<String>,
-}
-
-impl Leaving {
-    /// Those that leave when `name` is created.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn read(store: &Space, name: &str) -> Result<Self, StoreFault> {
-        let mut staying = BTreeSet::new();
-        if app_namespace(name) != name {
-            let processes = Registry::new(store.clone()).processes().await.map_err(store_fault)?;
-            let on_nodes = processes.iter().filter(|it| !it.instance.node.is_empty());
-            staying.extend(on_nodes.flat_map(apps_of).map(AppName::storage_name));
-        }
-        Ok(Self { namespace: app_namespace(name).to_owned(), staying })
-    }
-
-    /// Whether `app` is one of them.
-    #[must_use]
-    pub fn contains(&self, app: AppName<'_>) -> bool {
-        app.is_in(&self.namespace) && !self.staying.contains(&app.storage_name())
-    }
-}
-
 /// Checks that `app` would not miss its data in the common range, because only the range of its namespace's pods knows it.
 ///
 /// # Errors
@@ -101,29 +71,4 @@ pub async fn check_not_among_pods(store: &Space, app: AppName<'_>) -> Result<(),
         return Err(NamespaceError::AmongPods { app: app.id().to_owned(), name });
     }
     Ok(())
-}
-
-/// Refuses the creation of `name` while a runtime is registered that would lose its data, or that would ignore the new range.
-pub(crate) async fn check_unused(store: &Space, name: &str) -> Result<(), NamespaceError> {
-    let registry = Registry::new(store.clone());
-    if !registry.without_isolation().await.map_err(store_fault)?.is_empty() {
-        return Err(NamespaceError::EarlierRelease);
-    }
-    let leaving = Leaving::read(store, name).await?;
-    let processes = registry.processes().await.map_err(store_fault)?;
-    if processes.iter().flat_map(apps_of).any(|app| leaving.contains(app)) {
-        return Err(NamespaceError::HasData(name.to_owned()));
-    }
-    Ok(())
-}
-
-fn apps_of(process: &RegisteredProcess) -> impl Iterator<Item = AppName<'_>> {
-    process.apps.iter().map(|app| AppName::new(&app.namespace, &app.id))
-}
-
-fn store_fault(error: RegistryError) -> StoreFault {
-    match error {
-        RegistryError::Store(fault) => fault,
-        RegistryError::TooMany => StoreFault::Unavailable(error.to_string()),
-    }
 }

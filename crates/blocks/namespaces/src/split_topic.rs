@@ -4,7 +4,7 @@
 
 use crate::{
     NamespaceError,
-    catalog::HEARD_WITHIN,
+    limits::HEARD_WITHIN,
     tables::{Grant, MISSED, count, prefix_of},
 };
 use bytes::Bytes;

@@ -58,7 +58,7 @@ impl Lifecycle for RolloutsBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let stop = CancellationToken::new();
-            let (Ok(rollouts), Ok(())) =
+            let (Some(rollouts), Ok(())) =
                 (Rollouts::of(host), host.part().set(Following(stop.clone())))
             else {
                 return;
@@ -99,7 +99,7 @@ impl Diagnostics for RolloutsBlock {
         apps: &'a Apps,
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(async move {
-            let Ok(rollouts) = Rollouts::of(host) else { return Ok(Vec::new()) };
+            let Some(rollouts) = Rollouts::of(host) else { return Ok(Vec::new()) };
             let problems =
                 rollouts.all().await?.0.into_iter().filter_map(|((namespace, id), it)| {
                     let app = storage_name(&namespace, &id);

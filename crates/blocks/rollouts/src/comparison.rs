@@ -107,7 +107,7 @@ impl Comparison {
     }
 
     /// Whether it is suspect, or has failures that do not rule out a [`REGRESSION`] yet.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub(crate) fn is_inconclusive(&self) -> bool {
         // One standard deviation less, so that a few failures of the old version excuse nothing.
         let old_bad = self.old.bad as f64 - (self.old.bad as f64).sqrt();
         let usual = (old_bad / self.old.count.max(1) as f64).max(OLD_RATE_MIN);

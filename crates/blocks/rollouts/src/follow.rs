@@ -14,8 +14,10 @@ use outrigger_workflow::Workflows;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// The pause between two turns, and the longest between two reports and between two looks at the SLO.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(3));
+/// The pause between two turns.
+const TURN_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest pause between two reports, and between two looks at the SLO.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// How soon the other runtimes have read a change.
 const NOTICED_WITHIN: Duration = Duration::from_millis(250);
 /// How long the store must have worked before the lack of reports counts.
@@ -181,18 +183,18 @@ impl Follower {
             };
             if done.is_err()
                 || world.mono().since(turn.ended.replace(world.mono()).unwrap_or(began))
-                    > 2 * PAUSES.1
+                    > 2 * REPORT_INTERVAL
             {
                 turn.steady_since = world.mono();
             }
-            drop(within(world, Deadline::after(world, PAUSES.0), own.changed()).await);
+            drop(within(world, Deadline::after(world, TURN_INTERVAL), own.changed()).await);
         }
     }
 
     async fn report_and_judge(&self, rollout: &Rollout, turn: &mut Turn) -> Result<(), StoreFault> {
         let host = &self.host;
         let now = self.host.world.mono();
-        let is_due = turn.reported.as_ref().is_none_or(|(at, _)| now.since(*at) >= PAUSES.1);
+        let is_due = turn.reported.as_ref().is_none_or(|(at, _)| now.since(*at) >= REPORT_INTERVAL);
         let is_ready = host.health.is_ready()
             && host.app.as_ref().is_none_or(|it| it.is_healthy() && it.closed_since().is_none());
         let (round, counts) = self.tally.read();
@@ -224,7 +226,9 @@ impl Follower {
             turn.reported = Some((now, report));
         }
         let mut page = None;
-        if let Some(slo) = rollout.slo.as_ref().filter(|_| now.since(turn.slo_read) >= PAUSES.1) {
+        if let Some(slo) =
+            rollout.slo.as_ref().filter(|_| now.since(turn.slo_read) >= REPORT_INTERVAL)
+        {
             (page, turn.slo_read) = (
                 Box::pin(outrigger_insight::api::slos::page_of(host, slo)).await.ok().flatten(),
                 now,

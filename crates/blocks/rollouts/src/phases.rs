@@ -11,10 +11,6 @@ use outrigger_resilience::rollout::Split;
 const LOSERS_MAX: usize = 16;
 
 impl Rollout {
-    pub(crate) fn is_running(&self) -> bool {
-        !matches!(self.phase(), Phase::Done | Phase::RolledBack)
-    }
-
     /// The share of the new version.
     pub(crate) fn percent(&self) -> f64 {
         match self.phase() {
@@ -41,12 +37,6 @@ impl Rollout {
         let is_for_new = self.phase() == Phase::Baking
             || self.phase() == Phase::Checking && version == self.version;
         self.split().rank(version, is_for_new)
-    }
-
-    /// Whether `version` has appeared while the rollout runs, and is not held back yet.
-    pub(crate) fn is_stranger(&self, version: &str) -> bool {
-        let mut known = self.old.iter().chain(&self.losers).chain([&self.version]);
-        self.is_running() && !self.old.is_empty() && known.all(|it| it != version)
     }
 
     /// The same with `version` as the last of those that get work.

@@ -2,7 +2,7 @@
 
 use crate::{
     counts::Kind,
-    seen::{GONE_AFTER, Seen, UNREADY_MAX},
+    seen::Seen,
     tables::{Phase, Rollout},
     trial::{BAD_MIN, Check, Trial},
 };
@@ -12,10 +12,19 @@ use outrigger_resilience::rollout::{FAILURES_MIN, OUTCOMES_MIN};
 use outrigger_work::AHEAD_MAX;
 use std::time::Duration;
 
+/// For how much longer the old version has been ready when the new one counts as absent.
+const ABSENT_AFTER: Duration = Duration::from_secs(8);
+/// This many absences are a crash loop.
+const ABSENCES_MAX: u32 = 3;
+/// After this time without a ready instance, a version is not merely late with its report.
+const GONE_AFTER: Duration = Duration::from_secs(15);
+/// How long the new version may be without a ready instance.
+const UNREADY_MAX: Duration = Duration::from_secs(60);
+
 /// The share of bad outcomes below which a version wins when there is no other to compare it with.
 const ALONE_BAD_MAX: f64 = 0.01;
 /// A step that is in doubt goes on for up to this many times its outcomes.
-const DOUBT_FACTOR: u64 = 10;
+const INCONCLUSIVE_FACTOR: u64 = 10;
 /// Baking waits for rare work for this many times the planned length of the rollout, and for the given time at least.
 const OVERTIME_FACTOR: u32 = 4;
 const OVERTIME_MIN: Duration = Duration::from_secs(60);
@@ -83,6 +92,34 @@ impl Rollout {
             self.bake_ms + self.steps.iter().filter_map(|it| it.duration_ms).sum::<u64>();
         (Duration::from_millis(planned_ms) * OVERTIME_FACTOR).max(OVERTIME_MIN)
     }
+
+    /// Time without a ready instance does not count for a step, and counts against the new version only if the old one is ready.
+    pub(crate) fn after_absence(&self, Seen { new, old, .. }: &Seen, now: Wall) -> Option<Self> {
+        let last = new.ready.max(Wall(self.since_ms));
+        let anew =
+            || Self { is_absent: false, since_ms: now.0, baking_since_ms: now.0, ..self.clone() };
+        if self.phase() == Phase::Waiting {
+            None
+        } else if new.is_ready(now) {
+            self.is_absent.then(anew)
+        } else if old.ready.0 > 0 && !old.is_ready(now) {
+            (now.since(last) >= GONE_AFTER).then(anew)
+        } else if self.is_absent
+            || old.ready.since(last) < ABSENT_AFTER
+            || now.since(last) >= UNREADY_MAX
+        {
+            None
+        } else if self.absences + 1 < ABSENCES_MAX {
+            Some(Self { is_absent: true, absences: self.absences + 1, ..self.clone() })
+        } else {
+            Some(
+                self.rolled_back(
+                    format!("it was without a ready instance {ABSENCES_MAX} times"),
+                    now,
+                ),
+            )
+        }
+    }
 }
 
 impl Judge<'_> {
@@ -103,13 +140,13 @@ impl Judge<'_> {
     fn fault(&self, page: Option<&str>) -> Option<String> {
         let Self { rollout, seen, .. } = self;
         let is_baking = rollout.phase() == Phase::Baking;
-        let patience = if rollout.phase() == Phase::Waiting {
+        let timeout = if rollout.phase() == Phase::Waiting {
             Duration::from_millis(rollout.ready_within_ms)
         } else {
             UNREADY_MAX
         };
-        if self.is_steady && self.since(seen.new.ready) >= patience {
-            return Some(format!("no instance of it was ready for {} s", patience.as_secs()));
+        if self.is_steady && self.since(seen.new.ready) >= timeout {
+            return Some(format!("no instance of it was ready for {} s", timeout.as_secs()));
         } else if rollout.percent() == 0.0 {
             return None;
         } else if is_baking && self.lacks_worker() && self.age() >= UNREADY_MAX {
@@ -180,10 +217,10 @@ impl Judge<'_> {
             _ if is_compared && seen.old.counts.total().count < OUTCOMES_MIN => {
                 "calls or events of the old version".to_owned()
             }
-            _ if is_compared && count < DOUBT_FACTOR * outcomes_min => {
+            _ if is_compared && count < INCONCLUSIVE_FACTOR * outcomes_min => {
                 format!(
                     "more {}, since {version} may be worse",
-                    trials.iter().find(|it| it.is_in_doubt(BAD_MIN))?.name
+                    trials.iter().find(|it| it.is_inconclusive(BAD_MIN))?.name
                 )
             }
             _ => return None,
@@ -235,7 +272,7 @@ impl Judge<'_> {
                 format!("{}: {version} has had {} of {}", it.name, it.new_ever.count, it.needed)
             }
             Some(it) => format!("more {}, since {version} may be worse", it.name),
-            None => return self.begin_check(|it| it.is_in_doubt(BAD_MIN)),
+            None => return self.begin_check(|it| it.is_inconclusive(BAD_MIN)),
         };
         Some(if is_baking {
             Next::Wait(awaited)

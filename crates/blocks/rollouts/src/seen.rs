@@ -1,19 +1,11 @@
 //! The reports of one round added up, and what follows from the times at which instances were ready.
 
-use crate::tables::{Counts, Phase, Report, Rollout};
+use crate::tables::{Counts, Report, Rollout};
 use outrigger_kernel::Wall;
 use std::time::Duration;
 
-/// How long the new version may be without a ready instance.
-pub(crate) const UNREADY_MAX: Duration = Duration::from_secs(60);
 /// An instance counts as ready for this long after it has said so, which it does every three seconds.
 const READY_FOR: Duration = Duration::from_secs(5);
-/// After this time without a ready instance, a version is not merely late with its report.
-pub(crate) const GONE_AFTER: Duration = Duration::from_secs(15);
-/// For how much longer the old version has been ready when the new one counts as absent.
-const ABSENT_AFTER: Duration = Duration::from_secs(8);
-/// This many absences are a crash loop.
-const ABSENCES_MAX: u32 = 3;
 
 /// The reports of one round, by side.
 #[derive(Debug, Default)]
@@ -80,31 +72,9 @@ impl Rollout {
         seen
     }
 
-    /// Time without a ready instance does not count for a step, and counts against the new version only if the old one is ready.
-    pub(crate) fn after_absence(&self, Seen { new, old, .. }: &Seen, now: Wall) -> Option<Self> {
-        let last = new.ready.max(Wall(self.since_ms));
-        let anew =
-            || Self { is_absent: false, since_ms: now.0, baking_since_ms: now.0, ..self.clone() };
-        if self.phase() == Phase::Waiting {
-            None
-        } else if new.is_ready(now) {
-            self.is_absent.then(anew)
-        } else if old.ready.0 > 0 && !old.is_ready(now) {
-            (now.since(last) >= GONE_AFTER).then(anew)
-        } else if self.is_absent
-            || old.ready.since(last) < ABSENT_AFTER
-            || now.since(last) >= UNREADY_MAX
-        {
-            None
-        } else if self.absences + 1 < ABSENCES_MAX {
-            Some(Self { is_absent: true, absences: self.absences + 1, ..self.clone() })
-        } else {
-            Some(
-                self.rolled_back(
-                    format!("it was without a ready instance {ABSENCES_MAX} times"),
-                    now,
-                ),
-            )
-        }
+    /// Whether `version` has appeared while the rollout runs, and is not held back yet.
+    pub(crate) fn is_stranger(&self, version: &str) -> bool {
+        let mut known = self.old.iter().chain(&self.losers).chain([&self.version]);
+        self.is_running() && !self.old.is_empty() && known.all(|it| it != version)
     }
 }

@@ -1,14 +1,13 @@
 //! Reading and changing rollouts. Each change is one commit that depends on the record, so any number of runtimes may try it.
 
 use crate::{
-    api::codes,
     progress::Next,
     seen::Seen,
     tables::{App, REPORTS, ROLLOUTS, Report, Rollout},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{KeyRange, Level, Space, StoreFault, TransactError, Tx, Write};
-use outrigger_server::{Host, errors::Fault, placement::Neighbour};
+use outrigger_server::{Host, placement::Neighbour};
 use outrigger_work::Scan;
 use std::time::Duration;
 
@@ -16,11 +15,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct Rollouts(pub(crate) Space);
-
-pub(crate) fn fault(failure: StoreFault) -> Fault {
-    Fault::new(&codes::STORE, format!("the rollouts cannot be reached: {failure}"))
-        .of_store(&failure)
-}
 
 /// The rollouts of the apps of `namespace`.
 pub(crate) fn of_namespace(namespace: &str) -> KeyRange {
@@ -35,8 +29,8 @@ pub(crate) async fn of_neighbour(neighbour: &Neighbour) -> Result<Vec<(App, Roll
 }
 
 impl Rollouts {
-    pub(crate) fn of(host: &Host) -> Result<&Self, Fault> {
-        host.part().get().ok_or_else(|| Fault::new(&codes::STORE, "this runtime has no store"))
+    pub(crate) fn of(host: &Host) -> Option<&Self> {
+        host.part().get()
     }
 
     /// Those of all apps, and the revision at which they were read.

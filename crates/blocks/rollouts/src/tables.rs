@@ -172,3 +172,9 @@ pub(crate) struct Outcomes {
     #[prost(uint64, tag = "6")]
     pub(crate) last_ms: u64,
 }
+
+impl Rollout {
+    pub(crate) fn is_running(&self) -> bool {
+        !matches!(self.phase(), Phase::Done | Phase::RolledBack)
+    }
+}

@@ -99,12 +99,12 @@ impl Trial {
     }
 
     /// Whether a regression is not ruled out. After a check, only a new suspicion counts.
-    pub(crate) fn is_in_doubt(&self, bad_min: u64) -> bool {
-        let doubts =
-            |it: &Comparison| if self.was_checked { it.is_suspect() } else { it.is_in_doubt() };
+    pub(crate) fn is_inconclusive(&self, bad_min: u64) -> bool {
+        let needs_more =
+            |it: &Comparison| if self.was_checked { it.is_suspect() } else { it.is_inconclusive() };
         compare(&self.new_ever, &self.old_ever)
             .iter()
-            .any(|it| self.weighs(it, bad_min) && doubts(it))
+            .any(|it| self.weighs(it, bad_min) && needs_more(it))
     }
 
     /// Fewer than `bad_min` are enough if nothing else has come, since the circuit breakers of callers may let no more through.
@@ -132,7 +132,7 @@ impl Trial {
 
     /// Whether more outcomes are needed, and a [`FEW`] can be expected `within` that time. The round has begun at `since`.
     pub(crate) fn is_awaited(&self, within: Duration, since: Wall, now: Wall) -> bool {
-        if self.new_ever.count >= self.needed && !self.is_in_doubt(1) {
+        if self.new_ever.count >= self.needed && !self.is_inconclusive(1) {
             return false;
         }
         let both = match self.kind {
@@ -166,7 +166,7 @@ impl Trial {
         }
         let is_compared =
             self.new_now.count >= self.needed && (is_old_idle || self.old_now.count >= FEW);
-        if is_over || is_compared && !all.iter().any(Comparison::is_in_doubt) {
+        if is_over || is_compared && !all.iter().any(Comparison::is_inconclusive) {
             Check::Passed
         } else {
             Check::Open

@@ -35,11 +35,3 @@ impl Lifecycle for SchemasBlock {
         host.part().get_or_init(|| Arc::new(Checker::new(Registry::new(space.clone()))));
     }
 }
-
-impl Checker {
-    /// The schemas of `host`, if there is a store for them.
-    #[must_use]
-    pub fn of(host: &Host) -> Option<&Arc<Self>> {
-        host.part().get()
-    }
-}

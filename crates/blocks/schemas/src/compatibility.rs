@@ -1,12 +1,6 @@
 //! Schema compatibility levels (backward, forward, full, transitive): how a new version may differ from earlier ones.
 
-use crate::{
-    error::SchemaError,
-    formats::Parsed,
-    registry::Registry,
-    tables::{LEVELS, Level},
-};
-use outrigger_keyspace::{Level as Read, TransactError, Tx};
+use crate::formats::Parsed;
 use std::{fmt, str::FromStr};
 
 /// Which data must stay readable when a subject gets a new version.
@@ -63,54 +57,6 @@ impl Compatibility {
     }
 }
 
-impl Registry {
-    /// The compatibility level of `subject`: its own, else the global one.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn level(&self, subject: &str) -> Result<Compatibility, SchemaError> {
-        let own = self.own_level(subject).await?;
-        let all = if own.is_none() { self.own_level("").await? } else { None };
-        Ok(own.or(all).unwrap_or_default())
-    }
-
-    /// The level set for `subject` itself; the empty subject has the global one.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn own_level(&self, subject: &str) -> Result<Option<Compatibility>, SchemaError> {
-        let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let Some(found) = snapshot.get(&LEVELS.key(&(subject.to_owned(),))).await? else {
-            return Ok(None);
-        };
-        Ok(LEVELS.decode(found.bytes)?.name.parse().ok())
-    }
-
-    /// Sets the compatibility level of `subject`, or resets it to the global one. The empty subject has the global one.
-    ///
-    /// # Errors
-    /// When the store cannot be written.
-    pub async fn set_level(
-        &self,
-        subject: &str,
-        level: Option<Compatibility>,
-    ) -> Result<(), SchemaError> {
-        let key = (subject.to_owned(),);
-        let body = async |tx: Tx| {
-            match level {
-                Some(level) => tx.put(&LEVELS, &key, &Level { name: level.to_string() }, None),
-                None => tx.delete(&LEVELS, &key),
-            }
-            Ok::<_, TransactError<SchemaError>>(())
-        };
-        self.space
-            .transact(self.commit_deadline(), body)
-            .await
-            .map_err(TransactError::into_error)?;
-        Ok(())
-    }
-}
-
 impl fmt::Display for Compatibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = NAMES.iter().find(|(level, _)| level == self).map_or("", |(_, name)| name);
@@ -118,14 +64,18 @@ impl fmt::Display for Compatibility {
     }
 }
 
-impl FromStr for Compatibility {
-    type Err = String;
+/// A text that names no [`Compatibility`].
+#[derive(Debug, thiserror::Error)]
+#[error("{text:?} is not a compatibility level: use one of {}", NAMES.map(|(_, name)| name).join(", "))]
+pub struct UnknownCompatibility {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Compatibility {
+    type Err = UnknownCompatibility;
+
+    fn from_str(text: &str) -> Result<Self, UnknownCompatibility> {
         let found = NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text.trim()));
-        found.map(|(level, _)| *level).ok_or_else(|| {
-            let names = NAMES.map(|(_, name)| name).join(", ");
-            format!("{text:?} is not a compatibility level: use one of {names}")
-        })
+        found.map(|(level, _)| *level).ok_or_else(|| UnknownCompatibility { text: text.to_owned() })
     }
 }

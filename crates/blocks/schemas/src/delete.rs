@@ -5,9 +5,10 @@
 use crate::{
     error::SchemaError,
     registry::{NewSchema, Registry, current, of, read, version_number},
-    tables::{DIGESTS, Id, LEVELS, SCHEMAS, Schema, VERSIONS, Version},
+    tables::{DIGESTS, Id, LEVELS, Reference, SCHEMAS, Schema, VERSIONS, Version},
 };
-use outrigger_keyspace::{TransactError, Tx};
+use outrigger_keyspace::{Level, TransactError, Tx};
+use outrigger_work::{Row, Scan};
 use std::collections::BTreeSet;
 
 impl Registry {
@@ -80,6 +81,31 @@ impl Registry {
         };
         let done = self.space.transact(self.commit_deadline(), body).await;
         Ok(done.map_err(TransactError::into_error)?.0)
+    }
+
+    /// Subject, version and schema id of every version that refers to one of the `versions` of `subject`; with
+    /// `deleted`, also of those that are deleted, but not permanently.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn referrers(
+        &self,
+        subject: &str,
+        versions: &[u32],
+        deleted: bool,
+    ) -> Result<Vec<(String, u32, u32)>, SchemaError> {
+        let mut all = self.list_with(deleted).await?;
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let mut scan = Scan::new(&*snapshot, &SCHEMAS, SCHEMAS.range(&()));
+        let is_meant = |one: &Reference| one.subject == subject && versions.contains(&one.version);
+        let mut ids = BTreeSet::new();
+        while let Some(Row { key: (id,), value, .. }) = scan.next().await? {
+            if value.references.iter().any(is_meant) {
+                ids.insert(id);
+            }
+        }
+        all.retain(|(.., id)| ids.contains(id));
+        Ok(all)
     }
 }
 

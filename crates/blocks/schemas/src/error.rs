@@ -1,6 +1,6 @@
 //! The error of the registry's operations.
 
-use crate::{compatibility::Compatibility, registry::SUBJECT_BYTES_MAX};
+use crate::{compatibility::Compatibility, tables::SUBJECT_BYTES_MAX};
 use outrigger_keyspace::StoreFault;
 
 /// The error of an operation on a schema.

@@ -14,7 +14,8 @@
 //! | `references.rs` | schemas that refer to others |
 //! | `compatibility.rs` | [`Compatibility`]: which earlier versions a new one is compared with, and in which direction |
 //! | `formats/` | Avro, JSON Schema and Protobuf: parsing, comparing, checking payloads |
-//! | `checker.rs` | [`Checker`]: validates payloads against cached schemas |
+//! | `subject.rs` | [`Subject`]: validates payloads against the schemas of one topic |
+//! | `checker.rs`, `senders.rs` | [`Checker`]: finds and caches subjects, also those of other namespaces |
 //! | `last_known.rs` | a copy of the tables, for checks while the store is away |
 //! | `upcast.rs` | steps that convert a payload from one version to the next |
 //! | [`api`], `command/` | the routes, and `outrigger schema` |
@@ -34,16 +35,18 @@ mod last_known;
 mod references;
 mod registry;
 mod senders;
+mod subject;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod upcast;
 
 pub use block::SchemasBlock;
-pub use checker::{Checker, Mismatch, Subject};
-pub use compatibility::Compatibility;
+pub use checker::Checker;
+pub use compatibility::{Compatibility, UnknownCompatibility};
 pub use error::SchemaError;
 pub use formats::flatten_avro;
 pub use registry::{NewSchema, Registered, Registry};
 pub use senders::{ReceivedTopics, read_by_receivers};
+pub use subject::{Mismatch, Subject};
 pub use tables::{Kind, Reference, Schema};

@@ -5,7 +5,11 @@ use crate::{
     error::SchemaError,
     flatten_avro,
     formats::{Parsed, comparable, is_descriptor},
-    tables::{DIGESTS, Id, Kind, Reference, SCHEMAS, Schema, VERSIONS, Version},
+    references,
+    tables::{
+        DIGESTS, Id, Kind, LEVELS, Level, Reference, SCHEMAS, SUBJECT_BYTES_MAX, Schema, VERSIONS,
+        Version,
+    },
     upcast::{STEPS_MAX, Step},
 };
 use bytes::Bytes;
@@ -15,8 +19,6 @@ use outrigger_work::{Row, Scan};
 use std::{collections::BTreeSet, fmt, time::Duration};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The longest name of a subject.
-pub(crate) const SUBJECT_BYTES_MAX: usize = 1024;
 /// How many ids are skipped for each gap in the store's revisions.
 const IDS_SKIPPED: u32 = 100_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
@@ -146,12 +148,12 @@ impl Registry {
         for reference in new.references.iter_mut().filter(|it| it.version == Reference::LATEST) {
             reference.version = self.version(&reference.subject, "latest").await?.version;
         }
-        let parsed = self.parse(&new.stored()).await?;
-        self.refuse_ambiguous(&new.stored(), &parsed).await?;
+        let parsed = references::parse(&self.space, &new.stored()).await?;
+        references::refuse_ambiguous(&self.space, &new.stored(), &parsed).await?;
         let source = is_descriptor(&new.text).then(|| parsed.source()).flatten();
         let Some(text) = source else { return Ok((new, parsed)) };
         let source = NewSchema { text, ..new.clone() };
-        match self.parse(&source.stored()).await {
+        match references::parse(&self.space, &source.stored()).await {
             Err(SchemaError::Invalid(_)) => Ok((new, parsed)),
             parsed => Ok((source, parsed?)),
         }
@@ -184,7 +186,7 @@ impl Registry {
                 }
                 continue;
             }
-            match self.parse(&other).await {
+            match references::parse(&self.space, &other).await {
                 Ok(other) if source.is_some() && other.source() == source => return Ok(Some(one)),
                 Ok(_) | Err(SchemaError::Invalid(_)) => {}
                 Err(error) => return Err(error),
@@ -230,7 +232,7 @@ impl Registry {
         };
         let mut why = Vec::new();
         for id in earlier.iter().rev().take(count) {
-            match self.parse(&self.schema(*id).await?).await {
+            match references::parse(&self.space, &self.schema(*id).await?).await {
                 Err(SchemaError::Invalid(cause)) => {
                     why.push(format!("the old schema, with the id {id}, cannot be read: {cause}"));
                 }
@@ -245,10 +247,7 @@ impl Registry {
     /// # Errors
     /// See [`SchemaError`].
     pub async fn schema(&self, id: u32) -> Result<Schema, SchemaError> {
-        let snapshot = self.space.snapshot(Read::Linearizable).await?;
-        let found = snapshot.get(&SCHEMAS.key(&(id,))).await?;
-        let schema = SCHEMAS.decode(found.ok_or(SchemaError::NoSchema)?.bytes)?;
-        if schema.is_erased { Err(SchemaError::NoSchema) } else { Ok(schema) }
+        references::read(&self.space, id).await
     }
 
     /// The version of `subject` that has the schema `wanted`.
@@ -368,6 +367,64 @@ impl Registry {
 
     pub(crate) fn commit_deadline(&self) -> Deadline {
         Deadline::after(&**self.space.world(), COMMIT_WITHIN)
+    }
+
+    /// The compatibility level of `subject`: its own, else the global one.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn level(&self, subject: &str) -> Result<Compatibility, SchemaError> {
+        let own = self.own_level(subject).await?;
+        let all = if own.is_none() { self.own_level("").await? } else { None };
+        Ok(own.or(all).unwrap_or_default())
+    }
+
+    /// The level set for `subject` itself; the empty subject has the global one.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn own_level(&self, subject: &str) -> Result<Option<Compatibility>, SchemaError> {
+        let snapshot = self.space.snapshot(Read::Linearizable).await?;
+        let Some(found) = snapshot.get(&LEVELS.key(&(subject.to_owned(),))).await? else {
+            return Ok(None);
+        };
+        Ok(LEVELS.decode(found.bytes)?.name.parse().ok())
+    }
+
+    /// Sets the compatibility level of `subject`, or resets it to the global one. The empty subject has the global one.
+    ///
+    /// # Errors
+    /// When the store cannot be written.
+    pub async fn set_level(
+        &self,
+        subject: &str,
+        level: Option<Compatibility>,
+    ) -> Result<(), SchemaError> {
+        let key = (subject.to_owned(),);
+        let body = async |tx: Tx| {
+            match level {
+                Some(level) => tx.put(&LEVELS, &key, &Level { name: level.to_string() }, None),
+                None => tx.delete(&LEVELS, &key),
+            }
+            Ok::<_, TransactError<SchemaError>>(())
+        };
+        self.space
+            .transact(self.commit_deadline(), body)
+            .await
+            .map_err(TransactError::into_error)?;
+        Ok(())
+    }
+
+    /// `schema` in the form that serializers ask for as `serialized`: Protobuf as a descriptor in Base64, others as they are.
+    ///
+    /// # Errors
+    /// See [`SchemaError`].
+    pub async fn serialized(&self, schema: Schema) -> Result<Schema, SchemaError> {
+        if schema.kind() != Kind::Protobuf {
+            return Ok(schema);
+        }
+        let serialized = references::parse(&self.space, &schema).await?.serialized();
+        Ok(Schema { text: serialized.unwrap_or(schema.text), ..schema })
     }
 }
 

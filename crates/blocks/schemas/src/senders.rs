@@ -4,8 +4,8 @@
 //! the steps. The texts of the schemas stay closed, so the result of a step is not validated.
 
 use crate::{
-    Checker, Mismatch, Registry, SchemaError, Subject,
-    checker::subject_of,
+    Registry, SchemaError, Subject,
+    subject::subject_of,
     tables::{VERSIONS, Version},
 };
 use outrigger_kernel::BoxFuture;
@@ -48,8 +48,17 @@ struct Compiled {
 }
 
 impl Senders {
+    /// Only the first call counts.
+    pub(crate) fn set_grants(&self, grants: Box<dyn ReceivedTopics>) {
+        self.grants.get_or_init(|| grants);
+    }
+
     /// The rows are read each time: a watch would stay silent if it began before the store's node had heard of the grant.
-    async fn subject(&self, sender: &str, topic: &str) -> Result<Option<Arc<Subject>>, StoreFault> {
+    pub(crate) async fn subject(
+        &self,
+        sender: &str,
+        topic: &str,
+    ) -> Result<Option<Arc<Subject>>, StoreFault> {
         let Some(grants) = self.grants.get() else { return Ok(None) };
         let Some(range) = grants.range_of(sender, topic).await? else { return Ok(None) };
         let name = subject_of(topic);
@@ -70,24 +79,5 @@ impl Senders {
         }
         compiled.insert(key, Compiled { versions, subject: Arc::clone(&subject) });
         Ok(Some(subject))
-    }
-}
-
-impl Checker {
-    /// Says where the schemas of received topics are. Only the first call counts.
-    pub fn set_received_topics(&self, grants: Box<dyn ReceivedTopics>) {
-        self.senders.grants.get_or_init(|| grants);
-    }
-
-    /// The subject of `topic` in the namespace `sender`, which is good only for upcasting. `None` if there is none.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn subject_of_sender<'a>(
-        &'a self,
-        sender: &'a str,
-        topic: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Arc<Subject>>, Mismatch>> {
-        Box::pin(async move { self.senders.subject(sender, topic).await.map_err(Mismatch::Store) })
     }
 }

@@ -11,6 +11,9 @@
 use bytes::Bytes;
 use outrigger_keyspace::Table;
 
+/// The longest name of a subject.
+pub(crate) const SUBJECT_BYTES_MAX: usize = 1024;
+
 pub(crate) const SCHEMAS: Table<(u32,), Schema> = Table::new(0x0800);
 pub(crate) const DIGESTS: Table<(Bytes,), Id> = Table::new(0x0801);
 pub(crate) const VERSIONS: Table<(String, u32), Version> = Table::new(0x0802);

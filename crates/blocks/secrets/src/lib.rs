@@ -56,6 +56,34 @@ pub enum SecretError {
     Unreadable(String),
 }
 
+/// Why a file of secrets cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretsFileError {
+    /// This file cannot be read.
+    #[error("the secrets file {} cannot be read: {}", .0.display(), .1)]
+    Unreadable(PathBuf, std::io::Error),
+    /// This file has so many bytes.
+    #[error("the secrets file {} has {} bytes, more than {}", .0.display(), .1, FILE_BYTES_MAX)]
+    TooLarge(PathBuf, u64),
+    /// This file has something else than secrets.
+    #[error("the secrets file {} {}", .0.display(), .1)]
+    Content(PathBuf, BadSecrets),
+}
+
+/// What is wrong with the content of a file of secrets. The message follows the name of the file.
+#[derive(Debug, thiserror::Error)]
+pub enum BadSecrets {
+    /// It is in no known encoding of text.
+    #[error("is {0}")]
+    NotText(spellings::NotText),
+    /// It is not JSON.
+    #[error("is not JSON: {0}")]
+    NotJson(serde_json::Error),
+    /// It is JSON of another kind than an object.
+    #[error("is not a JSON object")]
+    NotObject,
+}
+
 /// Secrets in a JSON file, read once when it is opened.
 ///
 /// Nested objects are flattened: `{"redis": {"password": "x"}}` is the secret `redis:password`, with the component's
@@ -69,32 +97,30 @@ impl FileSecrets {
     /// Reads `path`.
     ///
     /// # Errors
-    /// A sentence that names the file, when it cannot be read or is not a JSON object.
-    pub fn open(path: &PathBuf, separator: &str, multi_valued: bool) -> Result<Self, String> {
-        let shown = path.display();
-        let size = std::fs::metadata(path)
-            .map_err(|error| format!("the secrets file {shown} cannot be read: {error}"))?
-            .len();
+    /// When it cannot be read or is not a JSON object.
+    pub fn open(
+        path: &PathBuf,
+        separator: &str,
+        multi_valued: bool,
+    ) -> Result<Self, SecretsFileError> {
+        let unreadable = |error| SecretsFileError::Unreadable(path.clone(), error);
+        let size = std::fs::metadata(path).map_err(unreadable)?.len();
         if size > FILE_BYTES_MAX {
-            return Err(format!(
-                "the secrets file {shown} has {size} bytes, more than {FILE_BYTES_MAX}"
-            ));
+            return Err(SecretsFileError::TooLarge(path.clone(), size));
         }
-        let text = std::fs::read(path)
-            .map_err(|error| format!("the secrets file {shown} cannot be read: {error}"))?;
+        let text = std::fs::read(path).map_err(unreadable)?;
         Self::parse(&text, separator, multi_valued)
-            .map_err(|error| format!("the secrets file {shown} {error}"))
+            .map_err(|error| SecretsFileError::Content(path.clone(), error))
     }
 
     /// Reads the content of a secrets file.
     ///
     /// # Errors
-    /// The reason, worded to follow "the secrets file X".
-    pub fn parse(text: &[u8], separator: &str, multi_valued: bool) -> Result<Self, String> {
-        let text = spellings::text(text).map_err(|error| format!("is {error}"))?;
-        let top: Json =
-            serde_json::from_str(&text).map_err(|error| format!("is not JSON: {error}"))?;
-        let Json::Object(top) = top else { return Err("is not a JSON object".to_owned()) };
+    /// When it is not a JSON object.
+    pub fn parse(text: &[u8], separator: &str, multi_valued: bool) -> Result<Self, BadSecrets> {
+        let text = spellings::text(text).map_err(BadSecrets::NotText)?;
+        let top: Json = serde_json::from_str(&text).map_err(BadSecrets::NotJson)?;
+        let Json::Object(top) = top else { return Err(BadSecrets::NotObject) };
         let separator = if separator.is_empty() { ":" } else { separator };
         let mut secrets = BTreeMap::new();
         for (name, value) in top {

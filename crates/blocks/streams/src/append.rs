@@ -18,6 +18,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The type of the last event of a deleted stream.
+pub const DELETED: &str = "outrigger.stream.deleted";
+
 /// The most events of one append.
 const EVENTS_MAX: usize = 1_000;
 /// The attributes that an event's metadata cannot set.

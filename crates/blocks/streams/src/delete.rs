@@ -1,15 +1,13 @@
 //! Deleting a stream. One commit ends it with an event that tells its projections; then its events are erased, a page at a time.
 
 use crate::{
-    append::{Appended, NewEvent},
+    append::{Appended, DELETED, NewEvent},
     stream::{Stream, StreamError},
     tables::{BATCHES, IDS, SNAPSHOTS},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{KeyRange, Write};
 
-/// The type of the last event of a deleted stream.
-pub const DELETED: &str = "outrigger.stream.deleted";
 /// About how many events one commit erases.
 const ERASED_AT_ONCE: u64 = 2_000;
 

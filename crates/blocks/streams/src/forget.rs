@@ -3,13 +3,11 @@
 use crate::{
     append::Appended,
     stream::{Stream, StreamError},
-    tables::{BATCHES, FORGOTTEN, HEADS},
+    tables::{BATCHES, HEADS},
 };
-use bytes::Bytes;
 use outrigger_events::Handling;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Record, Stamp, StoreFault, Write};
-use outrigger_server::idempotency::digest;
 
 /// The result of [`Stream::forget`].
 pub(crate) enum Forgetting {
@@ -22,11 +20,6 @@ pub(crate) enum Forgetting {
 }
 
 impl Stream {
-    pub(crate) fn forgotten_key(&self) -> Bytes {
-        let (broker, topic, name) = &self.names;
-        FORGOTTEN.key(&(broker.clone(), topic.clone(), digest([name.as_bytes()])))
-    }
-
     /// Erases the name, if the stream is deleted and every projection has handled that.
     pub(crate) async fn forget(&self) -> Result<Forgetting, StreamError> {
         let view = self.view().await?;

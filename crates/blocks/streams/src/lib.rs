@@ -27,9 +27,9 @@ mod snapshot;
 mod stream;
 mod tables;
 
+pub use append::DELETED;
 pub use append::{Append, Appended, NewEvent, Prepared};
 pub use block::StreamsBlock;
-pub use delete::DELETED;
 pub use read::{History, Wanted};
 pub use stream::{Stream, StreamError};
 pub use tables::{Head, Snapshot};

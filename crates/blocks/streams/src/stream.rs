@@ -1,8 +1,10 @@
 //! [`Stream`]: the handle of one stream, and its index.
 
-use crate::tables::{BATCHES, HEADS, Head};
+use crate::tables::{BATCHES, FORGOTTEN, HEADS, Head};
+use bytes::Bytes;
 use outrigger_events::{Broker, PublishError, TopicLog};
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Stamp, StoreFault};
+use outrigger_server::idempotency::digest;
 use outrigger_work::{Limit, Scan};
 use std::sync::Arc;
 
@@ -185,5 +187,10 @@ impl Stream {
         found.ok_or_else(|| {
             StoreFault::Damaged(format!("version {version} of the stream is not indexed"))
         })
+    }
+
+    pub(crate) fn forgotten_key(&self) -> Bytes {
+        let (broker, topic, name) = &self.names;
+        FORGOTTEN.key(&(broker.clone(), topic.clone(), digest([name.as_bytes()])))
     }
 }

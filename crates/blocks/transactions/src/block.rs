@@ -57,7 +57,7 @@ impl Block for TransactionsBlock {
             erasure: Some(&Self),
             diagnostics: Some(&Self),
             scaling: Some(&Self),
-            recovery: Some(&Self),
+            recovery: Some(&crate::restored::TransactionRecovery),
             ..Roles::default()
         }
     }

@@ -2,7 +2,6 @@
 //! since the backup. So both wait for an operator.
 
 use crate::{
-    TransactionsBlock,
     coordinator::{PAUSE_MAX, TIMEOUT},
     tables::{Decision, IDENTITIES, Identity, TIMERS, TRANSACTIONS, Timer, Transaction},
 };
@@ -79,7 +78,10 @@ async fn rule(
     Ok(())
 }
 
-impl Recovery for TransactionsBlock {
+/// What a restore does to transactions.
+pub(crate) struct TransactionRecovery;
+
+impl Recovery for TransactionRecovery {
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
         Box::pin(async {
             let is_undecided = |it: &Transaction| it.decision() == Decision::Undecided;

@@ -86,7 +86,7 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
 /// Why the app has not handled an event, with the reason.
 pub(super) enum Unhandled {
     /// It has not received the event, and was not waited for.
-    Away(String),
+    Unreachable(String),
     Failed(String),
 }
 
@@ -125,9 +125,9 @@ pub(super) async fn deliver(
     let work = host.metrics.begin_work(WorkKind::Bindings, &host.world);
     let response = caller.call_waiting(waits, deadline, class, attempt).await;
     let response = match response {
-        Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
+        Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Unreachable(reason)),
         Err(open @ NoAnswer::Open(_)) if !waits && presence.leaving.is_cancelled() => {
-            return Err(Unhandled::Away(open.to_string()));
+            return Err(Unhandled::Unreachable(open.to_string()));
         }
         response => response.map_err(|missing| missing.to_string()),
     };

@@ -316,7 +316,7 @@ impl AppHandler {
         is_wanted: Option<IsWanted<'_>>,
     ) -> Result<Option<Bytes>, Unhandled> {
         let _in_flight = self.events.token();
-        let host = self.host().map_err(|closed| Unhandled::Away(closed.to_owned()))?;
+        let host = self.host().map_err(|closed| Unhandled::Unreachable(closed.to_owned()))?;
         // Use the current component: its policy may have changed since the source started.
         let now =
             host.components.load().of::<BindingComponent>().get(&*self.component.name).cloned();
@@ -336,7 +336,7 @@ impl Handler for AppHandler {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
         Box::pin(async move {
             let handled = self.deliver(event, None).await;
-            handled.map_err(|(Unhandled::Away(reason) | Unhandled::Failed(reason))| reason)
+            handled.map_err(|(Unhandled::Unreachable(reason) | Unhandled::Failed(reason))| reason)
         })
     }
 
@@ -346,7 +346,7 @@ impl Handler for AppHandler {
         is_wanted: IsWanted<'a>,
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            !matches!(self.deliver(event, Some(is_wanted)).await, Err(Unhandled::Away(_)))
+            !matches!(self.deliver(event, Some(is_wanted)).await, Err(Unhandled::Unreachable(_)))
         })
     }
 
@@ -355,7 +355,7 @@ impl Handler for AppHandler {
             match self.deliver(event, Some(&|| true)).await {
                 Ok(_) => Some(Ok(())),
                 Err(Unhandled::Failed(reason)) => Some(Err(reason)),
-                Err(Unhandled::Away(_)) => None,
+                Err(Unhandled::Unreachable(_)) => None,
             }
         })
     }

@@ -2,6 +2,7 @@
 
 mod callback;
 pub(crate) mod codes;
+mod component;
 pub(crate) mod factory;
 mod feeds;
 pub mod flags;
@@ -11,8 +12,9 @@ pub mod http;
 pub mod messages;
 mod operation;
 
+pub use component::ConfigurationComponent;
 pub(crate) use feeds::Feeds;
-pub use operation::{CAPABILITIES as CONFIGURATION_CAPABILITIES, ConfigurationComponent};
+pub use operation::CAPABILITIES as CONFIGURATION_CAPABILITIES;
 pub(crate) use operation::{apply_fault, get_fault};
 
 use messages::Item;

@@ -2,20 +2,20 @@
 
 use super::{
     callback::AppCaller,
+    component::ConfigurationComponent,
     feeds::{Callback, Feed, OpenFeedError},
     follower::ComponentFollower,
 };
 use crate::{
-    AnyStore, ApplyError, Change, GetError, Signature, Version,
+    ApplyError, Change, GetError, Signature, Version,
     api::{Feeds, codes},
-    flags::Flags,
     metrics,
 };
 use http::StatusCode;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::StoreFault;
 use outrigger_server::{
-    Component, Host, components,
+    Host, components,
     errors::{Entry, Fault, malformed},
 };
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
@@ -24,29 +24,6 @@ use tonic::Code;
 
 /// The capabilities of an embedded configuration store.
 pub const CAPABILITIES: &[&str] = &["WRITE", "HISTORY", "TRANSACTIONAL"];
-
-/// A configuration store.
-#[derive(Debug)]
-pub struct ConfigurationComponent {
-    /// The component's name.
-    pub name: Arc<str>,
-    /// The backing store.
-    pub store: AnyStore,
-    /// Its feature flags. They are kept in the embedded store, even if the values are external.
-    pub flags: Arc<Flags>,
-}
-
-impl Component for ConfigurationComponent {
-    /// Keeps the cached flags and values, so that they stay available while the store is not.
-    fn keep(&mut self, old: &Self) {
-        if old.flags.is_same(&self.flags) {
-            self.flags = Arc::clone(&old.flags);
-            if old.store.is_same(&self.store) {
-                self.store = old.store.clone();
-            }
-        }
-    }
-}
 
 /// A configuration store, bound to one app.
 pub(super) struct ConfigurationStore<'a> {

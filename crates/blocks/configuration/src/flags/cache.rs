@@ -1,17 +1,20 @@
 //! The in-memory cache of a store's feature flags, compiled and kept up to date.
 
 use super::{
+    counters,
     document::{BadDocument, Document},
     flag::Flag,
     observed::Observed,
+    pause::{paused_since, pauses},
+    rollout::Rollout,
 };
 use crate::{
     Action, ApplyError, Change, Follower, GetError, Signature, Store, Version,
-    last_known::PATIENCE_WITHOUT_COPY,
+    last_known::READ_TIMEOUT_WITHOUT_COPY,
 };
 use arc_swap::ArcSwap;
 use outrigger_conditions::ConditionError;
-use outrigger_kernel::{Deadline, TaskHandle};
+use outrigger_kernel::{Deadline, TaskHandle, Wall};
 use outrigger_work::RETRY_DELAY;
 use std::{
     collections::BTreeMap,
@@ -148,6 +151,15 @@ impl Flags {
         Self { store: store.flags(), running: OnceCell::new(), observed: Mutex::default() }
     }
 
+    /// Since when the flag `name` has been switched off with this roll-out.
+    pub(crate) async fn paused_since(
+        &self,
+        name: &str,
+        rollout: &Rollout,
+    ) -> Result<Option<Wall>, GetError> {
+        paused_since(&self.store, name, rollout).await
+    }
+
     /// The name under which they are stored.
     pub(crate) fn store_name(&self) -> &str {
         self.store.name()
@@ -167,7 +179,7 @@ impl Flags {
     pub async fn current(&self) -> Result<Arc<FlagSet>, GetError> {
         match self.cached() {
             Some(cached) => Ok(cached),
-            None => self.store.space().unless_away(PATIENCE_WITHOUT_COPY, self.load()).await?,
+            None => self.store.space().unless_away(READ_TIMEOUT_WITHOUT_COPY, self.load()).await?,
         }
     }
 
@@ -270,7 +282,7 @@ impl Flags {
         let change = Change { expected, ..Change::set(name, text) };
         let mut current = self.store.apply(&[change], signature, deadline).await?;
         if let Some(started) = started {
-            self.remove_outcomes_before(name, started).await;
+            counters::remove_before(&self.store, name, started).await;
         }
         current.remove(name).ok_or_else(|| FlagError::NotFound(name.to_owned()))
     }
@@ -289,6 +301,31 @@ impl Flags {
         let change = Change { expected, ..Change::new(name, Action::Delete) };
         let current = self.store.apply(&[change], signature, deadline).await?;
         if current.is_empty() { Err(FlagError::NotFound(name.to_owned())) } else { Ok(()) }
+    }
+
+    /// Deletes the earlier versions of the flag `name`, which may be deleted itself. Returns `false`, and deletes nothing, if one of
+    /// them has the beginning of a pause: without it, the roll-out would skip steps that were never tested.
+    pub(crate) async fn delete_history(
+        &self,
+        name: &str,
+        deadline: Deadline,
+    ) -> Result<bool, FlagError> {
+        let newest = self.store.history(name, 2).await?;
+        let Some(current) = newest.first() else {
+            return Err(FlagError::NotFound(name.to_owned()));
+        };
+        let document = current.value.as_deref().and_then(|text| Document::parse(text).ok());
+        if let Some(rollout) = document.and_then(|it| it.rollout)
+            && rollout.started.is_some()
+            && rollout.stopped.is_none()
+            && let [current, previous] = &newest[..]
+            && pauses(current, &rollout)
+            && pauses(previous, &rollout)
+        {
+            return Ok(false);
+        }
+        self.store.trim_history(name, current.number, deadline).await?;
+        Ok(true)
     }
 }
 

@@ -18,8 +18,10 @@
 //!   the cached flag stays as it was.
 
 mod cache;
+mod counters;
 mod document;
 mod flag;
+mod observe;
 mod observed;
 mod outcomes;
 mod pause;

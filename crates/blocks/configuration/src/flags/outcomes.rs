@@ -5,12 +5,12 @@
 //! wins.
 
 use super::{
-    FlagError, Flags,
+    FlagError, Flags, counters,
     rollout::{Rollout, Stopped, Tally, judge},
 };
 use crate::{ApplyError, Signature, tables::OUTCOMES};
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Durability, KeyRange, Level, Write};
+use outrigger_keyspace::{Durability, Level, Write};
 use std::collections::BTreeMap;
 
 /// Most outcomes of one report, for each variant.
@@ -87,8 +87,9 @@ impl Flags {
         time: Wall,
     ) -> Result<Outcomes, FlagError> {
         let keys = [(1, 1), (1, 0), (0, 1), (0, 0)];
-        let keys = keys
-            .map(|(treated, success)| self.counter(name, rollout.since(time), treated, success));
+        let keys = keys.map(|(treated, success)| {
+            counters::key(&self.store, name, rollout.since(time), treated, success)
+        });
         let snapshot = self.store.space().snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(crate::GetError::from)?;
         let counters = snapshot.get_many(&keys).await.map_err(crate::GetError::from)?;
@@ -120,7 +121,7 @@ impl Flags {
                 let delta = i64::try_from(count.min(OUTCOMES_MAX)).unwrap_or_default();
                 if delta > 0 {
                     writes.push(Write::Add {
-                        key: self.counter(name, since, treated, success),
+                        key: counters::key(&self.store, name, since, treated, success),
                         delta,
                     });
                 }
@@ -133,21 +134,5 @@ impl Flags {
         let space = self.store.space().clone().with_durability(Durability::Relaxed);
         space.write(writes).await.map_err(ApplyError::from)?;
         Ok(())
-    }
-
-    /// Removes the counters of the flag's roll-outs that began before `started`.
-    pub(super) async fn remove_outcomes_before(&self, name: &str, started: u64) {
-        let flag = (self.store.name().to_owned(), name.to_owned());
-        let start = OUTCOMES.start_with(&flag);
-        let end = OUTCOMES.start_with(&(flag.0, flag.1, started));
-        let range = KeyRange::new(start, end);
-        if let Err(error) = self.store.space().write(vec![Write::DeleteRange { range }]).await {
-            // They are no longer read; they only take space.
-            tracing::debug!(flag = name, %error, "old outcomes could not be deleted");
-        }
-    }
-
-    fn counter(&self, name: &str, since: u64, treated: u8, success: u8) -> bytes::Bytes {
-        OUTCOMES.key(&(self.store.name().to_owned(), name.to_owned(), since, treated, success))
     }
 }

@@ -95,9 +95,9 @@ impl Meter {
             self.reading().bytes.get_or_insert(stored.bytes);
         }
         let measured = self.measured.notified();
-        let is_in_doubt = self.reading().is_in_doubt(limit);
+        let is_uncertain = self.reading().is_uncertain(limit);
         self.keep_measuring();
-        if is_in_doubt {
+        if is_uncertain {
             self.urgent.notify_one();
             let world = &**self.catalog.store.world();
             within(world, Deadline::after(world, MEASURED_WITHIN), measured)
@@ -161,7 +161,7 @@ impl Meter {
 }
 
 impl Reading {
-    fn is_in_doubt(&self, limit: u64) -> bool {
+    fn is_uncertain(&self, limit: u64) -> bool {
         match self.bytes.unwrap_or_default() {
             // While nothing was measuring, rows may have expired, or been deleted through another node.
             bytes if bytes >= limit => !self.is_running,

@@ -1,13 +1,27 @@
 //! The route that starts a rollout. [`super::http::StartRollout`] is the same without a query, as in release 0.4.
 
 use super::{
-    http::start,
+    codes,
     messages::{NewRollout, RolloutStatus},
+    operation::{change, named, versions},
 };
+use crate::{
+    follow::instances,
+    tables::{App, Phase, Rollout, Step},
+};
+use outrigger_resilience::rollout::OUTCOMES_MIN;
+use outrigger_resources::spellings;
 use outrigger_server::{
-    http::{answer::Json, query::Parameter},
+    clock::lifetime,
+    errors::{Fault, malformed},
+    http::{Exchange, Request, answer::Json, query::Parameter},
     parameters, routes,
 };
+use std::collections::BTreeSet;
+
+const STEPS_MAX: usize = 20;
+/// The longest time of a step, of baking and of waiting.
+const TIME_MAX_MS: u64 = 366 * 24 * 3_600 * 1_000;
 
 routes! {
     /// Starts the rollout of a version, before its instances are deployed. A repeat returns the one that runs.
@@ -24,5 +38,141 @@ parameters! {
     StartQuery {
         /// With `true`, the new version need not replay the open workflows.
         skip_workflow_check: Parameter<bool> = "skipWorkflowCheck",
+    }
+}
+
+fn millis(text: &str) -> Result<u64, Fault> {
+    let time = if ["0", "0s", "0m"].contains(&text.trim()) {
+        Some(Default::default())
+    } else {
+        lifetime(text.trim()).ok().flatten()
+    };
+    let time =
+        time.and_then(|it| u64::try_from(it.as_millis()).ok()).filter(|it| *it <= TIME_MAX_MS);
+    time.ok_or_else(|| malformed(&format!("{text:.40?} is no time of up to a year, such as 10m")))
+}
+
+pub(super) fn steps(text: &str) -> Result<Vec<Step>, Fault> {
+    let step = |it: &str| {
+        let (share, time) = it.split_once(':').ok_or_else(|| {
+            malformed(&format!("{it:.40?} is no step, such as 5%:10m or 0%:manual"))
+        })?;
+        let percent =
+            spellings::percent(share.trim()).map_err(|why| malformed(&why.to_string()))?;
+        // It may be meant as a fraction of 1, which is a hundred times as much.
+        if percent > 0.0 && percent < 1.0 && !share.contains('%') {
+            return Err(malformed(&format!(
+                "the share of the step {it:.40?} needs a percent sign: write 5% for a twentieth, or {percent}% if so little is meant"
+            )));
+        }
+        Ok(Step {
+            percent,
+            duration_ms: (time.trim() != "manual").then(|| millis(time)).transpose()?,
+        })
+    };
+    let all = text.split(',').take(STEPS_MAX + 1).map(step).collect::<Result<Vec<_>, Fault>>()?;
+    let is_valid = all.len() <= STEPS_MAX
+        && all.is_sorted_by(|one, next| one.percent < next.percent)
+        && all.iter().all(|it| (0.0..100.0).contains(&it.percent));
+    is_valid.then_some(all).ok_or_else(|| malformed("there are up to 20 steps, with rising shares below 100 %; the time at 100 % is that of bake"))
+}
+
+fn plan(new: NewRollout) -> Result<Rollout, Fault> {
+    let version = new.version.trim().to_owned();
+    let outcomes_min = new.outcomes.unwrap_or(200).into();
+    if !(1..=64).contains(&version.len()) || version.contains(char::is_control) {
+        return Err(malformed("a version has 1 to 64 bytes"));
+    } else if outcomes_min < OUTCOMES_MIN {
+        return Err(malformed(&format!(
+            "versions cannot be compared by fewer than {OUTCOMES_MIN} outcomes"
+        )));
+    }
+    Ok(Rollout {
+        steps: steps(&new.steps)?,
+        bake_ms: millis(new.bake.as_deref().unwrap_or("10m"))?,
+        ready_within_ms: millis(new.ready_within.as_deref().unwrap_or("10m"))?,
+        outcomes_min,
+        slo: new.slo,
+        version,
+        ..Rollout::default()
+    })
+}
+
+/// Whether starting `plan` is a retry of the start of `running`. One that asks for another SLO is not: nothing would watch that SLO.
+fn repeats(plan: &Rollout, running: &Rollout) -> bool {
+    plan.version == running.version
+        && plan.steps == running.steps
+        && plan.bake_ms == running.bake_ms
+        && (plan.slo.is_none() || plan.slo == running.slo)
+}
+
+async fn start(
+    x: &Exchange<'_>,
+    request: Request<'_, StartRollout>,
+) -> Result<Json<RolloutStatus>, Fault> {
+    let app = named(x, &request.path()?[0])?;
+    let skips_workflow_check = request.query().skip_workflow_check.get() == Some("true");
+    let plan = Rollout { skips_workflow_check, ..plan(request.json().await?)? };
+    let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
+    let mut old = versions(x, &app, false);
+    let mut ready = versions(x, &app, true);
+    old.remove(&plan.version);
+    let is_deployed = ready.remove(&plan.version);
+    let mut page = None;
+    let mut unknown_app = None;
+    if let Some(slo) = &plan.slo {
+        page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
+        unknown_app = outrigger_insight::api::slos::unknown_app_of(x.host, slo).await?;
+    }
+    change(x, &app, |found, now| match found.map(|(it, _)| it) {
+        Some(it) if it.is_running() && repeats(&plan, it) => Ok(it.clone()),
+        Some(it) if it.is_running() => Err(conflict(format!(
+            "another rollout, of {}, is running: wait for it, or abort it",
+            it.version
+        ))),
+        // It has all work already, and a loser must not get any back.
+        Some(it)
+            if is_deployed
+                && !it.losers.contains(&plan.version)
+                && old.iter().all(|one| it.losers.contains(one)) =>
+        {
+            Ok(match it.version == plan.version {
+                true => it.clone(),
+                false => Rollout {
+                    phase: Phase::Done.into(),
+                    losers: it.losers.clone(),
+                    ..plan.after(Some(it), now)
+                },
+            })
+        }
+        _ if old.is_empty() => Err(malformed(&format!(
+            "no instance of {} with another version than {} is running: start the old version, or deploy a first one without a rollout; an app of another namespace is named as ID.NAMESPACE",
+            app.1, plan.version
+        ))),
+        _ if let Some(why) = &unknown_app => Err(malformed(why)),
+        _ if let Some(page) = &page => {
+            Err(conflict(format!("the SLO {} pages already: {page}; see outrigger slo show", plan.slo())))
+        }
+        before => {
+            let mut losers = before.map(|it| it.losers.clone()).unwrap_or_default();
+            // A loser that does all the work has become the old version.
+            let working = if ready.is_empty() { &old } else { &ready };
+            let is_alone = working.iter().all(|it| losers.contains(it));
+            losers.retain(|it| *it != plan.version && !(is_alone && working.contains(it)));
+            let old = old.iter().filter(|it| !losers.contains(it)).cloned().collect();
+            Ok(Rollout { old, losers, ..plan.after(before, now) })
+        }
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::steps;
+
+    #[test]
+    fn a_share_below_one_needs_its_percent_sign() {
+        assert!(steps("0.05:10m").unwrap_err().message().contains("0.05%"));
+        assert_eq!(steps("0:manual,0.05%:10m,1:1m,2.5:1m").unwrap().len(), 4);
     }
 }

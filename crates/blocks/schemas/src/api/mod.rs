@@ -4,12 +4,9 @@
 
 pub(crate) mod codes;
 pub mod http;
-mod levels;
-mod lists;
 pub mod messages;
 pub(crate) mod refusal;
 mod request;
-mod versions;
 
 pub use refusal::{OrRefusal, SchemaRefusal, answer};
 

@@ -53,7 +53,7 @@ pub fn open_local(
             let multi_valued = settings.switch("multiValued")?.unwrap_or_default();
             let separator = settings.text("nestedSeparator").unwrap_or(":");
             let opened = FileSecrets::open(&path, separator, multi_valued);
-            Arc::new(opened.map_err(|reason| unusable(component, &reason))?)
+            Arc::new(opened.map_err(|error| unusable(component, &error.to_string()))?)
         }
         _ => return Ok(None),
     }))

@@ -1,11 +1,13 @@
 //! The registry's lists, and their parameters `deleted`, `deletedOnly`, `offset` and `limit`.
 
-use super::{
-    OrRefusal, answer,
-    http::{ListSchemaSubjects, ListSchemaVersions, ListSchemas, find_registry},
-    messages::{SchemaVersion, is_set},
+use super::{ListSchemaSubjects, ListSchemaVersions, ListSchemas, find_registry};
+use crate::{
+    Registry, SchemaError,
+    api::{
+        OrRefusal, answer,
+        messages::{SchemaVersion, is_set},
+    },
 };
-use crate::{Registry, SchemaError};
 use outrigger_server::{
     errors::Fault,
     http::{Exchange, Request, query::Parameter},

@@ -1,14 +1,17 @@
 //! HTTP routes of the schema registry, with the paths, responses and error codes of Confluent's.
 
+mod levels;
+mod lists;
+mod versions;
+
 use super::{
-    OrRefusal, codes, levels, lists,
+    OrRefusal, codes,
     messages::{
         ConfigBody, DeleteQuery, FormatQuery, LevelQuery, NewSchemaLevel, SchemaBody,
         SchemaDefinition, SchemaId, SchemaLevel, SchemaMode, SchemaRegistryRoot, SchemaSelection,
         SchemaText, SchemaUse, SchemaVerdict, SchemaVersion, SubjectSelection, UseQuery,
         VersionQuery, VersionSelection,
     },
-    versions,
 };
 use crate::{Checker, Registry};
 use outrigger_server::{Host, errors::Fault, http::answer::Json, routes};
@@ -135,7 +138,7 @@ routes! {
     }
 }
 
-pub(super) fn find_registry(host: &Host) -> Result<&Registry, Fault> {
+fn find_registry(host: &Host) -> Result<&Registry, Fault> {
     let schemas = Checker::of(host).map(|checker| checker.registry());
     schemas.ok_or_else(|| Fault::new(&codes::SCHEMA_STORE, "there is no store for schemas"))
 }

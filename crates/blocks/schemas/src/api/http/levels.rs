@@ -1,16 +1,18 @@
 //! Handlers that read and set compatibility levels, and test a schema against them.
 
 use super::{
-    OrRefusal, answer,
-    http::{
-        DeleteSchemaCompatibility, GetSchemaCompatibility, SetSchemaCompatibility, TestSchema,
-        find_registry,
-    },
-    messages::{NewSchemaLevel, SchemaLevel, SchemaVerdict, is_set},
-    refusal::refuse,
-    request::{new_schema, refuse_rules},
+    DeleteSchemaCompatibility, GetSchemaCompatibility, SetSchemaCompatibility, TestSchema,
+    find_registry,
 };
-use crate::Compatibility;
+use crate::{
+    Compatibility,
+    api::{
+        OrRefusal, answer,
+        messages::{NewSchemaLevel, SchemaLevel, SchemaVerdict, is_set},
+        refusal::refuse,
+        request::{new_schema, refuse_rules},
+    },
+};
 use http::StatusCode;
 use outrigger_server::{
     errors::Fault,
@@ -47,9 +49,9 @@ pub(super) async fn set(
             return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42201, why));
         }
     }
-    let level: Compatibility = match asked.level.unwrap_or_default().parse() {
+    let level = match asked.level.unwrap_or_default().parse::<Compatibility>() {
         Ok(level) => level,
-        Err(why) => return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42203, why)),
+        Err(why) => return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42203, why.to_string())),
     };
     let set = find_registry(x.host)?.set_level(&subject, Some(level)).await;
     answer(set.map(|()| NewSchemaLevel { compatibility: level.to_string() }))

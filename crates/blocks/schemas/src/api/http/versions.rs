@@ -1,19 +1,20 @@
 //! Handlers that register, find and delete the versions of subjects, and find schemas by their ids.
 
 use super::{
-    OrRefusal, answer,
-    http::{
-        DeleteSchemaSubject, DeleteSchemaVersion, FindSchema, GetSchema, GetSchemaText,
-        GetSchemaUse, GetSchemaVersion, ListSchemaReferrers, RegisterSchema, find_registry,
-    },
-    lists::page,
-    messages::{
-        DeleteQuery, SchemaDefinition, SchemaId, SchemaText, SchemaUse, SchemaVersion,
-        SubjectVersion, VersionQuery, is_set,
-    },
-    request::new_schema,
+    DeleteSchemaSubject, DeleteSchemaVersion, FindSchema, GetSchema, GetSchemaText, GetSchemaUse,
+    GetSchemaVersion, ListSchemaReferrers, RegisterSchema, find_registry, lists::page,
 };
-use crate::{Registered, Registry, Schema, SchemaError};
+use crate::{
+    Registered, Registry, Schema, SchemaError,
+    api::{
+        OrRefusal, answer,
+        messages::{
+            DeleteQuery, SchemaDefinition, SchemaId, SchemaText, SchemaUse, SchemaVersion,
+            SubjectVersion, VersionQuery, is_set,
+        },
+        request::new_schema,
+    },
+};
 use outrigger_server::{
     errors::Fault,
     http::{Exchange, Request, query::Parameter},
