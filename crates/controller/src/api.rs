@@ -9,6 +9,22 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 
+pub(crate) const POD: Kind = Kind::new("", "v1", "Pod", "pods");
+
+pub(crate) const MUTATING_WEBHOOKS: Kind = Kind::new(
+    ADMISSION_GROUP,
+    "v1",
+    "MutatingWebhookConfiguration",
+    "mutatingwebhookconfigurations",
+);
+pub(crate) const ADMISSION_GROUP: &str = "admissionregistration.k8s.io";
+
+pub(crate) const WORKLOADS: [Kind; 3] = [
+    DEPLOYMENT,
+    Kind::new("apps", "v1", "StatefulSet", "statefulsets"),
+    Kind::new("argoproj.io", "v1alpha1", "Rollout", "rollouts"),
+];
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than a watch lasts, so that only a dead connection is silent for this long.

@@ -1,8 +1,11 @@
 //! The settings, and what all parts of a running controller share.
 
 use crate::{
-    api::Api, certificate::Credentials, metrics::Metrics, namespaces::Namespaces,
-    services::WORKLOADS, watch::Watched,
+    api::{Api, WORKLOADS},
+    certificate::Credentials,
+    metrics::Metrics,
+    namespaces::Namespaces,
+    watch::Watched,
 };
 use outrigger_kernel::World;
 use outrigger_kubernetes::connection::Connection;

@@ -4,7 +4,7 @@
 //! release would wait for ever for a definition that the old leader does not know.
 
 use crate::{
-    api::{Api, ApiError, Kind, SECRET},
+    api::{ADMISSION_GROUP, Api, ApiError, Kind, MUTATING_WEBHOOKS, SECRET},
     certificate::{CertificateError, Credentials, Root},
     context::Settings,
     conversion,
@@ -16,13 +16,6 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::watch;
 
-const ADMISSION_GROUP: &str = "admissionregistration.k8s.io";
-pub(crate) const MUTATING_WEBHOOKS: Kind = Kind::new(
-    ADMISSION_GROUP,
-    "v1",
-    "MutatingWebhookConfiguration",
-    "mutatingwebhookconfigurations",
-);
 const VALIDATING_WEBHOOKS: Kind = Kind::new(
     ADMISSION_GROUP,
     "v1",

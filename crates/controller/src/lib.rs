@@ -13,6 +13,7 @@
 //! | `installation.rs` | what must exist before a replica can serve: `certificate.rs`, `definitions.rs` |
 //! | `server.rs`, `routes.rs` | the two ports; the webhooks are in `admission.rs`, `injection.rs` and `conversion.rs` |
 //! | `services.rs` | the Service `ID-dapr` of each app |
+//! | `document.rs`, `last_good.rs` | an object as a document, and its last version that was valid |
 //! | `resources/` | resources and secrets for sidecars, and their status |
 //! | `gateways/` | the Gateway API |
 #![forbid(unsafe_code)]
@@ -24,9 +25,12 @@ mod certificate;
 mod context;
 mod conversion;
 mod definitions;
+mod document;
+mod gateway_marks;
 mod gateways;
 mod injection;
 mod installation;
+mod last_good;
 mod lease;
 mod metrics;
 mod namespaces;
@@ -44,7 +48,8 @@ pub use api::{Api, ApiError, Kind};
 pub use certificate::CertificateError;
 pub use context::Settings;
 pub use definitions::KINDS;
+pub use document::document;
 pub use injection::Inject;
 pub use installation::{InstallError, take_over_conversion};
-pub use resources::{Check, document};
+pub use resources::Check;
 pub use run::{StartError, run};

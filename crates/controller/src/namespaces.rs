@@ -1,8 +1,7 @@
 //! Which namespaces the controller serves.
 
 use crate::{
-    api::{Api, NAMESPACE},
-    installation::MUTATING_WEBHOOKS,
+    api::{Api, MUTATING_WEBHOOKS, NAMESPACE},
     watch::{Selection, Watched, any_changed},
 };
 use outrigger_kubernetes::{

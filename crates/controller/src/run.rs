@@ -1,7 +1,7 @@
 //! The order in which a replica starts and stops.
 
 use crate::{
-    api::Api,
+    api::{Api, WORKLOADS},
     context::{Context, Settings},
     gateways,
     injection::Inject,
@@ -60,7 +60,7 @@ pub fn run(
         let (leadership, leader) = watch::channel(false);
         let context = Arc::new(Context {
             world: Arc::clone(&api.world),
-            workloads: services::WORKLOADS.map(|kind| trimmed::watch(&api, kind)),
+            workloads: WORKLOADS.map(|kind| trimmed::watch(&api, kind)),
             api,
             settings,
             leader,

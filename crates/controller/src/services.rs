@@ -3,7 +3,7 @@
 //! A Service of that name that another program has made, such as Dapr's operator, is left alone.
 
 use crate::{
-    api::{self, ApiError, DEPLOYMENT, Kind, SERVICE, items},
+    api::{self, ApiError, SERVICE, items},
     context::Context,
     status::{self, EventType},
     watch::{Selection, Watched, any_changed},
@@ -16,11 +16,6 @@ use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-pub(crate) const WORKLOADS: [Kind; 3] = [
-    DEPLOYMENT,
-    Kind::new("apps", "v1", "StatefulSet", "statefulsets"),
-    Kind::new("argoproj.io", "v1alpha1", "Rollout", "rollouts"),
-];
 /// Lists the annotations that we have set, which tells them from those of other programs.
 const OWN_ANNOTATIONS: &str = "outrigger.dev/annotations";
 /// The least time between two passes.

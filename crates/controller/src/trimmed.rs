@@ -2,7 +2,7 @@
 
 use crate::{
     api::{Api, Kind, items, members, pick},
-    gateways::is_of_gateway,
+    gateway_marks::is_of_gateway,
     watch::{Selection, Watched},
 };
 use outrigger_kubernetes::names::{ENABLED_ANNOTATION, RESOURCES_VOLUME};

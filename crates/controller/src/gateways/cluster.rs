@@ -1,12 +1,14 @@
 //! [`Cluster`]: the objects that a plan is made from.
 
 pub(super) use crate::{
-    api::{members, pick},
+    api::{WORKLOADS, members, pick},
     definitions::{COMPOSITION, ENDPOINT, POLICY},
-    services::WORKLOADS,
 };
 
-use crate::api::{self, Kind, items};
+use crate::{
+    api::{self, Kind, items},
+    gateway_marks::GROUP,
+};
 use outrigger_kernel::Wall;
 use outrigger_kubernetes::{connection::Connection, names};
 use outrigger_resources::spellings;
@@ -16,9 +18,7 @@ use std::{
     sync::Arc,
 };
 
-pub(super) const GROUP: &str = "gateway.networking.k8s.io";
 pub(super) const CLASS: Kind = Kind::new(GROUP, "v1", "GatewayClass", "gatewayclasses");
-pub(super) const GATEWAY: Kind = Kind::new(GROUP, "v1", "Gateway", "gateways");
 pub(super) const HTTP_ROUTE: Kind = Kind::new(GROUP, "v1", "HTTPRoute", "httproutes");
 pub(super) const GRPC_ROUTE: Kind = Kind::new(GROUP, "v1", "GRPCRoute", "grpcroutes");
 pub(super) const GRANT: Kind = Kind::new(GROUP, "v1beta1", "ReferenceGrant", "referencegrants");
@@ -27,9 +27,6 @@ pub(super) const BACKEND_TLS: Kind =
 pub(super) const CONFIG_MAP: Kind = Kind::new("", "v1", "ConfigMap", "configmaps");
 pub(super) const BUDGET: Kind =
     Kind::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets");
-
-/// The label of what the controller makes for a Gateway. Its value is the gateway's app id.
-pub(super) const OWN_LABEL: &str = "outrigger.dev/gateway";
 
 /// The label of the Secrets with last good content.
 pub(super) const COPY_LABEL: &str = "outrigger.dev/last-good-copy";
@@ -137,11 +134,4 @@ pub(super) fn names_kind(reference: &Value, kind: Kind) -> bool {
 /// Empty unless `value` is a string.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
-}
-
-/// Whether `object` was made for a Gateway.
-pub(crate) fn is_of_gateway(object: &Value) -> bool {
-    let metadata = &object["metadata"];
-    metadata["labels"][OWN_LABEL].is_string()
-        || items(&metadata["ownerReferences"]).iter().any(|it| it["kind"] == GATEWAY.name)
 }

@@ -21,8 +21,6 @@ mod tests;
 mod watches;
 mod writer;
 
-pub(crate) use cluster::is_of_gateway;
-
 use crate::context::Context;
 use cluster::Refusals;
 use compiler::Compiler;

@@ -1,12 +1,13 @@
 //! [`Watches`]: keeps the objects current that plans are made from.
 
 use super::cluster::{
-    BACKEND_TLS, BUDGET, CLASS, COMPOSITION, COPY_LABEL, Cluster, ENDPOINT, GATEWAY, GRANT,
-    GRPC_ROUTE, HTTP_ROUTE, Key, POLICY, WORKLOADS,
+    BACKEND_TLS, BUDGET, CLASS, COMPOSITION, COPY_LABEL, Cluster, ENDPOINT, GRANT, GRPC_ROUTE,
+    HTTP_ROUTE, Key, POLICY, WORKLOADS,
 };
 use crate::{
     api::{Kind, NAMESPACE, SECRET, SERVICE},
     context::Context,
+    gateway_marks::GATEWAY,
     namespaces::Namespaces,
     trimmed,
     watch::{Referred, Selection, Watched, any_changed},

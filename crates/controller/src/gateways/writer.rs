@@ -7,7 +7,7 @@ use super::{
 use crate::{
     api::{Api, ApiError},
     context::Context,
-    resources::last_good,
+    last_good,
     status::{self, EventType},
 };
 use std::sync::Arc;

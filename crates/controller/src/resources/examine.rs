@@ -9,15 +9,13 @@ use outrigger_resources::{
     Body, Component, Issue, Resource, Severity, resolve, resolve_headers, resolve_tls,
     system::{AppGroup, ComponentSource, System},
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
 
-/// The only annotation that the loader reads.
-const DEFINED_ELSEWHERE: &str = "outrigger.dev/defined-elsewhere";
 /// How many Secrets one resource may refer to.
 const SECRETS_MAX: usize = 32;
 /// How many errors of a resource are shown, and how many warnings.
@@ -32,27 +30,6 @@ pub struct Check {
     pub unsupported_type: fn(&Component) -> Option<String>,
     /// What is wrong with the settings that are written in it.
     pub written_settings: fn(&Component) -> Vec<Issue>,
-}
-
-/// `object` as a document for the loader. It has nothing that Kubernetes or the controller changes.
-#[must_use]
-pub fn document(object: &Value) -> Value {
-    let mut fields = object.as_object().cloned().unwrap_or_default();
-    fields.remove("status");
-    let mut metadata = object["metadata"].as_object().cloned().unwrap_or_default();
-    metadata.retain(|key, _| matches!(&**key, "name" | "namespace" | "uid" | "generation"));
-    if let Some(names) = object["metadata"]["annotations"].get(DEFINED_ELSEWHERE) {
-        metadata.insert("annotations".to_owned(), json!({ DEFINED_ELSEWHERE: names }));
-    }
-    fields.insert("metadata".to_owned(), metadata.into());
-    let mut document = Value::Object(fields);
-    let auth = &object["auth"];
-    let names_no_store = auth["secretStore"].is_null() || auth["secretStore"] == "";
-    let takes_secrets = matches!(object["kind"].as_str(), Some("Component" | "HTTPEndpoint"));
-    if takes_secrets && names_no_store && (auth.is_null() || auth.is_object()) {
-        document["auth"]["secretStore"] = json!(SECRET_STORE);
-    }
-    document
 }
 
 /// A document with the loader's verdict.

@@ -10,7 +10,6 @@
 
 mod examine;
 mod follow;
-pub(crate) mod last_good;
 mod packed;
 mod readiness;
 mod replicas;
@@ -23,11 +22,12 @@ mod tracked;
 mod view;
 mod writer;
 
-pub use examine::{Check, document};
+pub use examine::Check;
 
 use crate::{
     admission::Verdict,
     context::Context,
+    document::document,
     gateways::Gateways,
     server::{self, Body},
 };

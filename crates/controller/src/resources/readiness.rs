@@ -1,8 +1,8 @@
 //! Which injected pods are ready. Only the kubelet can run every kind of probe, so a sidecar learns the result from its feed.
 
-use super::{stream::POD, view::Subscriber};
+use super::view::Subscriber;
 use crate::{
-    api::Api,
+    api::{Api, POD},
     watch::{Selection, Watched},
 };
 use outrigger_kubernetes::names::INJECTED_LABEL;

@@ -6,7 +6,7 @@ use super::{
     view::{Subscriber, View},
 };
 use crate::{
-    api::{ApiError, Kind, NAMESPACE},
+    api::{ApiError, Kind, NAMESPACE, POD},
     server::Body,
 };
 use bytes::Bytes;
@@ -25,7 +25,6 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::sync::mpsc::{self, Sender, error::SendError};
 
 const TOKEN_REVIEW: Kind = Kind::new("authentication.k8s.io", "v1", "TokenReview", "tokenreviews");
-pub(super) const POD: Kind = Kind::new("", "v1", "Pod", "pods");
 const HELLO_BYTES_MAX: usize = 4096;
 /// How many lines may wait for the network.
 const QUEUED_LINES_MAX: usize = 16;

@@ -1,8 +1,7 @@
 //! From objects to what sidecars get, and from their reports to a status.
 
 use super::{
-    Check, document,
-    last_good::ANNOTATION,
+    Check,
     packed::pack,
     summary::Summary,
     tally::{Sidecars, Tally},
@@ -10,7 +9,11 @@ use super::{
     view::{Entry, Subscriber, View, Views},
     writer::Record,
 };
-use crate::definitions::{COMPONENT, KINDS};
+use crate::{
+    definitions::{COMPONENT, KINDS},
+    document::document,
+    last_good::ANNOTATION,
+};
 use outrigger_kernel::Wall;
 use outrigger_kubernetes::feed::{Assembler, Frame, Offer, Report, Version};
 use outrigger_resources::Body;

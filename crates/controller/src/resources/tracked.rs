@@ -4,13 +4,16 @@
 //! [last good one](last_good). Each is offered only if the loader accepts it and all its Secrets are there.
 
 use super::{
-    Check, document,
+    Check,
     examine::{self, Examined},
-    last_good,
     packed::unpack,
     view::{Audience, Entry, Offered},
 };
-use crate::api::{self, Kind};
+use crate::{
+    api::{self, Kind},
+    document::document,
+    last_good,
+};
 use outrigger_kubernetes::feed::{self, Content, Frame, Item};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -3,7 +3,6 @@
 use super::{
     Resources,
     examine::Examined,
-    last_good,
     packed::unpack,
     summary::{Readiness, Summary},
     tally::{Tallies, Tally},
@@ -14,6 +13,7 @@ use crate::{
     api::{self, ApiError},
     context::Context,
     gateways::Gateways,
+    last_good,
     status::{self, EventType},
 };
 use futures_util::{StreamExt, stream};
@@ -44,28 +44,29 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
     let context = &*resources.context;
     let world = &*context.world;
     let settled = Deadline::after(world, RECONNECTED_WITHIN);
-    let mut patience: Option<Deadline> = None;
+    // Set while another replica does not respond: until when its sidecars are waited for.
+    let mut replica_deadline: Option<Deadline> = None;
     let mut records = BTreeMap::new();
     while context.is_leader() {
         world.sleep(ROUND_INTERVAL).await;
         let responses = resources.replicas.ask_all(context).await;
         if let Some(error) = responses.iter().find_map(|it| it.as_ref().err()) {
-            patience.get_or_insert_with(|| {
+            replica_deadline.get_or_insert_with(|| {
                 tracing::warn!(%error, "another replica does not respond, so its sidecars cannot be counted");
                 Deadline::after(world, RECONNECTED_WITHIN)
             });
         } else {
-            patience = None;
+            replica_deadline = None;
         }
         let standings = resources.standings.borrow().clone();
         let Some(views) = resources.views.borrow().clone() else { continue };
         let mut tallies = Vec::from_iter(responses.into_iter().flatten().map(Arc::new));
         tallies.push(resources.sidecars.tallies(&views));
-        let awaits_sidecars = patience.is_some_and(|it| !it.expired(world.mono()));
+        let awaits_sidecars = replica_deadline.is_some_and(|it| !it.expired(world.mono()));
         if !awaits_sidecars {
             gateways.set_refusals(refusals_of_gateways(&tallies));
         }
-        let sees_all = patience.is_none() && settled.expired(world.mono());
+        let sees_all = replica_deadline.is_none() && settled.expired(world.mono());
         let counts_until = Deadline::after(world, ROUND_INTERVAL);
         let round = Round {
             context,

@@ -2,8 +2,7 @@
 
 use super::{
     Planner,
-    gateway::Gateway,
-    listeners::Listener,
+    model::{Gateway, Listener},
     status::{Reason, Refusal},
 };
 use crate::{

@@ -1,18 +1,18 @@
-//! What one of the `backendRefs` stands for: an app, a plain Service, an `HTTPEndpoint` or a `Composition`.
+//! How a gateway reaches an app, a plain Service or an `HTTPEndpoint`.
 
 use super::{
     Planner,
-    gateway::Gateway,
-    routes::Route,
+    model::Gateway,
+    route::Route,
     status::{Reason, Refusal},
 };
 use crate::{
     api::{SERVICE, items},
-    gateways::cluster::{BACKEND_TLS, COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, names_kind, text},
+    gateways::cluster::{BACKEND_TLS, ENDPOINT, Key, names_kind, text},
 };
 use outrigger_gateway::resolved::Service;
 use outrigger_kubernetes::names::{ENABLED_ANNOTATION, is_name};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// What follows an app's id in the name of the Service of its sidecars.
 const SIDECARS_SUFFIX: &str = "-dapr";
@@ -27,43 +27,6 @@ pub(super) fn is_app_id(id: &str) -> bool {
 }
 
 impl Planner<'_> {
-    /// The reference that pods get.
-    pub(super) fn backend(
-        &self,
-        gateway: &Gateway<'_>,
-        route: &mut Route,
-        reference: &Value,
-        has_sessions: bool,
-    ) -> Result<Value, Refusal> {
-        let Some(key) = route.key.target(reference, &[SERVICE, ENDPOINT, COMPOSITION]) else {
-            let why = format!(
-                "the backend {} must be a Service, an HTTPEndpoint of dapr.io or a Composition of outrigger.dev",
-                reference["name"]
-            );
-            return Err(Reason::InvalidKind.because(why));
-        };
-        self.permit(&route.key, &key)?;
-        let port = &reference["port"];
-        let name = if key.kind == COMPOSITION {
-            return self.use_composition(gateway, route, &key);
-        } else if key.kind == ENDPOINT {
-            self.endpoint(gateway, &key)?
-        } else if let Some(id) = self.app_behind(&key, port) {
-            self.address_of_app(gateway, route, &key.namespace, id)?
-        } else {
-            let service = self.service(&key, port, route.key.kind == GRPC_ROUTE)?;
-            if has_sessions {
-                return Err(Reason::UnsupportedValue
-                    .because(format!("sessionPersistence needs an app, and {key} is none")));
-            }
-            let name =
-                format!("{}_{port}{}", key.qualified(), if service.is_http2 { "_h2c" } else { "" });
-            route.resolved.services.insert(name.clone(), service);
-            name
-        };
-        Ok(json!({"name": name}))
-    }
-
     /// The name by which `gateway` calls an app.
     pub(super) fn address_of_app(
         &self,
@@ -104,7 +67,7 @@ impl Planner<'_> {
 
     /// The app that a Service's name stands for. A Service that has the id of an app and leads to its port counts as that app:
     /// otherwise adding such a Service would open the app's callbacks, and switch off its access list.
-    fn app_behind<'k>(&self, key: &'k Key, port: &Value) -> Option<&'k str> {
+    pub(super) fn app_behind<'k>(&self, key: &'k Key, port: &Value) -> Option<&'k str> {
         let cluster = self.cluster;
         let namespace = &key.namespace;
         if !cluster.served.contains(namespace) || !is_app_id(&key.name) {
@@ -131,7 +94,12 @@ impl Planner<'_> {
         is_app.then_some(key.name.as_str())
     }
 
-    fn service(&self, key: &Key, number: &Value, is_grpc: bool) -> Result<Service, Refusal> {
+    pub(super) fn service(
+        &self,
+        key: &Key,
+        number: &Value,
+        is_grpc: bool,
+    ) -> Result<Service, Refusal> {
         let service = self.cluster.get(key).ok_or_else(|| not_found(key))?;
         if service["spec"]["type"] == "ExternalName" {
             // It could name any other namespace's Service, or the gateway's own ports.

@@ -4,50 +4,28 @@
 use super::{
     Planner,
     budget::Budget,
-    gateway::Gateway,
-    routes::{Route, files_of},
+    model::Gateway,
+    route::{CLOSED, Route, closed, files_of},
     status::Reason,
 };
 use crate::{
     api::items,
     gateways::{
-        cluster::{POLICY, pick, text},
+        cluster::{pick, text},
         compiler::{Bypass, Mistake},
-        documents::{self, Files},
+        documents::Files,
     },
 };
 use outrigger_gateway::resolved::Resolved;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The name of the policy of closed rules, and of a backend that gets nothing.
-const CLOSED: &str = "_closed";
 /// Sorts after every rank that begins with a time.
 const LAST_RANK: &str = "~";
 /// After so many rounds of closing single paths, whole rules are closed.
 const NARROW_ROUNDS_MAX: usize = 8;
 /// So they are when the routes that close single paths have filled this room.
 const NARROW_BYTES_MAX: usize = 512 << 10;
-
-/// It makes a closed rule count as guarded, so that other spellings of its paths are refused too.
-pub(super) fn closing_policy() -> Files {
-    documents::document(POLICY, CLOSED, &Resolved::default(), &json!({"allow": "true"}))
-}
-
-/// The backends stay, with no weight, so that other ways to them are still found.
-pub(super) fn closed(rule: &Value) -> Value {
-    let names = items(&rule["backendRefs"]).iter().map(|it| text(&it["name"])).chain([CLOSED]);
-    let backends: Value = names.map(|name| json!({"name": name, "weight": 0})).collect();
-    json!({
-        "matches": rule["matches"],
-        "filters": [{"type": "ExtensionRef", "extensionRef": {"name": CLOSED}}],
-        "backendRefs": backends,
-    })
-}
-
-pub(super) fn is_closed(rule: &Value) -> bool {
-    rule["filters"][0]["extensionRef"]["name"] == CLOSED
-}
 
 /// Each match of the rules that ask for a policy, supported or not, with its rule. Null stands for all requests.
 pub(super) fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {

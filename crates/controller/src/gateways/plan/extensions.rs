@@ -4,18 +4,19 @@ use super::{
     Planner,
     backends::{is_app_id, not_found},
     content_of,
-    gateway::Gateway,
-    routes::Route,
+    model::Gateway,
+    route::Route,
     status::{Reason, Refusal, condition},
 };
 use crate::{
     api::SERVICE,
+    document::document,
     gateways::{
         cluster::{COMPOSITION, CONFIG_MAP, ENDPOINT, Key, POLICY, members, pick, text},
         compiler,
         documents::{self, FILES_FOLDER, Files, add_folder},
     },
-    resources::{document, last_good},
+    last_good,
 };
 use outrigger_gateway::resolved::Resolved;
 use outrigger_resources::gateway::Spec;

@@ -2,45 +2,23 @@
 
 use super::{
     CONTROLLER, Planner, check_class,
-    listeners::Listener,
+    model::{Gateway, Listener},
     status::{Reason, Refusal, condition},
-    workload::{self, CLASS_ANNOTATION, PROXY_PROTOCOL, Settings},
+    workload::{self, CLASS_ANNOTATION, Settings},
 };
 use crate::{
     api::{DEPLOYMENT, SERVICE, items},
+    document::document,
     gateways::{
-        cluster::{CLASS, GATEWAY, Key, pick, text},
-        documents::{self, Files},
+        cluster::{CLASS, Key, text},
+        documents::Files,
     },
-    resources::{document, last_good},
+    last_good,
 };
 use serde_json::{Value, json};
 
 /// The most addresses that the status of a Gateway takes.
 const ADDRESSES_MAX: usize = 16;
-
-/// A Gateway of our class.
-pub(super) struct Gateway<'a> {
-    pub(super) key: &'a Key,
-    pub(super) object: &'a Value,
-    /// Its app id, which is also the name of its objects.
-    pub(super) id: String,
-    /// The version in force: the current one or the last good one. Null if there is neither.
-    pub(super) version: Value,
-    pub(super) listeners: Vec<Listener>,
-    /// Its document and its certificates. Empty while it serves no listener.
-    pub(super) files: Files,
-}
-
-impl Gateway<'_> {
-    /// Whether the `scopes` of a resource let this gateway use it.
-    pub(super) fn is_in(&self, scopes: &Value) -> bool {
-        scopes.is_null()
-            || scopes
-                .as_array()
-                .is_some_and(|all| all.is_empty() || all.iter().any(|it| *it == self.id))
-    }
-}
 
 impl Planner<'_> {
     pub(super) fn gateway(&mut self, key: &Key, object: &Value) {
@@ -118,17 +96,6 @@ impl Planner<'_> {
                 (Some(settings), Some(refusal))
             }
         }
-    }
-
-    /// The document of `gateway` with these listeners.
-    pub(super) fn gateway_document(&self, gateway: &Gateway<'_>, listeners: &[Value]) -> Files {
-        // A new Service gets the same address family as that of the API server.
-        let api_server = self.cluster.get(&Key::new(SERVICE, "default", "kubernetes"));
-        let is_ipv6 = api_server.is_some_and(|it| text(&it["spec"]["clusterIP"]).contains(':'));
-        let address = if is_ipv6 { "::" } else { "0.0.0.0" };
-        let annotations = pick(&gateway.version["annotations"], &[PROXY_PROTOCOL]);
-        let spec = json!({"addresses": [{"value": address}], "listeners": listeners});
-        documents::annotated(GATEWAY, &gateway.key.name, &annotations, &spec)
     }
 
     fn report_gateway(

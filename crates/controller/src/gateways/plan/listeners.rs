@@ -2,14 +2,16 @@
 
 use super::{
     Planner, content_of,
-    gateway::Gateway,
+    model::{Gateway, Listener},
     status::{Reason, Refusal, condition},
+    workload::PROXY_PROTOCOL,
 };
 use crate::{
-    api::{Kind, SECRET, items},
+    api::{Kind, SECRET, SERVICE, items},
+    gateway_marks::{GATEWAY, GROUP},
     gateways::{
-        cluster::{CONFIG_MAP, GROUP, GRPC_ROUTE, HTTP_ROUTE, Key, members, pick, text},
-        documents::{Files, TLS_FOLDER, add_folder},
+        cluster::{CONFIG_MAP, GRPC_ROUTE, HTTP_ROUTE, Key, members, pick, text},
+        documents::{self, Files, TLS_FOLDER, add_folder},
     },
     status::Condition,
 };
@@ -20,19 +22,6 @@ use serde_json::{Value, json};
 const ACME: &str = "outrigger.dev/acme";
 const ACME_AUTHORITY: &str = "outrigger.dev/acme-ca";
 const TLS_OPTIONS: [&str; 3] = [ACME, ACME_AUTHORITY, "outrigger.dev/acme-email"];
-
-pub(super) struct Listener {
-    pub(super) spec: Value,
-    /// The kinds of routes that it takes.
-    pub(super) kinds: Vec<Kind>,
-    /// Why it is not accepted.
-    pub(super) refusal: Option<Refusal>,
-    unresolved: Option<Refusal>,
-    pub(super) is_served: bool,
-    /// Its check of client certificates, or null.
-    validation: Value,
-    pub(super) attached_routes: usize,
-}
 
 /// What a Secret or a `ConfigMap` is used as.
 struct Material {
@@ -62,42 +51,6 @@ const AUTHORITY: Material = Material {
     wrong_kind: Reason::InvalidCACertificateKind,
     invalid: Reason::InvalidCACertificateRef,
 };
-
-impl Listener {
-    fn new(spec: &Value, gateway: &Value) -> Self {
-        let asked = items(&spec["allowedRoutes"]["kinds"]);
-        let is_kind = |it: &Value, kind: &Kind| {
-            it["kind"] == kind.name && it["group"].as_str().unwrap_or(GROUP) == GROUP
-        };
-        let mut kinds = if is_http(spec) { vec![HTTP_ROUTE, GRPC_ROUTE] } else { Vec::new() };
-        kinds.retain(|kind| asked.is_empty() || asked.iter().any(|it| is_kind(it, kind)));
-        let unknown = asked.iter().find(|it| !kinds.iter().any(|kind| is_kind(it, kind)));
-        let unresolved = unknown.map(|it| {
-            Reason::InvalidRouteKinds.because(format!("the kind {} is not supported", it["kind"]))
-        });
-        let frontend = &gateway["tls"]["frontend"];
-        let of_port = items(&frontend["perPort"]).iter().find(|it| it["port"] == spec["port"]);
-        let inherited = &of_port.map_or(&frontend["default"], |it| &it["tls"])["validation"];
-        let validation = spec["tls"].get("frontendValidation").unwrap_or(inherited);
-        Self {
-            spec: spec.clone(),
-            kinds,
-            refusal: check(spec, items(&gateway["listeners"])).err(),
-            unresolved,
-            is_served: false,
-            validation: if spec["protocol"] == "HTTPS" { validation.clone() } else { Value::Null },
-            attached_routes: 0,
-        }
-    }
-
-    pub(super) fn name(&self) -> &str {
-        text(&self.spec["name"])
-    }
-
-    pub(super) fn needs_client_certificates(&self) -> bool {
-        !self.validation.is_null() && self.validation["mode"] != "AllowInsecureFallback"
-    }
-}
 
 fn is_http(listener: &Value) -> bool {
     matches!(text(&listener["protocol"]), "HTTP" | "HTTPS")
@@ -267,5 +220,44 @@ impl Planner<'_> {
             "attachedRoutes": listener.attached_routes,
             "conditions": self.conditions(&wanted, gateway, before.unwrap_or(&Value::Null)),
         })
+    }
+
+    /// The document of `gateway` with these listeners.
+    fn gateway_document(&self, gateway: &Gateway<'_>, listeners: &[Value]) -> Files {
+        // A new Service gets the same address family as that of the API server.
+        let api_server = self.cluster.get(&Key::new(SERVICE, "default", "kubernetes"));
+        let is_ipv6 = api_server.is_some_and(|it| text(&it["spec"]["clusterIP"]).contains(':'));
+        let address = if is_ipv6 { "::" } else { "0.0.0.0" };
+        let annotations = pick(&gateway.version["annotations"], &[PROXY_PROTOCOL]);
+        let spec = json!({"addresses": [{"value": address}], "listeners": listeners});
+        documents::annotated(GATEWAY, &gateway.key.name, &annotations, &spec)
+    }
+}
+
+impl Listener {
+    fn new(spec: &Value, gateway: &Value) -> Self {
+        let asked = items(&spec["allowedRoutes"]["kinds"]);
+        let is_kind = |it: &Value, kind: &Kind| {
+            it["kind"] == kind.name && it["group"].as_str().unwrap_or(GROUP) == GROUP
+        };
+        let mut kinds = if is_http(spec) { vec![HTTP_ROUTE, GRPC_ROUTE] } else { Vec::new() };
+        kinds.retain(|kind| asked.is_empty() || asked.iter().any(|it| is_kind(it, kind)));
+        let unknown = asked.iter().find(|it| !kinds.iter().any(|kind| is_kind(it, kind)));
+        let unresolved = unknown.map(|it| {
+            Reason::InvalidRouteKinds.because(format!("the kind {} is not supported", it["kind"]))
+        });
+        let frontend = &gateway["tls"]["frontend"];
+        let of_port = items(&frontend["perPort"]).iter().find(|it| it["port"] == spec["port"]);
+        let inherited = &of_port.map_or(&frontend["default"], |it| &it["tls"])["validation"];
+        let validation = spec["tls"].get("frontendValidation").unwrap_or(inherited);
+        Self {
+            spec: spec.clone(),
+            kinds,
+            refusal: check(spec, items(&gateway["listeners"])).err(),
+            unresolved,
+            is_served: false,
+            validation: if spec["protocol"] == "HTTPS" { validation.clone() } else { Value::Null },
+            attached_routes: 0,
+        }
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! | file | what |
 //! |---|---|
+//! | `model.rs`, `route.rs` | a Gateway, its listeners and a route, which the steps below fill in |
 //! | `gateway.rs`, `workload.rs`, `owned.rs` | a Gateway, what runs it, and how that is kept up to date |
 //! | `listeners.rs`, `attachment.rs` | its listeners, and which routes each takes |
 //! | `routes.rs`, `rules.rs`, `backends.rs`, `closing.rs`, `budget.rs` | what is served of a route |
@@ -23,18 +24,20 @@ mod copies;
 mod extensions;
 mod gateway;
 mod listeners;
+mod model;
 mod owned;
+mod route;
 mod routes;
 mod rules;
 mod status;
 mod workload;
 
 use super::{
-    cluster::{CLASS, Cluster, GATEWAY, Key, members, text},
+    cluster::{CLASS, Cluster, Key, members, text},
     compiler::Compiler,
     documents::Files,
 };
-use crate::{api::SECRET, resources::last_good, status::Condition};
+use crate::{api::SECRET, gateway_marks::GATEWAY, last_good, status::Condition};
 use bytes::Bytes;
 use outrigger_kubernetes::names::is_name;
 use outrigger_resources::spellings;

@@ -3,12 +3,13 @@
 
 use super::{
     Change, Planner, Write,
-    gateway::Gateway,
+    model::Gateway,
     status::{Reason, Refusal},
 };
 use crate::{
     api::{DEPLOYMENT, Kind, SERVICE, items},
-    gateways::cluster::{BUDGET, Key, OWN_LABEL, members, text},
+    gateway_marks::OWN_LABEL,
+    gateways::cluster::{BUDGET, Key, members, text},
 };
 use serde_json::Value;
 

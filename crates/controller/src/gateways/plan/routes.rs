@@ -3,100 +3,27 @@
 use super::{
     Planner,
     budget::{self, Budget, GATEWAY_BYTES_MAX, size_of_files},
-    closing::{closing_policy, guarded_matches, is_closed},
-    gateway::Gateway,
+    closing::guarded_matches,
+    model::Gateway,
+    route::{Route, files_of},
     status::{Refusal, condition},
 };
 use crate::{
     api::items,
+    gateway_marks::GATEWAY,
     gateways::{
-        cluster::{GATEWAY, GRPC_ROUTE, HTTP_ROUTE, Key, members},
+        cluster::{GRPC_ROUTE, HTTP_ROUTE, Key},
         compiler::Mistake,
-        documents::{self, Files},
+        documents::Files,
     },
-    resources::last_good,
+    last_good,
     status::Condition,
 };
-use outrigger_gateway::resolved::Resolved;
 use serde_json::{Value, json};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
 };
-
-/// No listener can have this name.
-const NO_LISTENER: &str = "_none";
-
-/// A route as one gateway gets it.
-#[derive(Clone)]
-pub(super) struct Route {
-    pub(super) key: Key,
-    /// The name of its document, which metrics and traces show.
-    pub(super) name: String,
-    pub(super) listeners: BTreeSet<String>,
-    pub(super) hostnames: Value,
-    pub(super) rules: Vec<Value>,
-    pub(super) resolved: Resolved,
-    /// The policies and compositions of its rules.
-    pub(super) needs: Files,
-    /// The first reference that could not be resolved.
-    pub(super) unresolved: Option<Refusal>,
-    /// What the owner has to do beyond the Gateway API.
-    pub(super) advice: String,
-    /// The indexes of its `parentRefs` that are accepted.
-    pub(super) parents: Vec<usize>,
-}
-
-impl Route {
-    pub(super) fn path(&self) -> String {
-        documents::path_of(self.key.kind, &self.name)
-    }
-
-    pub(super) fn files(&self, gateway: &Gateway<'_>) -> Files {
-        // Without parents it would belong to all listeners.
-        let none = self.listeners.is_empty().then_some(NO_LISTENER);
-        let listeners = self.listeners.iter().map(String::as_str).chain(none);
-        let parents: Value =
-            listeners.map(|it| json!({"name": gateway.key.name, "sectionName": it})).collect();
-        let rules: Value = self.rules.iter().map(without_empty_fields).collect();
-        let spec = json!({"parentRefs": parents, "hostnames": self.hostnames, "rules": rules});
-        let mut files = documents::document(
-            self.key.kind,
-            &self.name,
-            &self.resolved,
-            &without_empty_fields(&spec),
-        );
-        files.extend(self.needs.clone());
-        if self.rules.iter().any(is_closed) {
-            files.extend(closing_policy());
-        }
-        files
-    }
-
-    pub(super) fn note<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
-        if let Err(refusal) = &result {
-            self.unresolved.get_or_insert_with(|| refusal.clone());
-        }
-        result.ok()
-    }
-}
-
-/// In a file these look like the remains of a template, and are refused. In Kubernetes they mean the same as no field.
-pub(super) fn without_empty_fields(object: &Value) -> Value {
-    let filled = members(object)
-        .filter(|(_, it)| !it.is_null() && !it.as_array().is_some_and(Vec::is_empty));
-    filled.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-/// The files of `gateway` with these routes.
-pub(super) fn files_of<'r>(
-    gateway: &Gateway<'_>,
-    routes: impl IntoIterator<Item = &'r Route>,
-) -> Files {
-    let mut files = gateway.files.clone();
-    files.extend(routes.into_iter().flat_map(|it| it.files(gateway)));
-    files
-}
 
 /// The current version of a route that concerns a gateway.
 struct Candidate<'a> {

@@ -2,14 +2,14 @@
 
 use super::{
     Planner,
-    closing::closed,
-    gateway::Gateway,
-    routes::{Route, without_empty_fields},
+    model::Gateway,
+    route::{Route, closed, without_empty_fields},
+    status::{Reason, Refusal},
 };
 use crate::{
-    api::items,
+    api::{SERVICE, items},
     gateways::{
-        cluster::{Key, members, text},
+        cluster::{COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, members, text},
         documents::Files,
     },
 };
@@ -93,6 +93,43 @@ impl Planner<'_> {
         translated["filters"] = filters.into();
         translated["backendRefs"] = backends.into();
         if lacks_policy { closed(&translated) } else { translated }
+    }
+
+    /// The reference that pods get.
+    fn backend(
+        &self,
+        gateway: &Gateway<'_>,
+        route: &mut Route,
+        reference: &Value,
+        has_sessions: bool,
+    ) -> Result<Value, Refusal> {
+        let Some(key) = route.key.target(reference, &[SERVICE, ENDPOINT, COMPOSITION]) else {
+            let why = format!(
+                "the backend {} must be a Service, an HTTPEndpoint of dapr.io or a Composition of outrigger.dev",
+                reference["name"]
+            );
+            return Err(Reason::InvalidKind.because(why));
+        };
+        self.permit(&route.key, &key)?;
+        let port = &reference["port"];
+        let name = if key.kind == COMPOSITION {
+            return self.use_composition(gateway, route, &key);
+        } else if key.kind == ENDPOINT {
+            self.endpoint(gateway, &key)?
+        } else if let Some(id) = self.app_behind(&key, port) {
+            self.address_of_app(gateway, route, &key.namespace, id)?
+        } else {
+            let service = self.service(&key, port, route.key.kind == GRPC_ROUTE)?;
+            if has_sessions {
+                return Err(Reason::UnsupportedValue
+                    .because(format!("sessionPersistence needs an app, and {key} is none")));
+            }
+            let name =
+                format!("{}_{port}{}", key.qualified(), if service.is_http2 { "_h2c" } else { "" });
+            route.resolved.services.insert(name.clone(), service);
+            name
+        };
+        Ok(json!({"name": name}))
     }
 }
 

@@ -3,11 +3,11 @@
 use super::{CONTROLLER, Change, Planner};
 use crate::{
     api::items,
+    document::document,
     gateways::{
         cluster::{GRPC_ROUTE, HTTP_ROUTE, Key, members, text},
         compiler::Mistake,
     },
-    resources::document,
     status::{Condition, conditions},
 };
 use serde_json::{Value, json};

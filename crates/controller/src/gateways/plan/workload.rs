@@ -1,16 +1,17 @@
 //! The Deployment, the Service and the disruption budget of a Gateway.
 
 use super::{
-    gateway::Gateway,
+    model::Gateway,
     status::{Reason, Refusal},
 };
 use crate::{
     api::{DEPLOYMENT, Kind, SERVICE, owner_reference},
+    gateway_marks::OWN_LABEL,
     gateways::{
-        cluster::{BUDGET, OWN_LABEL, members, text},
+        cluster::{BUDGET, members, text},
         documents::{TLS_FOLDER, digest},
     },
-    resources::last_good,
+    last_good,
 };
 use outrigger_gateway::Network;
 use outrigger_kubernetes::{

@@ -6,7 +6,7 @@ mod routes;
 
 use super::{
     cluster::{
-        BACKEND_TLS, CLASS, COMPOSITION, CONFIG_MAP, Cluster, ENDPOINT, GATEWAY, GRANT, GRPC_ROUTE,
+        BACKEND_TLS, CLASS, COMPOSITION, CONFIG_MAP, Cluster, ENDPOINT, GRANT, GRPC_ROUTE,
         HTTP_ROUTE, Key, POLICY, text,
     },
     compiler::Compiler,
@@ -14,7 +14,8 @@ use super::{
 };
 use crate::{
     api::{DEPLOYMENT, Kind, NAMESPACE, SECRET, SERVICE, items},
-    resources::last_good,
+    gateway_marks::GATEWAY,
+    last_good,
     trimmed::trim,
 };
 use outrigger_calls::{OutboundClient, OutboundSettings};
