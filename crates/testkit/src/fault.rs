@@ -1,6 +1,9 @@
 //! [`Fault`]: what is to go wrong, and with which interaction. It has a one-word form for `simulate --replay`.
 
-use crate::interaction::{INVOKE, Interaction, Kind};
+use crate::{
+    fault_kind::FaultKind,
+    interaction::{INVOKE, Interaction, Kind},
+};
 use clap::ValueEnum;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
@@ -11,40 +14,6 @@ pub(crate) const INJECTED: &str = "ERR_TEST_FAULT";
 /// What the one-word form escapes, so that a shell needs no quotes for it. A star becomes `@`.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b'*');
-
-/// What goes wrong. `simulate` tries them in this order, in which the earlier ones find more mistakes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum FaultKind {
-    /// The request has its effect, and the sender gets an error.
-    LoseResponse,
-    /// The request and its retries fail before their effect.
-    Outage,
-    /// The request fails before its effect.
-    Fail,
-    /// The request has its effect, and then the app is killed and restarted.
-    KillAfter,
-    /// The request waits until the others have overtaken it.
-    Delay,
-    /// The request arrives twice.
-    Duplicate,
-    /// The sender gets an error, and the request arrives five minutes later.
-    Late,
-    /// The app is killed and restarted, and the request does not arrive.
-    KillBefore,
-}
-
-impl FaultKind {
-    pub(crate) fn kills(self) -> bool {
-        matches!(self, Self::KillAfter | Self::KillBefore)
-    }
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.to_possible_value().map_or(Ok(()), |value| f.write_str(value.get_name()))
-    }
-}
 
 /// A fault for one interaction. An empty field matches any value, and `*` in a field any text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

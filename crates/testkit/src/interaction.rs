@@ -1,6 +1,6 @@
 //! [`Interaction`]: one request between an app and the runtime, in terms that HTTP and gRPC share.
 
-use crate::fault::FaultKind;
+use crate::fault_kind::FaultKind;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

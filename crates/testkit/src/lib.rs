@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod fault;
+mod fault_kind;
 mod interaction;
 mod messages;
 mod orphans;

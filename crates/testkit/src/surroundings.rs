@@ -1,11 +1,11 @@
 //! What the apps and commands of a test find around them: the test runtime, and no runtime, settings or data of this machine.
 
-use crate::{
-    messages::Ready,
-    runtime::{address_variables, withheld_variables},
-};
+use crate::messages::Ready;
 use outrigger_command::running::{Announcement, Running, RunningApp};
-use outrigger_settings::{catalogue::CATALOGUE, row};
+use outrigger_settings::{
+    catalogue::{self, CATALOGUE},
+    row,
+};
 use std::{collections::BTreeMap, fs, io, sync::OnceLock};
 use tempfile::TempDir;
 
@@ -81,4 +81,23 @@ pub(crate) fn not_inherited(given: &BTreeMap<String, String>) -> Vec<String> {
         .flat_map(|it| it.env.iter().map(ToString::to_string).chain([it.variable()]));
     let names = names.filter(|name| name.starts_with("OUTRIGGER_") || name == "APP_PORT");
     names.chain(withheld_variables()).filter(|name| !given.contains_key(name)).collect()
+}
+
+/// The variables by which SDKs find their runtime.
+pub(crate) fn address_variables(http_port: u16, grpc_port: u16) -> [(String, String); 2] {
+    [("DAPR_HTTP_PORT", http_port), ("DAPR_GRPC_PORT", grpc_port)]
+        .map(|(name, port)| (name.to_owned(), port.to_string()))
+}
+
+/// The variables that apps and commands do not get: those that SDKs prefer to the ports could lead them to a real runtime.
+pub(crate) fn withheld_variables() -> Vec<String> {
+    let addresses = [
+        "DAPR_HTTP_ENDPOINT",
+        "DAPR_GRPC_ENDPOINT",
+        "DAPR_RUNTIME_HOST",
+        "DAPR_GRPC_HOST",
+        "DAPR_SIDECAR_IP",
+        "DAPR_CLIENT_PORT",
+    ];
+    [catalogue::withheld_variables(), addresses.map(str::to_owned).into()].concat()
 }

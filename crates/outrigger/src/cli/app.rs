@@ -2,8 +2,7 @@
 
 use super::{
     namespace::show_actions,
-    restored::store_failed,
-    store::{CommonArgs, audit, check_confirmed},
+    store::{CommonArgs, audit, check_confirmed, store_failed},
 };
 use outrigger_command::{
     Context, Outcome,

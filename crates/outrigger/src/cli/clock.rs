@@ -1,9 +1,6 @@
 //! `outrigger clock`: shows the store's time, and repairs what a clock that was ahead has left.
 
-use super::{
-    restored::store_failed,
-    store::{CommonArgs, audit},
-};
+use super::store::{CommonArgs, audit, store_failed};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},

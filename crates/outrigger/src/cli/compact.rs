@@ -1,9 +1,6 @@
 //! `outrigger compact`: removes deleted data from the files of every node.
 
-use super::{
-    restored::store_failed,
-    store::{CommonArgs, audit},
-};
+use super::store::{CommonArgs, audit, store_failed};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},

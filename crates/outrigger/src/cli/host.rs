@@ -1,9 +1,6 @@
 //! `outrigger host`: the tokens of named hosts, of a cluster or of one host's store.
 
-use super::{
-    restored::store_failed,
-    store::{CommonArgs, DataArgs, audit},
-};
+use super::store::{CommonArgs, DataArgs, audit, store_failed};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},

@@ -1,6 +1,6 @@
 //! `outrigger restored`: the work that waits for an operator after a restore, and the hold of `restore --hold`.
 
-use super::store::{CommonArgs, audit};
+use super::store::{CommonArgs, audit, store_failed};
 use futures_util::{StreamExt, stream};
 use outrigger_backups::tables::{self, RESTORE};
 use outrigger_command::{
@@ -86,10 +86,6 @@ const COLUMNS: [Column; 6] = [
 
 fn row(work: &Unfinished, state: &str) -> Value {
     json!({ "id": work.id, "kind": work.kind, "appID": work.app, "name": work.name, "beganAt": output::time(work.began.0), "state": state })
-}
-
-pub(super) fn store_failed(fault: impl std::fmt::Display) -> Failure {
-    Failure::new("OUTR-0036", Exit::Unavailable, "the store cannot be used").why(fault)
 }
 
 pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Context) -> Outcome {

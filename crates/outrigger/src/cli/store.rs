@@ -1,6 +1,5 @@
 //! The store that an operator's command works on. The command joins the processes that share it, or else opens it.
 
-use super::restored::store_failed;
 use outrigger_backups::{FORMAT_FILE, refuse_unfinished_restore};
 use outrigger_command::{
     Context,
@@ -183,4 +182,8 @@ pub(super) fn check_confirmed(is_confirmed: bool, what: String) -> Result<(), Fa
     } else {
         Err(Failure::new("OUTR-0001", Exit::Usage, what).help("confirm that with --yes"))
     }
+}
+
+pub(super) fn store_failed(fault: impl std::fmt::Display) -> Failure {
+    Failure::new("OUTR-0036", Exit::Unavailable, "the store cannot be used").why(fault)
 }

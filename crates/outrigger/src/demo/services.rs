@@ -12,14 +12,24 @@
 use super::{
     ACCOUNTS, ITEMS, STOCK_AT_START, ledger_key, order,
     steps::{EVENT, STEPS, StartLog, Step},
-    web::{Dapr, StateWrite, TRACEPARENT, serve},
+    web::{Dapr, StateWrite, TRACEPARENT},
 };
-use anyhow::{Context, Result, bail};
-use http::StatusCode;
+use anyhow::{Context, Result, anyhow, bail};
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::rt::TokioIo;
 use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::{
+    net::TcpListener,
+    sync::{Mutex, MutexGuard},
+};
+
+/// No body in the demo is larger.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) const NAMES: [&str; 4] = ["orders", "inventory", "payments", "shipping"];
 /// How often a step tries its state transaction, which can conflict with that of a killed predecessor.
@@ -237,4 +247,37 @@ fn success() -> Reply {
 
 fn id(order_or_event: &Value) -> Result<&str> {
     order_or_event["id"].as_str().context("the id is missing")
+}
+
+/// Serves `service` on loopback `port` until the process ends.
+async fn serve(port: u16, service: Arc<Service>, world: Arc<dyn World>) -> Result<()> {
+    let listener = TcpListener::bind(("127.0.0.1", port)).await?;
+    loop {
+        let (stream, _) = listener.accept().await?;
+        stream.set_nodelay(true)?;
+        let service = service.clone();
+        let connection = hyper::server::conn::http1::Builder::new().serve_connection(
+            TokioIo::new(stream),
+            service_fn(move |request| respond(service.clone(), request)),
+        );
+        // Connection errors are expected, since the demo kills peers in mid-request.
+        drop(world.spawn("demo connection", Box::pin(async move { drop(connection.await) })));
+    }
+}
+
+async fn respond(
+    service: Arc<Service>,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>> {
+    let path = request.uri().path().to_owned();
+    let trace = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
+    let trace = trace.unwrap_or_default().to_owned();
+    let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| anyhow!(error))?.to_bytes();
+    let body = serde_json::from_slice(&body).unwrap_or_default();
+    let (status, reply) = TRACEPARENT.scope(trace, service.handle(&path, &body)).await;
+    Ok(Response::builder()
+        .status(status)
+        .header("content-type", "application/json")
+        .body(Full::new(reply.to_string().into()))?)
 }

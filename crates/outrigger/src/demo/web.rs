@@ -1,22 +1,14 @@
-//! Minimal HTTP for the demo's services: a client of their runtime's Dapr API, and a server for their handlers.
+//! Minimal HTTP for the demo's services: a client of their runtime's Dapr API.
 //!
 //! The services use nothing of Outrigger but its HTTP API, as a service in any other language would.
 
-use super::services::Service;
-use anyhow::{Context, Result, anyhow, bail};
-use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::rt::TokioIo;
+use anyhow::{Context, Result, bail};
+use http::{Method, StatusCode};
 use outrigger_command::client::{ApiResponse, Client};
 use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
-use tokio::net::TcpListener;
 
-/// No body in the demo is larger.
-const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// Timeout of a call to the runtime; far longer than a step takes in a backlog, since a timeout would repeat it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -155,37 +147,4 @@ impl StateWrite {
         }
         self
     }
-}
-
-/// Serves `service` on loopback `port` until the process ends.
-pub(super) async fn serve(port: u16, service: Arc<Service>, world: Arc<dyn World>) -> Result<()> {
-    let listener = TcpListener::bind(("127.0.0.1", port)).await?;
-    loop {
-        let (stream, _) = listener.accept().await?;
-        stream.set_nodelay(true)?;
-        let service = service.clone();
-        let connection = hyper::server::conn::http1::Builder::new().serve_connection(
-            TokioIo::new(stream),
-            service_fn(move |request| respond(service.clone(), request)),
-        );
-        // Connection errors are expected, since the demo kills peers in mid-request.
-        drop(world.spawn("demo connection", Box::pin(async move { drop(connection.await) })));
-    }
-}
-
-async fn respond(
-    service: Arc<Service>,
-    request: Request<Incoming>,
-) -> Result<Response<Full<Bytes>>> {
-    let path = request.uri().path().to_owned();
-    let trace = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
-    let trace = trace.unwrap_or_default().to_owned();
-    let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
-    let body = body.map_err(|error| anyhow!(error))?.to_bytes();
-    let body = serde_json::from_slice(&body).unwrap_or_default();
-    let (status, reply) = TRACEPARENT.scope(trace, service.handle(&path, &body)).await;
-    Ok(Response::builder()
-        .status(status)
-        .header("content-type", "application/json")
-        .body(Full::new(reply.to_string().into()))?)
 }

@@ -241,7 +241,7 @@ struct Supervisor {
 
 impl Supervisor {
     async fn run(mut self, mut process: Process) {
-        let mut pauses = Pauses::new(RESTART_MIN, RESTART_MAX);
+        let mut backoff = Pauses::new(RESTART_MIN, RESTART_MAX);
         loop {
             let began = self.world.mono();
             let ending = match self.run_once(&mut process).await {
@@ -255,9 +255,9 @@ impl Supervisor {
                 return self.end(ending, false).await;
             }
             if self.world.mono().since(began) > RECOVERED {
-                pauses.reset();
+                backoff.reset();
             }
-            process = match self.restart_process(ending, &mut pauses).await {
+            process = match self.restart_process(ending, &mut backoff).await {
                 Some(process) => process,
                 None => return self.end(ending, true).await,
             };
@@ -294,10 +294,10 @@ impl Supervisor {
         }
     }
 
-    async fn restart_process(&mut self, ending: ExitInfo, pauses: &mut Pauses) -> Option<Process> {
+    async fn restart_process(&mut self, ending: ExitInfo, backoff: &mut Pauses) -> Option<Process> {
         loop {
             let name = self.slot.sidecar.app_id();
-            let pause = pauses.fail();
+            let pause = backoff.fail();
             tracing::warn!(target: NOTICE, "{name} ended with {ending}; starting it again in {pause:?}");
             note_restart(self.slot.sidecar.host(), format!("it ended with {ending}"));
             tokio::select! {

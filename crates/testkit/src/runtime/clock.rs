@@ -1,6 +1,6 @@
 //! Settling, and moving the clock from one due time to the next.
 
-use super::{Runtime, app::Stage, routes::RouteError};
+use super::{Runtime, app::Stage, error::RouteError};
 use crate::{
     locked,
     messages::{TIMEOUTS_PER_MOVE, Unfinished},
@@ -23,7 +23,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(70);
 
 /// How long to wait, in real time.
 #[derive(Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct WaitLimits {
     /// When the test has asked.
     pub(super) since: Mono,
     /// For the work of one due time.
@@ -46,8 +46,8 @@ impl Runtime {
     }
 
     /// Waits until nothing is due or in flight. No task runs between that finding and the return.
-    pub(super) async fn settle(&self, patience: Patience) -> Result<(), RouteError> {
-        let mut until = Deadline::after(&*self.world, patience.timeout);
+    pub(super) async fn settle(&self, limits: WaitLimits) -> Result<(), RouteError> {
+        let mut until = Deadline::after(&*self.world, limits.timeout);
         loop {
             let awaits_worker = self.awaits_worker().await?;
             let is_idle = self.world.is_idle().await;
@@ -58,12 +58,12 @@ impl Runtime {
             let what = match self.in_flight()? {
                 Some(what) => what,
                 None if awaits_worker => "a workflow waits for its worker".to_owned(),
-                None if is_idle && self.is_quiet(patience.quiet) => return Ok(()),
+                None if is_idle && self.is_quiet(limits.quiet) => return Ok(()),
                 None => "new work keeps coming".to_owned(),
             };
-            if self.journal.awaits_lock() && self.check_total_time(patience, None).is_ok() {
+            if self.journal.awaits_lock() && self.check_total_time(limits, None).is_ok() {
                 // A handler that waits for the lock of a killed process does not hang.
-                until = Deadline::after(&*self.world, patience.timeout);
+                until = Deadline::after(&*self.world, limits.timeout);
             } else if until.expired(self.now()) {
                 return Err(RouteError::NotSettled(what));
             }
@@ -126,10 +126,10 @@ impl Runtime {
     pub(super) async fn advance(
         &self,
         mut target: Target,
-        patience: Patience,
+        limits: WaitLimits,
     ) -> Result<(), RouteError> {
         loop {
-            self.settle(patience).await?;
+            self.settle(limits).await?;
             let left = match target {
                 Target::Time(time) => time.since(self.world.wall()),
                 Target::Skipped(left) => left,
@@ -137,7 +137,7 @@ impl Runtime {
             if left.is_zero() {
                 return Ok(());
             }
-            self.check_total_time(patience, None)?;
+            self.check_total_time(limits, None)?;
             // Due times are rounded up, which must not add up along a chain of timers.
             let next = self.world.next_due().filter(|next| next.saturating_sub(ROUNDING) < left);
             self.jump(next.unwrap_or(left)).await?;
@@ -152,11 +152,11 @@ impl Runtime {
     /// Fails if the clock has been moving for too long, although nothing hangs.
     pub(super) fn check_total_time(
         &self,
-        patience: Patience,
+        limits: WaitLimits,
         awaited: Option<&Unfinished>,
     ) -> Result<(), RouteError> {
-        let taken = self.now().since(patience.since);
-        if taken < patience.timeout.saturating_mul(TIMEOUTS_PER_MOVE) {
+        let taken = self.now().since(limits.since);
+        if taken < limits.timeout.saturating_mul(TIMEOUTS_PER_MOVE) {
             return Ok(());
         }
         let awaited =

@@ -2,8 +2,8 @@
 
 use super::{
     Runtime,
-    clock::Patience,
-    routes::RouteError,
+    clock::WaitLimits,
+    error::RouteError,
     world::{DueTime, Task},
 };
 use crate::messages::Unfinished;
@@ -52,16 +52,16 @@ impl Runtime {
     pub(super) async fn finish(
         &self,
         horizon: Wall,
-        patience: Patience,
+        limits: WaitLimits,
     ) -> Result<Vec<Unfinished>, RouteError> {
         // The quiet time is spent before the first jump and after the last, not between them.
-        let between_jumps = Patience { quiet: Duration::ZERO, ..patience };
+        let between_jumps = WaitLimits { quiet: Duration::ZERO, ..limits };
         let mut failing = Failing::default();
         let mut fired_timers = BTreeSet::new();
         let mut last_chance = None;
         let mut seemed_done = true;
         loop {
-            self.settle(if seemed_done { patience } else { between_jumps }).await?;
+            self.settle(if seemed_done { limits } else { between_jumps }).await?;
             let due_times = self.world.due_times();
             let unfinished = self.unfinished().await?;
             let awaits_timer = fired_timers.len() < ACTOR_TIMERS_MAX
@@ -71,7 +71,7 @@ impl Runtime {
                 return Ok(unfinished);
             }
             seemed_done = is_done;
-            self.check_total_time(patience, unfinished.first())?;
+            self.check_total_time(limits, unfinished.first())?;
             let is_resumed =
                 unfinished.iter().any(|work| work.failing) && self.resume_after_outage().await?;
             if is_done || is_resumed || self.in_flight()?.is_some() {

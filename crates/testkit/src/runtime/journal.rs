@@ -2,7 +2,8 @@
 
 use super::message::header;
 use crate::{
-    fault::{Fault, FaultKind},
+    fault::Fault,
+    fault_kind::FaultKind,
     interaction::{Interaction, Kind},
     locked,
 };

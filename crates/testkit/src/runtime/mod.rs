@@ -3,18 +3,20 @@
 //! | file | what |
 //! |---|---|
 //! | `world.rs`, `clock.rs`, `finish.rs` | the clock that jumps; when it does |
-//! | `app.rs`, `supervisor.rs` | an app behind its proxies; its process |
+//! | `app.rs`, `launch.rs`, `supervisor.rs` | an app behind its proxies; its start; its process |
 //! | `proxy.rs`, `message.rs`, `describe.rs` | passing requests on, and telling what they are |
 //! | `journal.rs` | the record of interactions, and which get a fault |
 //! | `stubs.rs`, `external.rs` | what responds in place of apps and external systems |
-//! | `routes.rs`, `work.rs` | the test routes; what they read from the node |
+//! | `routes.rs`, `error.rs`, `work.rs` | the test routes; what they read from the node |
 
 mod app;
 mod clock;
 mod describe;
+mod error;
 mod external;
 mod finish;
 mod journal;
+mod launch;
 mod message;
 mod proxy;
 mod routes;
@@ -25,7 +27,7 @@ mod world;
 
 use crate::{NOT_READY, locked, messages::Ready, orphans::Orphans, surroundings::Surroundings};
 use app::{App, Stage};
-use clock::Patience;
+use clock::WaitLimits;
 use external::Externals;
 use futures_util::future::try_join_all;
 use journal::Journal;
@@ -43,7 +45,6 @@ use outrigger_resources::{json::Json, spellings};
 use outrigger_settings::{
     Layers, Origin,
     app::AppSettings,
-    catalogue,
     node::{ComponentsMode, NodeSettings},
     row,
 };
@@ -230,7 +231,7 @@ impl Runtime {
             if let Some(gateway) = &mut app.settings.gateway {
                 gateway.listen = (Ipv4Addr::LOCALHOST, 0).into();
             }
-            App::start(self, app, is_stub).await?;
+            launch::start(self, app, is_stub).await?;
         }
         for id in &plan.sandbox.stubs {
             if !self.world.externals.has(id) && self.apps().iter().all(|app| app.id() != id) {
@@ -253,7 +254,7 @@ impl Runtime {
         try_join_all(apps.iter().map(|app| self.until_ready(app))).await?;
         if served_by_test.is_empty() {
             drop(
-                self.settle(Patience {
+                self.settle(WaitLimits {
                     since: self.world.mono(),
                     timeout: SETTLES_WITHIN,
                     quiet: Duration::ZERO,
@@ -292,6 +293,11 @@ impl Runtime {
         )))
     }
 
+    /// Adds an app that has only a sidecar, and whose responses are those of stubs.
+    async fn add_stub(self: &Arc<Self>, plan: AppPlan) -> Result<Arc<App>, Failure> {
+        launch::start(self, plan, true).await
+    }
+
     fn apps(&self) -> Vec<Arc<App>> {
         locked(&self.apps).clone()
     }
@@ -323,23 +329,4 @@ async fn bind(port: u16) -> Result<(TcpListener, u16), Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(refused)?;
     let port = listener.local_addr().map_err(refused)?.port();
     Ok((listener, port))
-}
-
-/// The variables by which SDKs find their runtime.
-pub(crate) fn address_variables(http_port: u16, grpc_port: u16) -> [(String, String); 2] {
-    [("DAPR_HTTP_PORT", http_port), ("DAPR_GRPC_PORT", grpc_port)]
-        .map(|(name, port)| (name.to_owned(), port.to_string()))
-}
-
-/// The variables that apps and commands do not get: those that SDKs prefer to the ports could lead them to a real runtime.
-pub(crate) fn withheld_variables() -> Vec<String> {
-    let addresses = [
-        "DAPR_HTTP_ENDPOINT",
-        "DAPR_GRPC_ENDPOINT",
-        "DAPR_RUNTIME_HOST",
-        "DAPR_GRPC_HOST",
-        "DAPR_SIDECAR_IP",
-        "DAPR_CLIENT_PORT",
-    ];
-    [catalogue::withheld_variables(), addresses.map(str::to_owned).into()].concat()
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Runtime,
-    app::App,
+    app::{App, Outcome},
     describe::{self, OF_TEST},
     journal::Open,
     message::{ReadAhead, error_response, header, is_grpc},
@@ -10,7 +10,8 @@ use super::{
     stubs::Stub,
 };
 use crate::{
-    fault::{FaultKind, INJECTED},
+    fault::INJECTED,
+    fault_kind::FaultKind,
     interaction::{Interaction, TEST},
     messages::ROUTES,
 };
@@ -21,7 +22,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
 };
-use outrigger_calls::{Body, BoxError, body};
+use outrigger_calls::{Body, body};
 use outrigger_kernel::{
     Deadline, World,
     sandbox::{InFlight, sleep_until_due},
@@ -35,9 +36,6 @@ const DELAY_MAX: Duration = Duration::from_secs(2);
 /// After the usual retries, and long before keys and inbox ids expire.
 const LATE_BY: Duration = Duration::from_secs(5 * 60);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// An error breaks the connection, or the stream.
-pub(super) type Outcome = Result<Response<Body>, BoxError>;
 
 /// Between whom a proxy stands.
 #[derive(Clone)]

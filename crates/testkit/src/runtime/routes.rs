@@ -2,20 +2,20 @@
 
 use super::{
     AppPlan, Runtime,
-    app::App,
-    clock::{Patience, Target},
-    journal::{self, Entry},
+    clock::{Target, WaitLimits},
+    error::RouteError,
+    journal::Entry,
     message::{error_response, json_response},
     stubs::{Stub, fits_method, fits_path},
 };
 use crate::{
-    fault::{FaultKind, fits},
+    fault::fits,
+    fault_kind::FaultKind,
     messages::{Finished, Interactions, NOT_SETTLED, PendingFaults, ROUTES},
 };
 use http::{Response, StatusCode, request::Parts};
 use outrigger_calls::{Body, body};
 use outrigger_kernel::{Wall, World, sandbox};
-use outrigger_keyspace::StoreFault;
 use outrigger_resources::json::{Json, without_bom};
 use outrigger_server::{clock, http::Query};
 use outrigger_settings::{Layers, app::AppSettings};
@@ -32,22 +32,6 @@ const HORIZON: Duration = DAY.saturating_mul(90);
 /// Times are kept in 64 bits of nanoseconds.
 const SKIPPED_MAX: Duration = DAY.saturating_mul(36_525);
 const APPS_MAX: usize = 200;
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RouteError {
-    #[error("{0}")]
-    Invalid(String),
-    #[error("there is no such test route")]
-    NoRoute,
-    #[error("the runtime has not settled: {0}")]
-    NotSettled(String),
-    #[error("more than {} MiB of interactions were recorded; use a new runtime for each test", journal::BYTES_MAX >> 20)]
-    JournalFull,
-    #[error(transparent)]
-    Store(#[from] StoreFault),
-    #[error("{0}")]
-    Internal(String),
-}
 
 fn invalid(why: impl ToString) -> RouteError {
     RouteError::Invalid(why.to_string())
@@ -153,7 +137,7 @@ async fn move_clock(
     request: ClockRequest,
 ) -> Result<Json, RouteError> {
     let world = &*runtime.world;
-    let patience = Patience {
+    let limits = WaitLimits {
         since: world.mono(),
         timeout: request.timeout.map_or(runtime.timeout, |it| it.0),
         quiet: request.quiet.map_or(Duration::ZERO, |it| it.0),
@@ -165,12 +149,12 @@ async fn move_clock(
         Ok(world.wall().plus(span))
     };
     // A span counts from here, so that it includes the timers that the work in flight is about to set.
-    runtime.settle(patience).await?;
+    runtime.settle(limits).await?;
     match (verb, request.by, request.to) {
         ("settle", None, None) => {}
         ("advance", Some(by), None) => {
             after(by.0)?;
-            runtime.advance(Target::Skipped(by.0), patience).await?;
+            runtime.advance(Target::Skipped(by.0), limits).await?;
         }
         ("advance", None, Some(to)) => {
             let to = clock::instant(&to).ok_or_else(|| {
@@ -182,11 +166,11 @@ async fn move_clock(
                     now(runtime)
                 )));
             }
-            runtime.advance(Target::Time(after(to.since(world.wall()))?), patience).await?;
+            runtime.advance(Target::Time(after(to.since(world.wall()))?), limits).await?;
         }
         ("finish", None, None) => {
             let horizon = after(request.within.map_or(HORIZON, |it| it.0))?;
-            let unfinished = runtime.finish(horizon, patience).await?;
+            let unfinished = runtime.finish(horizon, limits).await?;
             return Ok(Json::of(&Finished { now: now(runtime), unfinished }));
         }
         _ => {
@@ -254,7 +238,7 @@ pub(super) async fn add_stub_app(runtime: &Arc<Runtime>, id: &str) -> Result<(),
     let mut settings = AppSettings::read(&Layers::default(), id, true)
         .map_err(|failure| invalid(failure.what()))?;
     settings.namespace.clone_from(&apps[0].sidecar.settings().namespace);
-    let app = Box::pin(App::start(runtime, AppPlan { settings, command: None }, true)).await;
+    let app = Box::pin(runtime.add_stub(AppPlan { settings, command: None })).await;
     app.map_err(|failure| invalid(failure.what()))?.until_started().await;
     Ok(())
 }

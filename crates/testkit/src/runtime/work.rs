@@ -1,6 +1,6 @@
 //! Reads from the node which work has not ended, and which events were published.
 
-use super::{Runtime, app::App, routes::RouteError};
+use super::{Runtime, app::App, error::RouteError};
 use crate::{fault::INJECTED, messages::Unfinished};
 use bytes::Bytes;
 use outrigger_events::{AnyBroker, Broker, api::PubsubComponent};

@@ -103,7 +103,7 @@ fn arrows_cross_lifelines_and_equal_rows_are_counted() {
         ..Interaction::new(Kind::Call, "test", "pay", "call", "/charge")
     };
     let save = Interaction {
-        fault: Some(crate::fault::FaultKind::Fail),
+        fault: Some(crate::fault_kind::FaultKind::Fail),
         ..Interaction::new(Kind::Write, "pay", "store", "save", "a\nb")
     };
     let back = Interaction::new(Kind::Delivery, "store", "test", "event", "paid");

@@ -2,7 +2,7 @@
 
 use super::{
     report,
-    search::{Results, Verdict},
+    results::{Results, Verdict},
 };
 use outrigger_command::failure::Failure;
 use std::{

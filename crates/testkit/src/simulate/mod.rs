@@ -13,11 +13,13 @@ mod junit;
 mod naming;
 mod progress;
 mod report;
+mod results;
 mod run;
 mod search;
 
 use crate::{
-    fault::{Fault, FaultKind},
+    fault::Fault,
+    fault_kind::FaultKind,
     runtime::{SandboxArgs, seconds_or_span},
 };
 use futures_util::future::LocalBoxFuture;
@@ -27,7 +29,8 @@ use outrigger_command::{
     output,
     signals::Signals,
 };
-use search::{Search, Verdict};
+use results::Verdict;
+use search::Search;
 use std::{fs::File, io::Write, path::PathBuf, process::ExitCode, time::Duration};
 
 /// Find the faults that an application does not survive.

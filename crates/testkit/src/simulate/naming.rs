@@ -4,7 +4,8 @@
 //! two runs without faults have in common: the parties, the operation, the stable words of subject and cause, and the occurrence.
 
 use crate::{
-    fault::{Fault, FaultKind},
+    fault::Fault,
+    fault_kind::FaultKind,
     interaction::{Interaction, Kind, TEST},
 };
 use std::{collections::BTreeSet, num::NonZeroUsize};
@@ -153,7 +154,7 @@ fn rank(interaction: &Interaction, earlier: &[Interaction]) -> usize {
 mod tests {
     use super::Naming;
     use crate::{
-        fault::FaultKind,
+        fault_kind::FaultKind,
         interaction::{Interaction, Kind, TEST},
     };
 

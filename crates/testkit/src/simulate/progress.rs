@@ -1,6 +1,6 @@
 //! The progress of a search.
 
-use super::search::Results;
+use super::results::Results;
 use outrigger_command::progress::ProgressBar;
 use std::time::Duration;
 

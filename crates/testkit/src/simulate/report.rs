@@ -2,11 +2,12 @@
 
 use super::{
     diagram,
+    results::{Finding, Results, Verdict},
     run::{Defect, Run},
-    search::{Finding, Results, Verdict},
 };
 use crate::{
-    fault::{Fault, FaultKind},
+    fault::Fault,
+    fault_kind::FaultKind,
     interaction::{Interaction, Kind},
 };
 use outrigger_command::output::shell_value;

@@ -5,14 +5,14 @@ use super::{
     child::{Child, last_lines, no_file},
 };
 use crate::{
-    fault::{Fault, FaultKind},
+    fault::Fault,
+    fault_kind::FaultKind,
     interaction::{Interaction, TEST},
     messages::{
         Finished, Interactions, PendingFaults, ROUTES, Ready, TIMEOUTS_PER_MOVE, Unfinished,
     },
     orphans::Orphans,
-    runtime::{address_variables, withheld_variables},
-    surroundings::{Surroundings, not_inherited},
+    surroundings::{Surroundings, address_variables, not_inherited, withheld_variables},
 };
 use http::{Method, StatusCode};
 use outrigger_command::{Context, client::Client, failure::Failure, supervise::ExitInfo};

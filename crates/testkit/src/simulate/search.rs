@@ -6,6 +6,7 @@ use super::{
     diagram,
     naming::Naming,
     progress::Progress,
+    results::{Finding, Results, Trial, Verdict},
     run::{Defect, Manner, Run, Runner, patient_quiet},
 };
 use crate::{
@@ -25,41 +26,6 @@ const CONFIRMATIONS_MAX: usize = 2;
 const FAILING_RUNS_MAX: usize = 3;
 /// Naming takes time in the square of this.
 const INTERACTIONS_MAX: usize = 2_000;
-
-/// A run with faults.
-pub(super) struct Trial {
-    pub(super) faults: Vec<Fault>,
-    pub(super) verdict: Verdict,
-    pub(super) took: Duration,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Passed,
-    /// The run did not have the interaction.
-    NotReached,
-    /// With the position of its finding.
-    Failed(usize),
-}
-
-pub(super) struct Finding {
-    pub(super) run: Run,
-    pub(super) has_repeated: bool,
-}
-
-#[derive(Default)]
-pub(super) struct Results {
-    pub(super) interactions: usize,
-    pub(super) runs: usize,
-    /// How many single faults and pairs there are to try.
-    pub(super) singles: usize,
-    pub(super) pairs: usize,
-    pub(super) trials: Vec<Trial>,
-    /// The single faults that were left when the search ended.
-    pub(super) untried: Vec<Fault>,
-    pub(super) findings: Vec<Finding>,
-    pub(super) took: Duration,
-}
 
 pub(super) struct Search<'a> {
     runner: Runner<'a>,

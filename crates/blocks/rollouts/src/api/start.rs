@@ -5,10 +5,7 @@ use super::{
     messages::{NewRollout, RolloutStatus},
     operation::{change, named, versions},
 };
-use crate::{
-    follow::instances,
-    tables::{App, Phase, Rollout, Step},
-};
+use crate::tables::{Phase, Rollout, Step};
 use outrigger_resilience::rollout::OUTCOMES_MIN;
 use outrigger_resources::spellings;
 use outrigger_server::{
@@ -17,7 +14,6 @@ use outrigger_server::{
     http::{Exchange, Request, answer::Json, query::Parameter},
     parameters, routes,
 };
-use std::collections::BTreeSet;
 
 const STEPS_MAX: usize = 20;
 /// The longest time of a step, of baking and of waiting.

@@ -1,10 +1,7 @@
 //! `outrigger namespace create`.
 
 use super::{Named, copy_progress, rules::topic_name, show_actions};
-use crate::cli::{
-    restored::store_failed,
-    store::{DataArgs, GRACE, audit},
-};
+use crate::cli::store::{DataArgs, GRACE, audit, store_failed};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},

@@ -3,8 +3,7 @@
 use super::Named;
 use crate::cli::{
     backup::client,
-    restored::store_failed,
-    store::{audit, check_confirmed},
+    store::{audit, check_confirmed, store_failed},
 };
 use outrigger_backups::payloads::{self, Payloads};
 use outrigger_command::{

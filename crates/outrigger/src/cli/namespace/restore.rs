@@ -4,8 +4,7 @@ use super::{Named, copy_progress};
 use crate::cli::{
     backup::{KeyArgs, client, failed, failure, note_skipped},
     restore::{PointArgs, note_remains},
-    restored::store_failed,
-    store::{audit, check_confirmed},
+    store::{audit, check_confirmed, store_failed},
 };
 use outrigger_backups::{
     RestoreOptions, Staged,

@@ -1,7 +1,7 @@
 //! `outrigger namespace quota`, `grant` and `revoke`.
 
 use super::{Named, trimmed};
-use crate::cli::{restored::store_failed, store::audit};
+use crate::cli::store::{audit, store_failed};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},

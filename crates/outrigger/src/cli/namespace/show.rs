@@ -1,7 +1,7 @@
 //! `outrigger namespace list` and `show`.
 
 use super::Named;
-use crate::cli::restored::store_failed;
+use crate::cli::store::store_failed;
 use outrigger_command::{
     Outcome,
     output::{self, Column, OutputFormat},

@@ -29,7 +29,7 @@ use outrigger_kernel::{AppName, Mono, TokioWorld, World};
 use outrigger_keyspace::Space;
 use outrigger_node::state_stores::{Manifest, OpenStateStore};
 use outrigger_settings::{app::AppSettings, flags::Flags};
-use outrigger_state::{AnyStore, AppKeys, KeyPrefix, is_flushed_within};
+use outrigger_state::{AnyStore, AppKeys, KEY_SEPARATOR, KeyPrefix, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
@@ -340,4 +340,18 @@ impl Copy<'_> {
             "unless apps have made these changes after their switch, replace them with --overwrite",
         ))
     }
+}
+
+/// What becomes of an entry of the source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Same,
+    Kept,
+    /// The target does not have what was copied there: an app has written or deleted it.
+    Newer,
+    Written,
+}
+
+fn prefix_of(key: &str) -> &str {
+    &key[..key.find(KEY_SEPARATOR).map_or(0, |at| at + KEY_SEPARATOR.len())]
 }

@@ -6,8 +6,7 @@
 
 use super::{
     super::bulk::{WRITE_TIMEOUT, decrypt, failed, mark_of, update_mark},
-    Copy, EMBEDDED,
-    entries::{Fate, prefix_of},
+    Copy, EMBEDDED, Fate, prefix_of,
 };
 use outrigger_command::{
     failure::{Exit, Failure},

@@ -2,8 +2,9 @@
 
 use super::{
     super::bulk::{ATTEMPTS_MAX, WRITE_TIMEOUT, failed, rewrite, write},
-    Copy, EMBEDDED,
+    Copy, EMBEDDED, Fate,
     journal::Note,
+    prefix_of,
 };
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -12,8 +13,7 @@ use outrigger_kernel::{Deadline, Wall, World};
 use outrigger_node::state_stores::OpenStateStore;
 use outrigger_resources::json::Json;
 use outrigger_state::{
-    Change, Concurrency, Delete, Encryption, GetError, Item, KEY_SEPARATOR, Listed, StoredKey,
-    Tally,
+    Change, Concurrency, Delete, Encryption, GetError, Item, Listed, StoredKey, Tally,
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -21,16 +21,6 @@ use std::collections::BTreeMap;
 const COUNTERS_AT_ONCE: usize = 16;
 /// Stores round lifetimes, and a copy takes time.
 const EXPIRY_TOLERANCE_MS: u64 = 20_000;
-
-/// What becomes of an entry of the source.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    Same,
-    Kept,
-    /// The target does not have what was copied there: an app has written or deleted it.
-    Newer,
-    Written,
-}
 
 impl Copy<'_> {
     /// The fate of an entry that differs. The target has `found`, and had `noted` after the last copy.
@@ -295,10 +285,6 @@ fn note_of_counter(tally: &Tally) -> Option<Note> {
 /// The key of a counter in the journal. A value may have the counter's own key.
 fn name_of_counter(counter: &str) -> String {
     StoredKey::CounterPart { counter, number: 0 }.to_string()
-}
-
-pub(super) fn prefix_of(key: &str) -> &str {
-    &key[..key.find(KEY_SEPARATOR).map_or(0, |at| at + KEY_SEPARATOR.len())]
 }
 
 fn too_busy(target: &str) -> Failure {

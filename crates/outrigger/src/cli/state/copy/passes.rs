@@ -3,7 +3,8 @@
 use super::{
     super::bulk::{PROGRESS_EVERY, failed},
     Copy, Counts, EMBEDDED, MANIFEST,
-    entries::{prefix_of, read},
+    entries::read,
+    prefix_of,
 };
 use outrigger_command::{
     failure::{Exit, Failure},
