@@ -1,6 +1,6 @@
 //! The description of the block, and its part in the life of an app.
 
-use crate::{Jobs, api, command::Command, tables::JOBS};
+use crate::{api, command::Command, store::Jobs, tables::JOBS};
 use outrigger_command::CommandSet;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
@@ -104,7 +104,7 @@ impl Storage for JobsBlock {
     }
 
     fn intake_tables(&self) -> Vec<u16> {
-        vec![crate::tables::JOBS.number()]
+        vec![JOBS.number()]
     }
 
     fn repair_times<'a>(

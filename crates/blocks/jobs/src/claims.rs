@@ -4,8 +4,8 @@
 //! still stands, since the slot may have moved during the call.
 
 use crate::{
-    operations::Jobs,
     progress::CallFailure,
+    store::Jobs,
     tables::{Claim, DUE, Due, FAILED, JOBS, Job, Missed, RUNNING, Steering},
 };
 use futures_util::{StreamExt, TryStreamExt, future::try_join, stream};
@@ -85,7 +85,7 @@ impl Jobs {
             }
             Ok::<_, Failed>((is_owner || !claimed.is_empty()).then_some(claimed))
         };
-        Ok(self.space.transact(self.deadline(), body).await.map_err(Failed::into_error)?.0)
+        self.transact(body).await
     }
 
     /// Stores and returns what becomes of a job that is due.
@@ -147,7 +147,7 @@ impl Jobs {
             }
             Ok::<_, Failed>(())
         };
-        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+        self.transact(body).await
     }
 
     /// Makes the job `name` due at `due` again, if it still has `schedule`: for a handler that has passed a call on, and
@@ -163,7 +163,7 @@ impl Jobs {
             }
             Ok::<_, Failed>(())
         };
-        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+        self.transact(body).await
     }
 
     /// Records the result of a call that lasted from `started` to `now`, unless its claim is gone.
@@ -189,7 +189,7 @@ impl Jobs {
             }
             Ok::<_, Failed>(())
         };
-        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+        self.transact(body).await
     }
 
     /// The names and claims of the jobs that are being called.
@@ -221,7 +221,7 @@ impl Jobs {
             }
             Ok::<_, Failed>(())
         };
-        self.space.transact(self.deadline(), body).await.map(drop).map_err(Failed::into_error)
+        self.transact(body).await
     }
 
     /// Reads a job. A damaged one counts as absent, so that it does not hold up the others.
@@ -230,17 +230,5 @@ impl Jobs {
         let job = found.map(|found| JOBS.decode(found.bytes)).transpose();
         let job = job.inspect_err(|error| tracing::error!(job = name, %error, "a job is damaged"));
         Ok(job.unwrap_or_default())
-    }
-
-    /// Replaces a job with what `step` makes of it, and returns that.
-    pub(crate) fn change(
-        &self,
-        tx: &Tx,
-        name: &str,
-        job: Job,
-        step: impl FnOnce(Job) -> Option<Job>,
-    ) -> Option<Job> {
-        self.remove(tx, name, &job);
-        step(job).inspect(|job| self.put(tx, name, job))
     }
 }

@@ -1,13 +1,14 @@
 //! Adding, reading and removing jobs.
 
-use crate::tables::{
-    DUE, Due, FAILED, FailurePolicy, JOBS, Job, Missed, RUNNING, STEERING, Steering, WrittenTimes,
+use crate::{
+    store::Jobs,
+    tables::{FAILED, FailurePolicy, JOBS, Job, Missed, RUNNING, STEERING, Steering, WrittenTimes},
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::spellings::Schedule;
-use outrigger_work::{LEASE, Scan};
-use std::{fmt, time::Duration};
+use outrigger_work::Scan;
+use std::time::Duration;
 
 /// The maximum length of a job name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
@@ -17,17 +18,8 @@ const SCHEDULE_BYTES_MAX: usize = 4_096;
 const LIST_MAX: usize = 10_000;
 /// The size at which a page ends.
 const LIST_BYTES_MAX: usize = 64 << 20;
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// The default failure policy.
 const DEFAULT_FAILURE_POLICY: FailurePolicy = FailurePolicy { retries: Some(3), pause_ms: 1_000 };
-
-/// The jobs of one app. Cheap to clone.
-#[derive(Clone)]
-pub struct Jobs {
-    pub(crate) space: Space,
-    pub(crate) app: String,
-    pub(crate) lease: Duration,
-}
 
 /// A job that is to be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -152,38 +144,6 @@ impl Job {
 }
 
 impl Jobs {
-    /// The jobs of `app` in `space`. Processes that use the same space and name share them.
-    #[must_use]
-    pub fn new(space: Space, app: &str) -> Self {
-        Self { space, app: app.to_owned(), lease: LEASE }
-    }
-
-    /// Sets how long the jobs and calls of an unresponsive process wait for it.
-    #[must_use]
-    pub fn with_lease(self, lease: Duration) -> Self {
-        Self { lease, ..self }
-    }
-
-    pub(crate) fn key(&self, name: &str) -> (String, String) {
-        (self.app.clone(), name.to_owned())
-    }
-
-    /// Writes a job and its timer.
-    pub(crate) fn put(&self, tx: &Tx, name: &str, job: &Job) {
-        tx.put(&JOBS, &self.key(name), job, None);
-        let timer = (self.app.clone(), job.timer_ms(), name.to_owned());
-        tx.put(&DUE, &timer, &Due { claim: job.claim.clone() }, None);
-    }
-
-    pub(crate) fn remove(&self, tx: &Tx, name: &str, job: &Job) {
-        tx.delete(&JOBS, &self.key(name));
-        tx.delete(&DUE, &(self.app.clone(), job.timer_ms(), name.to_owned()));
-    }
-
-    pub(crate) fn deadline(&self) -> Deadline {
-        Deadline::after(&**self.space.world(), COMMIT_WITHIN)
-    }
-
     /// Adds a job; with `overwrite` it replaces one of the same name.
     ///
     /// # Errors
@@ -237,8 +197,7 @@ impl Jobs {
             self.put_steering(&tx, name, &steering);
             Ok(())
         };
-        self.space.transact(self.deadline(), body).await.map_err(TransactError::into_error)?;
-        Ok(())
+        self.transact(body).await
     }
 
     /// The job called `name`.
@@ -295,8 +254,7 @@ impl Jobs {
             tx.delete(&STEERING, &self.key(name));
             Ok::<_, TransactError<JobError>>(true)
         };
-        let deleted = self.space.transact(self.deadline(), body).await;
-        Ok(deleted.map_err(TransactError::into_error)?.0)
+        self.transact(body).await
     }
 
     /// Removes all jobs whose names begin with `prefix`. Returns their number.
@@ -314,12 +272,6 @@ impl Jobs {
                 return Ok(count);
             }
         }
-    }
-}
-
-impl fmt::Debug for Jobs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Jobs({})", self.app)
     }
 }
 

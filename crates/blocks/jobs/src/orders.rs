@@ -1,7 +1,8 @@
-//! Storing and reading the [`Steering`] of jobs, and giving them an operator's orders.
+//! Gives jobs an operator's orders, and reads their [`Steering`].
 
 use crate::{
-    operations::{JobError, Jobs},
+    operations::{JobError, check},
+    store::Jobs,
     tables::{JOBS, Job, STEERING, Steering},
     timetable::{Order, OrderError},
 };
@@ -26,48 +27,6 @@ impl From<StoreFault> for JobOrderError {
 }
 
 impl Jobs {
-    /// The steering of the job `name`. Most jobs have none, which is the default.
-    pub(crate) async fn steering<E>(
-        &self,
-        tx: &Tx,
-        name: &str,
-    ) -> Result<Steering, TransactError<E>> {
-        let found = tx.get_raw(&STEERING.key(&self.key(name))).await?;
-        // Like a damaged job, a damaged row must not hold up the other jobs of a commit.
-        Ok(found.and_then(|found| STEERING.decode(found.bytes).ok()).unwrap_or_default())
-    }
-
-    pub(crate) fn put_steering(&self, tx: &Tx, name: &str, steering: &Steering) {
-        if *steering == Steering::default() {
-            tx.delete(&STEERING, &self.key(name));
-        } else {
-            tx.put(&STEERING, &self.key(name), steering, None);
-        }
-    }
-
-    /// Replaces a job and its steering with what `step` makes of them, and returns both.
-    pub(crate) fn steer(
-        &self,
-        tx: &Tx,
-        name: &str,
-        (job, stored): (Job, &Steering),
-        step: impl FnOnce(Job, &mut Steering) -> Option<Job>,
-    ) -> (Option<Job>, Steering) {
-        let now = self.space.world().wall();
-        let mut steering = stored.clone();
-        let job = self.change(tx, name, job, |job| {
-            let job = step(job, &mut steering)?;
-            steering.settle(job, now)
-        });
-        if job.is_none() {
-            steering = Steering::default();
-        }
-        if steering != *stored {
-            self.put_steering(tx, name, &steering);
-        }
-        (job, steering)
-    }
-
     /// Gives `order` to the job `name`. A call in progress goes on. Returns the job, unless it has ended, and its steering.
     pub(crate) async fn order(
         &self,
@@ -88,13 +47,12 @@ impl Jobs {
                 Some(job)
             }))
         };
-        let ordered = self.space.transact(self.deadline(), body).await;
-        ordered.map(|(steered, _)| steered).map_err(TransactError::into_error)
+        self.transact(body).await
     }
 
     /// The job called `name`, with its steering.
     pub(crate) async fn get_steered(&self, name: &str) -> Result<(Job, Steering), JobError> {
-        crate::operations::check(name)?;
+        check(name)?;
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let job = snapshot.get(&JOBS.key(&self.key(name))).await?;
         let job = job.ok_or_else(|| JobError::NotFound(name.to_owned()))?;

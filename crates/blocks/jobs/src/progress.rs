@@ -8,8 +8,6 @@ use outrigger_kernel::Wall;
 use outrigger_resources::spellings::Schedule;
 use outrigger_work::planted::Bug;
 
-/// A run that is later than this many milliseconds counts as missed.
-pub const MISSED_AFTER_MS: u64 = 30_000;
 /// How long after a job's end a call may start that was due by then. No call starts at its very time.
 const END_TOLERANCE_MS: u64 = 1_000;
 /// How long a job is put off if its schedule cannot be read.

@@ -70,8 +70,9 @@ impl Job {
 
 #[cfg(test)]
 mod tests {
-    use super::{Job, Wall};
+    use crate::tables::Job;
     use crate::tables::{LastCall, WrittenTimes};
+    use outrigger_kernel::Wall;
 
     const HOUR: u64 = 3_600_000;
     const DAY: u64 = 24 * HOUR;

@@ -1,7 +1,7 @@
 //! After a restore, jobs do not repeat their backfills, requested runs and windows, which may have run since the backup.
 
 use crate::{
-    Jobs, JobsBlock, operations::JobError, orders::JobOrderError, tables::STEERING,
+    block::JobsBlock, operations::JobError, orders::JobOrderError, store::Jobs, tables::STEERING,
     timetable::Order,
 };
 use outrigger_kernel::BoxFuture;

@@ -6,8 +6,9 @@
 
 use crate::{
     claims::Claiming,
-    operations::{Jobs, NewJob},
+    operations::NewJob,
     progress::CallFailure,
+    store::Jobs,
     tables::{Claim, DUE, Due, Job, Missed},
 };
 use futures_util::future::join_all;
@@ -124,7 +125,7 @@ impl Jobs {
             }
             runner.take_part(&stop.child_token(), &mut timers).await;
             let _in_flight = sandbox::InFlight::new(runner.world(), "the start of jobs");
-            // If the app is away, another process gets the slot meanwhile.
+            // If the app is unreachable, another process gets the slot meanwhile.
             unless(&stop, runner.world().sleep(RETRY_DELAY)).await;
         }
         runner.tasks.close();
@@ -153,7 +154,7 @@ impl Runner {
         drop(self.world().spawn(name, Box::pin(task)));
     }
 
-    /// Is a member of the group until `leave`, or until the app is away or has no jobs.
+    /// Is a member of the group until `leave`, or until the app is unreachable or has no jobs.
     async fn take_part(self: &Arc<Self>, leave: &CancellationToken, timers: &mut JobTimers) {
         let is_idle = async {
             loop {
@@ -226,7 +227,7 @@ impl Runner {
                 self.slots.session_ended(&session).await;
             }
             for (name, claim) in claims {
-                // A session also ends when the store is away. This process knows which of its calls go on.
+                // A session also ends when the store is unreachable. This process knows which of its calls go on.
                 let is_here = self.in_flight.borrow().claims.contains(&(claim.id, name.clone()));
                 if !is_here {
                     let revoke = || self.jobs.revoke(&name, &claim, &owner.slot.fence);

@@ -54,7 +54,7 @@ impl Steering {
     /// The parked position of `job`. It is ignored if a runtime of 0.4, which knows nothing of it, has moved the job on.
     fn parked_of(&self, job: &Job) -> Option<Position> {
         let is_parked = self.extra_of(job).is_some() || job.position() == job.paused_position();
-        self.parked.filter(|_| is_parked)
+        if is_parked { self.parked } else { None }
     }
 
     /// A time of the schedule of `job`.

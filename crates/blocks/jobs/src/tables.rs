@@ -138,7 +138,7 @@ pub struct FailurePolicy {
     pub pause_ms: u64,
 }
 
-/// Which missed runs are caught up on after the app was away or busy with an earlier run.
+/// Which missed runs are caught up on after the app was unreachable or busy with an earlier run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Missed {

@@ -31,17 +31,27 @@ struct App {
     /// How many seconds the next call waits for its turn.
     waits: AtomicU64,
     calls_max: OnceLock<usize>,
-    is_away: AtomicBool,
+    is_unreachable: AtomicBool,
     is_healthy: watch::Sender<bool>,
 }
 
 impl App {
     fn new(world: &Arc<SimWorld>) -> Arc<Self> {
-        let (calls, fails, takes, waits, calls_max, is_away) = Default::default();
+        let (calls, fails, takes, waits, calls_max, is_unreachable) = Default::default();
         let world = Arc::clone(world);
         let is_healthy = watch::Sender::new(true);
         let times = Mutex::default();
-        Arc::new(Self { world, calls, times, fails, takes, waits, calls_max, is_away, is_healthy })
+        Arc::new(Self {
+            world,
+            calls,
+            times,
+            fails,
+            takes,
+            waits,
+            calls_max,
+            is_unreachable,
+            is_healthy,
+        })
     }
 
     async fn until_healthy(&self, wanted: bool) {
@@ -61,7 +71,7 @@ impl Handler for App {
                 self.world.sleep(Duration::from_secs(waits)).await;
             }
             confirm.await?;
-            if self.is_away.load(Relaxed) {
+            if self.is_unreachable.load(Relaxed) {
                 return Err(CallFailure::Away("refused".to_owned()));
             }
             self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));

@@ -4,7 +4,7 @@
 //! `google.protobuf.Value`, whose numbers are doubles: one that a double cannot hold becomes a string, as 64-bit integers
 //! do in Protobuf's own JSON.
 
-use crate::Job;
+use crate::tables::Job;
 use prost::Message;
 use prost_types::{Any, ListValue, NullValue, Struct, Value, value::Kind};
 use serde::de::Error;
@@ -53,7 +53,7 @@ pub(super) fn shown(job: &Job) -> Option<Box<RawValue>> {
 
 /// The payload for a gRPC client or app.
 pub(super) fn any(job: &Job) -> Any {
-    let text = str::from_utf8(&job.data).ok().filter(|_| job.is_json);
+    let text = if job.is_json { str::from_utf8(&job.data).ok() } else { None };
     match text.and_then(|text| to_value(text, 0).ok()) {
         Some(value) => Any { type_url: VALUE.to_owned(), value: value.encode_to_vec() },
         None => Any { type_url: job.data_type.clone(), value: job.data.clone() },
@@ -130,7 +130,7 @@ fn json(value: Value) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::{BYTES_VALUE, any, body, shown, stored};
-    use crate::Job;
+    use crate::tables::Job;
     use prost::Message;
 
     fn job(json: &str) -> serde_json::Result<Job> {

@@ -6,7 +6,13 @@
 //! | gRPC | `OnJobEvent` | status OK; `NotFound` and `Unimplemented` are not retried |
 
 use super::{controls::shown_time, data};
-use crate::{CallFailure, Confirm, Handler, Job, Jobs, metrics};
+use crate::{
+    metrics,
+    progress::CallFailure,
+    runner::{Confirm, Handler},
+    store::Jobs,
+    tables::Job,
+};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::BodyExt;
 use outrigger_calls::{AppChannel, CallError, Health, body};
@@ -87,7 +93,7 @@ impl Handler for AppJobHandler {
             let done = match caller.try_call(due, |_| Class::Ignored, attempt).await {
                 Ok(done) => done,
                 Err(NoAnswer::Failed(why)) => Err(CallFailure::Failed(why.to_string())),
-                Err(away) => return Err(CallFailure::Away(away.to_string())),
+                Err(error) => return Err(CallFailure::Away(error.to_string())),
             };
             WatchedWork::end(work, done.is_err());
             self.record(name, &trace, started, &done);

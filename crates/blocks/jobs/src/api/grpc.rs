@@ -1,10 +1,13 @@
 //! Jobs over gRPC.
 
 use super::{
-    data,
+    codes, data,
     operation::{fault, find, timed, written_times},
 };
-use crate::{FailurePolicy, Job, NewJob, WrittenTimes, api::codes};
+use crate::{
+    operations::NewJob,
+    tables::{FailurePolicy, Job, WrittenTimes},
+};
 use outrigger_proto::{
     common::v1::{self as common, job_failure_policy::Policy},
     runtime::v1 as pb,

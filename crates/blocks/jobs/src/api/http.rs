@@ -5,7 +5,10 @@ use super::{
     messages::{JobBody, JobFailurePolicy, JobPage, JobResult, JobSelection, PolicyBody, ShownJob},
     operation::{fault, find, timed, written_times},
 };
-use crate::{FailurePolicy, Job, Missed, NewJob, WrittenTimes, tables::Steering};
+use crate::{
+    operations::NewJob,
+    tables::{FailurePolicy, Job, Missed, Steering, WrittenTimes},
+};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings;
 use outrigger_server::{

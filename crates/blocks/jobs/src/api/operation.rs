@@ -1,6 +1,11 @@
 //! Job operations shared by HTTP and gRPC: finding the app's scheduler, parsing times, mapping errors.
 
-use crate::{Job, JobError, Jobs, NewJob, WrittenTimes, api::codes};
+use super::codes;
+use crate::{
+    operations::{JobError, NewJob},
+    store::Jobs,
+    tables::{Job, WrittenTimes},
+};
 use http::StatusCode;
 use jiff::{Span, Timestamp, tz::TimeZone};
 use outrigger_kernel::Wall;

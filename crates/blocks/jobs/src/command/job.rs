@@ -1,6 +1,6 @@
 //! `outrigger job`: calls of an app at set times.
 
-use super::BackfillArgs;
+use super::controls::BackfillArgs;
 use crate::api::{
     http::{DeleteJob, GetJob, ListJobs, ScheduleJob},
     messages::{JobBody, JobSelection, ShownJob},

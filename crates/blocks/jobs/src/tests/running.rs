@@ -54,10 +54,10 @@ async fn a_job_ends_with_its_repeats_or_its_lifetime() {
     setup.add("c", NewJob { ends: setup.time(15), failure_policy, ..setup.at(10) }).await;
     setup.pass(10).await;
     assert_eq!(setup.calls(), [10, 12, 14]);
-    setup.app.is_away.store(true, Relaxed);
+    setup.app.is_unreachable.store(true, Relaxed);
     setup.add("d", NewJob { ends: setup.time(25), ..setup.at(20) }).await;
     setup.pass(10).await;
-    setup.app.is_away.store(false, Relaxed);
+    setup.app.is_unreachable.store(false, Relaxed);
     setup.pass(10).await;
     assert_eq!((setup.calls(), setup.count().await), (vec![], 0));
 }
@@ -74,15 +74,15 @@ async fn a_schedule_counts_from_the_same_moment_as_the_lifetime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_waits_for_an_app_that_is_away_or_unhealthy() {
+async fn a_job_waits_for_an_app_that_is_unreachable_or_unhealthy() {
     let setup = Setup::new();
     let _process = setup.process();
     let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
-    setup.app.is_away.store(true, Relaxed);
+    setup.app.is_unreachable.store(true, Relaxed);
     setup.add("a", NewJob { failure_policy, ..setup.at(1) }).await;
     setup.pass(20).await;
     setup.app.is_healthy.send_replace(false);
-    setup.app.is_away.store(false, Relaxed);
+    setup.app.is_unreachable.store(false, Relaxed);
     setup.pass(20).await;
     assert_eq!(setup.jobs.get("a").await.unwrap().last, None);
     setup.app.is_healthy.send_replace(true);
@@ -92,7 +92,7 @@ async fn a_job_waits_for_an_app_that_is_away_or_unhealthy() {
 
 #[tokio::test(start_paused = true)]
 async fn jobs_move_to_another_instance_while_a_long_call_goes_on() {
-    for trouble in ["away", "unhealthy", "stopping"] {
+    for trouble in ["unreachable", "unhealthy", "stopping"] {
         let setup = Setup::new();
         setup.app.takes.store(100, Relaxed);
         let first = setup.process();
@@ -102,7 +102,7 @@ async fn jobs_move_to_another_instance_while_a_long_call_goes_on() {
         setup.pass(2).await;
         let _second = setup.process_of(&other);
         match trouble {
-            "away" => setup.app.is_away.store(true, Relaxed),
+            "unreachable" => setup.app.is_unreachable.store(true, Relaxed),
             "unhealthy" => drop(setup.app.is_healthy.send_replace(false)),
             _ => first.cancel(),
         }

@@ -11,7 +11,6 @@ mod tests;
 
 pub use backfill::{BACKFILL_TIMES_MAX, Backfill};
 
-use crate::progress::MISSED_AFTER_MS;
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings::Schedule;
 use std::{iter::successors, time::Duration};
@@ -24,6 +23,8 @@ const SKIPS_KEPT: usize = 20;
 const COUNTED_MAX: usize = 1_000;
 /// The most that is kept of the reason for a pause.
 const REASON_CHARS_MAX: usize = 500;
+/// A run that is later than this many milliseconds counts as missed.
+pub const MISSED_AFTER_MS: u64 = 30_000;
 
 /// Which of the times that have passed without a run are made up for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
