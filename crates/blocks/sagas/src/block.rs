@@ -1,9 +1,9 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{
-    EXTENSION,
-    api::{self, Duties},
+    api::{self, Duties, Store},
     command::Command,
+    engine::EXTENSION,
 };
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
@@ -20,8 +20,6 @@ use std::{sync::Arc, time::Duration};
 /// The block of sagas, and of what starts workflows.
 #[derive(Debug)]
 pub struct SagasBlock;
-
-pub(crate) struct Store(pub(crate) Space);
 
 impl Block for SagasBlock {
     fn describe(&self) -> Description {

@@ -1,11 +1,10 @@
 //! [`Sagas`]: stores the definitions of an app's sagas, and is the worker of their instances.
 
 use crate::{
-    attempts::reply_name,
     facts::Facts,
     tables::{DEFINITIONS, Stored},
     task::{Actions, Attempt, Failure, FailureKind, Task, Work},
-    walk::{Decision, Status, decide},
+    walk::{Decision, Status, decide, reply_name},
 };
 use bytes::Bytes;
 use futures_util::StreamExt;

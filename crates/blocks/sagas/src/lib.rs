@@ -11,8 +11,7 @@
 //! | file | what |
 //! |---|---|
 //! | `facts.rs` | what a history says, by the names of actions and timers |
-//! | `walk.rs` | a turn: forward through the steps, and backward after a failure; pure |
-//! | `attempts.rs`, `retries.rs` | the attempts at one action; whether it is retried, given up, or handed to an operator; pure |
+//! | `walk/` | a turn: forward through the steps, and backward after a failure; pure |
 //! | `interrupted.rs` | asking for the response to an attempt that was interrupted; pure |
 //! | `repair.rs` | what `workflow retry` means for a saga; pure |
 //! | `task.rs` | what an attempt is given, and how it can fail |
@@ -26,7 +25,6 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
-mod attempts;
 mod block;
 mod command;
 mod engine;
@@ -36,7 +34,6 @@ mod interrupted;
 mod ledger;
 mod repair;
 mod restored;
-mod retries;
 mod tables;
 mod task;
 mod walk;

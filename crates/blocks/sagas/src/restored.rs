@@ -2,8 +2,8 @@
 //! does to schedules.
 
 use crate::{
-    EXTENSION, SagasBlock,
-    engine::stored_definition,
+    block::SagasBlock,
+    engine::{EXTENSION, stored_definition},
     facts::Facts,
     tables::{LEDGERS, Ledger},
     walk::decide,

@@ -57,20 +57,41 @@ pub enum Work {
     Invalid(String),
 }
 
+/// Why an action cannot be evaluated. The text is stored as [`Work::Invalid`].
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidWork {
+    /// An expression has no value, for this reason.
+    #[error("{0}")]
+    Expression(String),
+    #[error(
+        "the keys to lock must be one list of at most {KEYS_MAX} texts or numbers, without null or lists in it"
+    )]
+    Keys,
+}
+
+impl InvalidWork {
+    fn expression(why: impl ToString) -> Self {
+        Self::Expression(why.to_string())
+    }
+}
+
 impl Work {
-    pub(crate) fn of(action: &Action, scope: &Json) -> Result<Self, String> {
+    pub(crate) fn of(action: &Action, scope: &Json) -> Result<Self, InvalidWork> {
         let input = |has_default| match &action.input {
-            Some(input) => input.value(scope),
+            Some(input) => input.value(scope).map_err(InvalidWork::expression),
             None => Ok(if has_default { scope["input"].clone() } else { Json::NULL }),
         };
         Ok(match &action.target {
             Target::Call { app, method, path, headers } => {
-                let headers = headers.iter().map(|(name, it)| Ok((name.clone(), it.text(scope)?)));
+                let path = path.path(scope).map_err(InvalidWork::expression)?;
+                let headers = headers
+                    .iter()
+                    .map(|(name, it)| it.text(scope).map(|text| (name.clone(), text)));
                 Self::Call {
                     app: app.clone(),
                     method: method.clone(),
-                    path: path.path(scope)?,
-                    headers: headers.collect::<Result<_, String>>()?,
+                    path,
+                    headers: headers.collect::<Result<_, _>>().map_err(InvalidWork::expression)?,
                     body: input(!["GET", "DELETE"].contains(&&**method))?,
                 }
             }
@@ -84,17 +105,15 @@ impl Work {
         })
     }
 
-    pub(crate) fn lock(locks: &Locks, scope: &Json) -> Result<Self, String> {
-        let keys = match locks.keys.value(scope)? {
+    pub(crate) fn lock(locks: &Locks, scope: &Json) -> Result<Self, InvalidWork> {
+        let keys = match locks.keys.value(scope).map_err(InvalidWork::expression)? {
             Json::Array(keys) => keys,
             key => vec![key],
         };
         let is_key =
             |key: &Json| !key.is_null() && !matches!(key, Json::Array(_) | Json::Object(_));
         if keys.len() > KEYS_MAX || !keys.iter().all(is_key) {
-            return Err(format!(
-                "the keys to lock must be one list of at most {KEYS_MAX} texts or numbers, without null or lists in it"
-            ));
+            return Err(InvalidWork::Keys);
         }
         let keys = keys.into_iter().map(Json::into_text).collect();
         Ok(Self::Lock { store: locks.store.clone(), app: locks.app.clone(), keys })
@@ -148,7 +167,7 @@ pub(crate) fn asked_pause(why: &str) -> Duration {
 /// How an attempt has failed. Its name is the error type in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The target is away or busy, and has done nothing. The attempt does not count.
+    /// The target is unreachable or busy, and has done nothing. The attempt does not count.
     Unavailable,
     /// An earlier attempt is still being handled, or this one has lost its process. It does not count.
     UnderWay,

@@ -1,25 +1,25 @@
 //! The actions of sagas in a runtime: calls, publishes and marks on behalf of the app.
 
 use super::{
-    Duties,
     calls::{Call, close_undone_step},
+    duties::Duties,
+    outgoing::{event, lineage, trace_below},
     renames,
 };
 use crate::{
-    EXTENSION,
+    engine::EXTENSION,
     task::{Actions, Attempt, Failure, FailureKind as Kind, PENDING_FOR, Work},
 };
 use futures_util::future::select_all;
 use http::Method;
-use outrigger_events::{NewMessage, api::Topic};
+use outrigger_events::api::Topic;
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::{KeyRange, accepted::continuing};
-use outrigger_proto::workflows::TraceContext;
 use outrigger_resources::{json::Json, saga::TopicName};
 use outrigger_schemas::Checker;
-use outrigger_server::{Host, errors::Effect, names, trace::Trace};
+use outrigger_server::{Host, errors::Effect, names};
 use outrigger_workflow::{Instance, Until, Workflows};
-use std::{collections::BTreeMap, sync::Weak, time::Duration};
+use std::{sync::Weak, time::Duration};
 
 /// The attribute of a compensating event with the id of the event that it undoes.
 const COMPENSATES: &str = "compensates";
@@ -30,40 +30,6 @@ const LOCK_ATTEMPT: Duration = Duration::from_secs(5);
 const TIME_TO_SPARE: Duration = Duration::from_secs(120);
 
 pub(super) struct HostActions(pub(super) Weak<Host>);
-
-/// A span below the stored span `parent`.
-pub(super) fn trace_below(host: &Host, parent: Option<&TraceContext>) -> Trace {
-    let state = parent.and_then(|it| it.trace_state.as_deref());
-    let parent = parent.map(|it| &*it.trace_parent);
-    Trace::from_event(&*host.world, parent, state, host.settings.sampling_rate.get())
-}
-
-/// The correlation and causation ids of the events of an instance: those that its trigger has given it as tags, else its own id.
-pub(super) fn lineage<'a>(id: &'a str, instance: &'a Instance) -> [(&'a str, &'a str); 2] {
-    [(names::CORRELATION_ID, id), (names::CAUSATION_ID, "")]
-        .map(|(name, default)| (name, instance.tags.get(name).map_or(default, String::as_str)))
-}
-
-/// A JSON event with these attributes. `id` is also the one by which brokers drop duplicates, and `key` orders events.
-pub(super) fn event(
-    data: &Json,
-    (id, key): (&str, &str),
-    attributes: &[(&str, &str)],
-) -> NewMessage {
-    let attributes =
-        attributes.iter().copied().chain([("id", id)]).filter(|(_, text)| !text.is_empty());
-    let attributes = attributes
-        .map(|(name, text)| (format!("{}{name}", names::CLOUD_EVENT_METADATA), text.to_owned()));
-    let mut metadata: BTreeMap<_, _> = attributes.collect();
-    metadata.insert(names::MESSAGE_ID.to_owned(), crate::engine::short_hash([id.as_bytes()]));
-    metadata.insert(names::PARTITION_KEYS[0].to_owned(), key.to_owned());
-    NewMessage {
-        data: data.to_string().into(),
-        content_type: names::JSON.to_owned(),
-        metadata,
-        ..NewMessage::default()
-    }
-}
 
 impl Actions for HostActions {
     fn perform<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Json, Failure>> {

@@ -1,6 +1,6 @@
 //! Gives the stored announcements of an app to the relay, and deletes them. One process does that; the event ids make a repetition harmless.
 
-use super::actions::{event, lineage, trace_below};
+use super::outgoing::{event, lineage, trace_below};
 use crate::facts::parsed;
 use futures_util::future::join_all;
 use outrigger_events::api::Topic;

@@ -1,6 +1,6 @@
 //! The calls of sagas, and what their responses mean.
 
-use super::{actions::trace_below, renames};
+use super::{outgoing::trace_below, renames};
 use crate::task::{Attempt, Failure, FailureKind as Kind, PAYLOAD_BYTES_MAX};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use outrigger_calls::{

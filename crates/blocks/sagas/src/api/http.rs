@@ -1,7 +1,10 @@
 //! Sagas over HTTP. Their instances are read, signalled, suspended and purged with the routes of workflows.
 
-use super::{Duties, codes};
-use crate::{EXTENSION, Order, Refusal, facts::parsed};
+use super::{codes, duties::Duties};
+use crate::{
+    engine::{EXTENSION, Order, Refusal},
+    facts::parsed,
+};
 use outrigger_kernel::{Deadline, within};
 use outrigger_resources::json::{self, without_bom};
 use outrigger_server::{

@@ -1,6 +1,6 @@
 //! The sagas that wait for an operator, or are past their deadline.
 
-use crate::{EXTENSION, Status};
+use crate::{engine::EXTENSION, walk::Status};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::{
     Host, clock,

@@ -5,13 +5,11 @@
 //! A first name can also put a trigger into the group of replies.
 
 use super::{
-    duties::trigger_suffix,
+    duties::{Store, trigger_suffix},
     topics::{is_group_of, reply_group_in, stable_group},
 };
 use crate::{
-    EXTENSION,
-    block::Store,
-    engine::{definition_row, definition_rows, encode_definition, reply_topics_of},
+    engine::{EXTENSION, definition_row, definition_rows, encode_definition, reply_topics_of},
     tables::Names,
 };
 use outrigger_events::{AnyBroker, api::PubsubComponent};

@@ -6,7 +6,7 @@
 
 use super::{
     duties::Duties,
-    topics::{Started, find, start},
+    starts::{Started, find, start},
 };
 use crate::engine::short_hash;
 use outrigger_kernel::Wall;
@@ -64,7 +64,9 @@ impl StreamEvent {
 
 #[cfg(test)]
 mod tests {
-    use super::{Found, StreamEvent, Wall};
+    use super::StreamEvent;
+    use outrigger_kernel::Wall;
+    use outrigger_workflow::Found;
     use outrigger_workflow::Instance;
 
     #[test]

@@ -3,14 +3,15 @@
 use super::{
     app_wait::AppWait,
     duties::{Duties, Duty, Stages},
+    starts::start,
     stream_events::StreamEvent,
 };
-use crate::{EXTENSION, engine::short_hash, tables::Names};
+use crate::engine::short_hash;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
-    AnyBroker, Consumer, Delivery, EventIdentity, REPLY_GROUP, SubscribeOptions,
-    SubscriptionHandle, Verdict,
+    AnyBroker, Consumer, Delivery, EventIdentity, REPLY_GROUP, StoreError, SubscribeError,
+    SubscribeOptions, SubscriptionHandle, Verdict,
     api::{GroupConflict, HandledBy, PubsubComponent, ReservedTopics, in_process, retry_policy},
 };
 use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
@@ -19,13 +20,11 @@ use outrigger_resources::{
     saga::{TopicName, Trigger},
 };
 use outrigger_server::{
-    Host,
-    errors::{Fault, malformed},
-    names,
+    Host, names,
     problems::{ListedProblem, Reported, Severity, report},
     trace::Trace,
 };
-use outrigger_workflow::{Found, Start, Until, WorkflowError, api};
+use outrigger_workflow::WorkflowError;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -78,7 +77,8 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
         let Some(subscribed) = stages.stop.run_until_cancelled(subscribing).await else { return };
         let (component, handle) = match subscribed {
             Ok(subscribed) => subscribed,
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 let is_current = |it: &outrigger_resources::saga::WorkflowResource| {
                     it.saga.as_ref().is_some_and(|saga| saga.reply_topics().contains(topic))
                 };
@@ -136,22 +136,37 @@ async fn until_app_subscribes(host: &Host, TopicName { pubsub, topic }: &TopicNa
     }
 }
 
+/// Why a topic is not read.
+#[derive(Debug, thiserror::Error)]
+enum NotRead {
+    #[error("the app has no pub/sub component {0}")]
+    NoComponent(String),
+    #[error("the scopes of the component do not allow the app to subscribe to it")]
+    OutOfScope,
+    #[error(transparent)]
+    Reserved(#[from] GroupConflict),
+    /// The dead-letter topic cannot be used, for this reason.
+    #[error("{0}")]
+    DeadLetterTopic(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Broker(#[from] SubscribeError),
+}
+
 async fn subscribe(
     reader: &Arc<Reader>,
     component: Option<Arc<PubsubComponent>>,
     TopicName { pubsub, topic }: &TopicName,
     (purpose, dead_letter_topic): (&str, Option<String>),
     wait: &mut AppWait,
-) -> Result<(Arc<PubsubComponent>, SubscriptionHandle), String> {
+) -> Result<(Arc<PubsubComponent>, SubscriptionHandle), NotRead> {
     let app = &*reader.host.app_id;
-    let component =
-        component.ok_or_else(|| format!("the app has no pub/sub component {pubsub}"))?;
+    let component = component.ok_or_else(|| NotRead::NoComponent(pubsub.clone()))?;
     if !component.can_subscribe(app, topic) {
-        return Err(
-            "the scopes of the component do not allow the app to subscribe to it".to_owned()
-        );
+        return Err(NotRead::OutOfScope);
     }
-    wait.until_readable(&reader.host, pubsub, topic).await.map_err(|it| it.to_string())?;
+    wait.until_readable(&reader.host, pubsub, topic).await?;
     let embedded = match &component.broker {
         AnyBroker::Embedded(broker) => Some(broker),
         AnyBroker::External(_) => None,
@@ -168,15 +183,14 @@ async fn subscribe(
         // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy. It keeps its group, with the failed events.
         let is_same_trigger = |other: &str| is_group_of(other, &stable_name);
         let earlier = broker.earlier_group(topic, &component.app, &group, &is_same_trigger).await;
-        group = earlier.map_err(|error| error.to_string())?.unwrap_or(group);
+        group = earlier?.unwrap_or(group);
         if !*reads_history {
-            broker
-                .register_at_end(topic, &group, wait.since)
-                .await
-                .map_err(|error| error.to_string())?;
+            broker.register_at_end(topic, &group, wait.since).await?;
         }
     }
-    component.check_dead_letter_topic(dead_letter_topic.as_deref())?;
+    component
+        .check_dead_letter_topic(dead_letter_topic.as_deref())
+        .map_err(|why| NotRead::DeadLetterTopic(why.to_string()))?;
     let mut options = SubscribeOptions::new(topic, group).skipping();
     options.max_in_flight = IN_FLIGHT;
     options.app.clone_from(&component.app);
@@ -188,7 +202,7 @@ async fn subscribe(
     let consumer =
         in_process(&reader.host, &component, topic, Arc::clone(reader) as _, HandledBy::Runtime);
     let handle = component.broker.subscribe(options, consumer).await;
-    Ok((component, handle.map_err(|error| error.to_string())?))
+    Ok((component, handle?))
 }
 
 struct Reader {
@@ -332,72 +346,4 @@ fn tags_of(event: &Json) -> BTreeMap<String, String> {
         .map(|(tag, attribute)| (tag.to_owned(), event[attribute].clone().into_text()))
         .filter(|(_, id)| id.len() <= ID_BYTES_MAX)
         .collect()
-}
-
-/// What a start has found.
-pub(super) enum Started {
-    Now,
-    /// The id was taken, by this instance unless that has just been purged.
-    Before(Option<Box<Found>>),
-}
-
-/// Starts the instance `id` of a saga or workflow, unless there is one. An instance of another with that id is a conflict.
-pub(super) async fn start(
-    host: &Host,
-    trace: &Trace,
-    (name, id): (&str, String),
-    input: &Json,
-    tags: BTreeMap<String, String>,
-) -> Result<Started, Fault> {
-    let start = Start {
-        id: id.clone(),
-        name: name.to_owned(),
-        input: (!input.is_null()).then(|| input.to_string()),
-        tags,
-        is_unique: true,
-        ..Start::default()
-    };
-    let workflows = api::find(host, None)?;
-    match api::start_once((host, trace), &workflows, None, start).await {
-        Ok(_) => Ok(Started::Now),
-        Err(fault) if fault.http() == http::StatusCode::CONFLICT => {
-            let earlier = find(host, &id).await?.map(Box::new);
-            if let Some(Found { instance, .. }) = earlier.as_deref()
-                && !is_same(host, name, &instance.name).await?
-            {
-                return Err(malformed(&format!(
-                    "the id {id} belongs to an instance of {}",
-                    instance.name
-                )));
-            }
-            Ok(Started::Before(earlier))
-        }
-        Err(fault) => Err(fault),
-    }
-}
-
-/// Whether `other` is the saga or workflow `name`, be it before or after a rename.
-async fn is_same(host: &Host, name: &str, other: &str) -> Result<bool, Fault> {
-    let is_loaded =
-        |name: &str| host.components.load().workflows.iter().any(|it| it.head.name == name);
-    if name == other || (is_loaded(name) && is_loaded(other)) {
-        return Ok(name == other);
-    }
-    let Some(duties) = Duties::of(host) else { return Ok(false) };
-    // Only the store knows a name that another runtime has just introduced.
-    let names = Names::read(duties.sagas.space(), &host.storage_name()).await;
-    let names = names.map_err(|it| api::fault(&super::codes::SAGA, &WorkflowError::from(it)))?;
-    Ok(names.first(name) == names.first(other))
-}
-
-/// The instance `id` of a saga or a workflow, with its input.
-pub(super) async fn find(host: &Host, id: &str) -> Result<Option<Found>, Fault> {
-    let workflows = api::find(host, None)?;
-    for engine in [workflows.extension(EXTENSION), &workflows] {
-        let found = engine.get(id, Until::Now, true).await;
-        if let Some(found) = found.map_err(|error| api::fault(&super::codes::SAGA, &error))? {
-            return Ok(Some(found));
-        }
-    }
-    Ok(None)
 }

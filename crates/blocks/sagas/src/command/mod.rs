@@ -3,9 +3,9 @@
 mod graph;
 mod schedule;
 
-use crate::Order;
-use crate::api::http::{
-    CancelSaga, FailSaga, ListSagas, RetrySaga, SagaQuery, SkipSaga, StartSaga,
+use crate::{
+    api::http::{CancelSaga, FailSaga, ListSagas, RetrySaga, SagaQuery, SkipSaga, StartSaga},
+    engine::Order,
 };
 use outrigger_command::{
     Commands, Context, Outcome,

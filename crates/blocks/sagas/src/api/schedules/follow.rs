@@ -2,8 +2,8 @@
 
 use super::{COMMIT_WITHIN, Identity, SLEEP_MAX};
 use crate::{
-    Order, Refusal,
-    api::{duties::Duties, topics::start},
+    api::{duties::Duties, starts::start},
+    engine::{Order, Refusal},
     ledger::{Rules, Step},
     tables::{Due, LEDGERS, Ledger, SCHEDULES},
 };

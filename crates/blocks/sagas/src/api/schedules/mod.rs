@@ -14,7 +14,7 @@ mod sweep;
 pub(super) use follow::run;
 pub(super) use sweep::sweep;
 
-use crate::EXTENSION;
+use crate::engine::EXTENSION;
 use outrigger_jobs::api::controls::shown_time;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::StoreFault;

@@ -2,54 +2,42 @@
 //!
 //! Each turn walks from the start. After a failure the walk asks for nothing more; once no attempt is in flight, the steps that it has
 //! passed are compensated. Signals and timers that come after that are not seen, so every later walk passes the same steps.
+//!
+//! | file | what |
+//! |---|---|
+//! | `mod.rs` | the steps, forward and backward |
+//! | `attempts.rs`, `retries.rs` | the attempts at one action; whether it is retried, given up, or handed to an operator |
+//! | `act.rs`, `state.rs` | what those share: an action with its attempts so far; the state of a walk |
+
+mod act;
+mod attempts;
+mod retries;
+mod state;
+
+pub(crate) use attempts::reply_name;
+pub use state::Status;
 
 use crate::{
-    attempts::{Act, Mode, judged},
     facts::{Facts, UNDO, parsed},
-    task::{Failure, PAYLOAD_BYTES_MAX, Work},
+    task::{Failure, InvalidWork, PAYLOAD_BYTES_MAX, Work},
 };
+use act::{Act, Mode, judged};
 use outrigger_kernel::Wall;
 use outrigger_proto::workflows::{
-    self as pb, OrchestrationStatus, create_timer_action::Origin,
-    workflow_action::WorkflowActionType,
+    self as pb, OrchestrationStatus, workflow_action::WorkflowActionType,
 };
 use outrigger_resources::{
     json::Json,
-    saga::{Action, Definition, Step, StepKind, Target, Template},
+    saga::{Definition, Step, StepKind, Target, Template},
     spellings,
 };
 use outrigger_server::{clock, names};
-use outrigger_workflow::timestamp;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
+use state::{Begun, NEVER_US, Progress, Setback, Walk, in_micros};
 use std::time::Duration;
 
-/// The time of a timer that never fires: the end of the year 9999.
-const NEVER_US: u64 = 253_402_300_799_000_000;
 /// How long a step waits for keys that another saga has marked, by default.
 const LOCK_WAIT: Duration = Duration::from_secs(60);
-
-pub(crate) fn in_micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(NEVER_US).min(NEVER_US)
-}
-
-/// The custom status of a saga that is in trouble.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Status {
-    /// The action that has failed and cannot be given up; empty if there is none.
-    pub step: String,
-    /// Why it has failed.
-    pub cause: String,
-    /// Whether it is no longer tried.
-    pub needs_operator: bool,
-    /// Whether it is the pivot.
-    pub is_pivot: bool,
-    /// Whether the saga is past its deadline.
-    pub is_overdue: bool,
-    /// The time of the last failure, or else of the deadline.
-    pub since: String,
-}
 
 /// The result of a turn.
 #[derive(Debug)]
@@ -60,30 +48,6 @@ pub(crate) struct Decision {
     /// Whether the pivot has been tried, and its outcome is not known.
     pub(crate) is_pivot_open: bool,
     pub(crate) is_compensating: bool,
-}
-
-/// How far a step has come.
-pub(crate) enum Progress {
-    Done(Json),
-    Waiting,
-    Failed,
-}
-
-/// Why a saga compensates.
-struct Setback {
-    position: usize,
-    why: String,
-    /// Whether a service or a person has decided against it, which is no outage.
-    is_refusal: bool,
-}
-
-/// A step that has to be compensated if the saga fails.
-struct Begun<'a> {
-    name: String,
-    /// The idempotency key that the document gives its call.
-    key: Option<&'a Template>,
-    compensation: &'a Action,
-    scope: usize,
 }
 
 fn own_key(step: &Step) -> Option<&Template> {
@@ -105,25 +69,6 @@ struct Place<'p> {
     limit_us: u64,
 }
 
-pub(crate) struct Walk<'a> {
-    pub(crate) facts: &'a Facts,
-    /// The position from which signals, replies and timers are not seen.
-    pub(crate) horizon: usize,
-    /// The variables of the saga, and of each that it runs.
-    pub(crate) scopes: Vec<Json>,
-    pub(crate) wanted: Vec<WorkflowActionType>,
-    /// Whether an attempt is in flight.
-    pub(crate) is_busy: bool,
-    is_past_pivot: bool,
-    is_pivot_open: bool,
-    /// The position at which the steps so far were done.
-    reached: usize,
-    /// The first failure.
-    failure: Option<Setback>,
-    begun: Vec<Begun<'a>>,
-    status: Status,
-}
-
 /// Decides a turn.
 pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
     let mut walk = Walk {
@@ -141,7 +86,10 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
     };
     let deadline_us =
         saga.deadline.map(|it| walk.timer("deadline", facts.now_us + in_micros(it), None));
-    let limit_us = deadline_us.filter(|_| saga.compensates_at_deadline).unwrap_or(NEVER_US);
+    let limit_us = match deadline_us {
+        Some(due_us) if saga.compensates_at_deadline => due_us,
+        _ => NEVER_US,
+    };
     walk.horizon = facts.first_undo.unwrap_or(usize::MAX);
     let progress = walk.saga(saga, parsed(facts.input.as_ref()), ("", limit_us));
     walk.horizon = usize::MAX;
@@ -244,7 +192,8 @@ impl<'a> Walk<'a> {
             _ => self.inner(step, name, place),
         };
         if let Progress::Done(output) = &progress {
-            (self.is_past_pivot, may_have_effect) = (self.is_past_pivot || step.is_pivot, true);
+            self.is_past_pivot |= step.is_pivot;
+            may_have_effect = true;
             if let Json::Object(scope) = &mut self.scopes[place.scope]
                 && let Some(Json::Object(outputs)) = scope.get_mut("steps")
                 && let Some(own) = outputs.get_mut(&step.name)
@@ -252,7 +201,7 @@ impl<'a> Walk<'a> {
                 own.clone_from(output);
             }
         }
-        if let Some(compensation) = step.compensation.as_ref().filter(|_| may_have_effect) {
+        if may_have_effect && let Some(compensation) = &step.compensation {
             // It stands for the compensations of the steps inside.
             self.begun.truncate(before);
             self.begun.push(Begun {
@@ -268,13 +217,13 @@ impl<'a> Walk<'a> {
     /// A step whose timeout is a limit for what is inside it.
     fn inner(&mut self, step: &'a Step, name: &str, mut place: Place<'_>) -> Progress {
         let of_saga = match &step.kind {
-            StepKind::Saga { definition: it, .. } => {
-                it.deadline.filter(|_| it.compensates_at_deadline)
+            StepKind::Saga { definition, .. } if definition.compensates_at_deadline => {
+                definition.deadline
             }
             _ => None,
         };
-        if let Some(timeout) =
-            step.timeout.into_iter().chain(of_saga).min().filter(|_| !self.is_past_pivot)
+        if !self.is_past_pivot
+            && let Some(timeout) = step.timeout.into_iter().chain(of_saga).min()
         {
             let due_us = self.timer(
                 &format!("{name}:timeout"),
@@ -334,7 +283,10 @@ impl<'a> Walk<'a> {
     ) -> Progress {
         let facts = self.facts;
         let fired = self.fired(name);
-        let before = fired.filter(|_| !self.is_past_pivot).unwrap_or(self.horizon);
+        let before = match fired {
+            Some(position) if !self.is_past_pivot => position,
+            _ => self.horizon,
+        };
         let is_meant = |name: &str| name.to_lowercase() == signal.to_lowercase();
         let mut failure = None;
         for event in facts.events.iter().filter(|it| it.position < before && is_meant(&it.name)) {
@@ -379,7 +331,7 @@ impl<'a> Walk<'a> {
 
     /// Fails like an action, because an expression has no value.
     fn invalid(&mut self, name: &str, place: Place<'_>, why: &str) -> Progress {
-        self.act(&self.plain(name, place), &|_| Err(why.to_owned())).0
+        self.act(&self.plain(name, place), &|_| Err(InvalidWork::Expression(why.to_owned()))).0
     }
 
     fn compensate(&mut self, setback: Setback) {
@@ -430,82 +382,5 @@ impl<'a> Walk<'a> {
             ..Default::default()
         };
         self.wanted = vec![WorkflowActionType::CompleteWorkflow(end)];
-    }
-
-    pub(crate) fn done(&mut self, name: &str, position: usize, output: Json) -> Progress {
-        self.reached = self.reached.max(position);
-        if self.status.step == name {
-            self.status = Status::default();
-        }
-        Progress::Done(output)
-    }
-
-    pub(crate) fn fail(&mut self, position: usize, why: String) -> Progress {
-        self.set_back(Setback { position, why, is_refusal: false })
-    }
-
-    pub(crate) fn refuse(&mut self, position: usize, why: String) -> Progress {
-        self.set_back(Setback { position, why, is_refusal: true })
-    }
-
-    fn set_back(&mut self, setback: Setback) -> Progress {
-        if self.failure.as_ref().is_none_or(|first| setback.position < first.position) {
-            self.failure = Some(setback);
-        }
-        self.status = Status::default();
-        Progress::Failed
-    }
-
-    /// Fails if an operator has cancelled the saga, and it can still be undone.
-    pub(crate) fn cancelled(&mut self) -> Option<Progress> {
-        let (_, position) = self.facts.commands("").find(|(word, _)| *word == "cancel")?;
-        (!self.is_past_pivot).then(|| self.refuse(position, "the saga was cancelled".to_owned()))
-    }
-
-    /// Fails if it is too late for the action `name`, which has last failed for the reason `why`.
-    pub(crate) fn timed_out(&mut self, name: &str, due_us: u64, why: &str) -> Option<Progress> {
-        let separator = if why.is_empty() { "" } else { ": " };
-        (due_us <= self.facts.now_us).then(|| {
-            self.fail(usize::MAX, format!("the step {name} has timed out{separator}{why}"))
-        })
-    }
-
-    /// Sets the status to a failure of an action that cannot be given up. One that needs an operator comes first.
-    pub(crate) fn note(&mut self, name: &str, why: &str, at_us: u64, needs_operator: bool) {
-        if !self.status.needs_operator {
-            let step = name.to_owned();
-            let cause = why.to_owned();
-            let since = clock::rfc3339(Wall(at_us / 1_000));
-            let is_pivot = !self.is_past_pivot && !name.ends_with(UNDO);
-            self.status =
-                Status { step, cause, needs_operator, is_pivot, is_overdue: false, since };
-        }
-    }
-
-    /// The position at which a timer has fired.
-    pub(crate) fn fired(&self, name: &str) -> Option<usize> {
-        self.facts.timers.get(name)?.fired.filter(|position| *position < self.horizon)
-    }
-
-    /// When the timer `name` is due. If it is not set yet, it is set to `due_us`.
-    pub(crate) fn timer(&mut self, name: &str, due_us: u64, origin: Option<Origin>) -> u64 {
-        if let Some(timer) = self.facts.timers.get(name) {
-            return timer.due_us;
-        }
-        let origin = origin.or(Some(Origin::CreateTimer(Default::default())));
-        let fire_at = Some(timestamp(due_us.min(NEVER_US)));
-        let name = Some(name.to_owned());
-        self.wanted.push(WorkflowActionType::CreateTimer(pb::CreateTimerAction {
-            fire_at,
-            name,
-            origin,
-        }));
-        due_us.min(NEVER_US)
-    }
-
-    /// The same for the timeout of a wait for the event `event`.
-    pub(crate) fn await_event(&mut self, name: &str, event: &str, due_us: u64) -> u64 {
-        let origin = Origin::ExternalEvent(pb::TimerOriginExternalEvent { name: event.to_owned() });
-        self.timer(name, due_us, Some(origin))
     }
 }

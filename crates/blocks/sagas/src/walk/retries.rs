@@ -1,10 +1,12 @@
 //! What follows a failed attempt: another one, the failure of the step, or a wait for an operator.
 
+use super::{
+    act::{Act, Tally},
+    state::{Progress, Walk, in_micros},
+};
 use crate::{
-    attempts::{Act, Tally},
     facts::Try,
     task::{Failure, FailureKind, Task, Work, asked_pause},
-    walk::{Progress, Walk, in_micros},
 };
 use outrigger_calls::identity;
 use outrigger_proto::workflows::{TimerOriginActivityRetry, create_timer_action::Origin};
@@ -15,14 +17,14 @@ const ATTEMPTS: u32 = 5;
 const REQUIRED_ATTEMPTS: u32 = 20;
 
 /// The last attempt at an action, which has failed.
-pub(crate) struct LastAttempt<'a> {
-    pub(crate) attempt: &'a Try,
+pub(super) struct LastAttempt<'a> {
+    pub(super) attempt: &'a Try,
     /// The number of all attempts.
-    pub(crate) count: usize,
+    pub(super) count: usize,
     /// The position and the time of its end.
-    pub(crate) position: usize,
-    pub(crate) at_us: u64,
-    pub(crate) failure: Failure,
+    pub(super) position: usize,
+    pub(super) at_us: u64,
+    pub(super) failure: Failure,
 }
 
 impl LastAttempt<'_> {
@@ -33,9 +35,9 @@ impl LastAttempt<'_> {
             || tally.failures >= act.retries().attempts.unwrap_or(by_default)
     }
 
-    fn pause_us(&self, act: &Act<'_>, tally: &Tally) -> u64 {
+    fn backoff_us(&self, act: &Act<'_>, tally: &Tally) -> u64 {
         tally
-            .pause_us(&act.retries(), act.action.is_none(), self.at_us)
+            .backoff_us(&act.retries(), act.action.is_none(), self.at_us)
             .max(in_micros(asked_pause(&self.failure.1)))
     }
 
@@ -54,7 +56,7 @@ enum NextKey {
 
 impl Walk<'_> {
     /// What follows the failure of an action that can be given up until `due_us`.
-    pub(crate) fn retry_or_fail(
+    pub(super) fn retry_or_fail(
         &mut self,
         act: &Act<'_>,
         last: &LastAttempt<'_>,
@@ -71,13 +73,13 @@ impl Walk<'_> {
         {
             failed
         } else {
-            let pause_us = last.pause_us(act, tally).min(due_us.saturating_sub(last.at_us));
-            self.retry_after(act, last, tally, last.next_key(), pause_us)
+            let backoff_us = last.backoff_us(act, tally).min(due_us.saturating_sub(last.at_us));
+            self.retry_after(act, last, tally, last.next_key(), backoff_us)
         }
     }
 
     /// What follows the failure of one that cannot.
-    pub(crate) fn insist(
+    pub(super) fn insist(
         &mut self,
         act: &Act<'_>,
         last: &LastAttempt<'_>,
@@ -112,8 +114,8 @@ impl Walk<'_> {
             }
             (None, Some(it)) => {
                 self.note(act.name, &it.why, it.at_us, true);
-                it.pause_us(facts.now_us).map_or(Progress::Waiting, |pause_us| {
-                    self.retry_after(act, last, tally, NextKey::Same, pause_us)
+                it.pause_us(facts.now_us).map_or(Progress::Waiting, |backoff_us| {
+                    self.retry_after(act, last, tally, NextKey::Same, backoff_us)
                 })
             }
             _ if order.is_none() && last.is_final(act, tally) => {
@@ -122,7 +124,7 @@ impl Walk<'_> {
             }
             _ => {
                 self.note(act.name, why, last.at_us, false);
-                self.retry_after(act, last, tally, last.next_key(), last.pause_us(act, tally))
+                self.retry_after(act, last, tally, last.next_key(), last.backoff_us(act, tally))
             }
         }
     }
@@ -133,14 +135,14 @@ impl Walk<'_> {
         last: &LastAttempt<'_>,
         tally: &Tally,
         key: NextKey,
-        pause_us: u64,
+        backoff_us: u64,
     ) -> Progress {
         let timer = format!("{} ({})", act.name, last.count);
         if self.fired(&timer).is_some() {
             return self.retry(act, last, tally, key);
         }
         let origin = TimerOriginActivityRetry { task_execution_id: last.attempt.key.clone() };
-        self.timer(&timer, last.at_us + pause_us, Some(Origin::ActivityRetry(origin)));
+        self.timer(&timer, last.at_us + backoff_us, Some(Origin::ActivityRetry(origin)));
         Progress::Waiting
     }
 
