@@ -25,10 +25,7 @@ impl EncryptionKey {
     /// The key of 128, 192 or 256 bits in `hex`. `None` for any other text, or a name of more than 512 bytes.
     #[must_use]
     pub fn from_hex(name: &str, hex: &str) -> Option<Self> {
-        let digit = |byte: &u8| char::from(*byte).to_digit(16);
-        let byte = |pair: &[u8]| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok();
-        let bytes: Vec<u8> = hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
-        Self::from_bytes(name, &bytes)
+        Self::from_bytes(name, &crate::hex::decode(hex)?)
     }
 
     /// The same for a key of 16, 24 or 32 bytes.

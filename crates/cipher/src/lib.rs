@@ -5,10 +5,12 @@
 //! | `key.rs` | [`EncryptionKey`], with AES-GCM |
 //! | `public_key.rs` | [`PublicKey`], with which a process can encrypt for a key that it does not have |
 //! | `settings.rs` | the entries of a component that name its keys |
+//! | `hex.rs` | the hexadecimal text in which keys are written |
 //!
 //! Each block has its own format around the ciphertext, which says what key it needs.
 #![forbid(unsafe_code)]
 
+pub mod hex;
 mod key;
 mod public_key;
 pub mod settings;

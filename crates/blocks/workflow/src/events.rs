@@ -1,10 +1,11 @@
 //! Builds the events of a history, and reads single ones. Pure.
 
-use crate::time::timestamp;
+use crate::time::{micros, timestamp};
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, StoreFault};
 use outrigger_proto::workflows::{
-    self as pb, HistoryEvent, TaskFailureDetails, TaskRouter, history_event::EventType,
+    self as pb, HistoryEvent, PropagatedHistory, TaskFailureDetails, TaskRouter,
+    history_event::EventType,
 };
 use prost::Message as _;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -125,4 +126,36 @@ pub(crate) fn quotes(error: &TaskFailureDetails, cause: &TaskFailureDetails) -> 
 /// An error in one line of limited length.
 pub(crate) fn error_text(failure: &TaskFailureDetails) -> String {
     format!("{:.200}: {:.1000}", failure.error_type, failure.error_message)
+}
+
+/// When `event` has happened, in microseconds since 1970.
+pub(crate) fn time_of(event: &HistoryEvent) -> u64 {
+    event.timestamp.as_ref().map_or(0, micros)
+}
+
+/// The start of a run, if it is among `events`.
+pub(crate) fn start_among(events: &[HistoryEvent]) -> Option<&pb::ExecutionStartedEvent> {
+    events.iter().find_map(|event| match &event.event_type {
+        Some(EventType::ExecutionStarted(started)) => Some(started),
+        _ => None,
+    })
+}
+
+/// The action that asks for the child workflow again which `created` has recorded.
+pub(crate) fn child_action(
+    created: pb::ChildWorkflowInstanceCreatedEvent,
+) -> pb::CreateChildWorkflowAction {
+    pb::CreateChildWorkflowAction {
+        instance_id: created.instance_id,
+        name: created.name,
+        version: created.version,
+        input: created.input,
+        history_propagation_scope: created.history_propagation_scope,
+        retry_parent_instance_info: created.retry_parent_instance_info,
+    }
+}
+
+/// The history in the `ancestry` of a message, if it has one.
+pub(crate) fn propagated(ancestry: Bytes) -> Option<PropagatedHistory> {
+    if ancestry.is_empty() { None } else { PropagatedHistory::decode(ancestry).ok() }
 }

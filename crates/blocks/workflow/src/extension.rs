@@ -62,6 +62,14 @@ impl Extension {
     pub(crate) fn stored_name(&self, app: &str) -> String {
         format!("{app}{SEPARATOR}{}", self.name)
     }
+
+    /// Refuses an event of a client whose `name` is that of a command.
+    pub(crate) fn check_event_name(&self, name: &str) -> Result<(), WorkflowError> {
+        if name.starts_with(COMMAND_PREFIX) {
+            return Err((self.refusal)("sent an event with such a name"));
+        }
+        Ok(())
+    }
 }
 
 /// The [command](crate::Workflows::command) that retries an instance of an extension.

@@ -4,6 +4,7 @@
 //! again since. A child is the instance whose record names the parent's run and event as its [`Origin`].
 
 use crate::{
+    events::target_of,
     history,
     read::current_record,
     record::Instance,
@@ -32,9 +33,9 @@ pub(crate) fn requested_by(
         return None;
     };
     let (app, instance) = keys.pair();
-    let target = event.router.as_ref().and_then(|router| router.target_app_id.clone());
+
     let child = Child {
-        app: target.unwrap_or(app.clone()),
+        app: target_of(event).unwrap_or(&app).clone(),
         instance: child.instance_id.clone(),
         origin: None,
     };

@@ -1,16 +1,14 @@
 //! Reads the record and the input of an instance, without asking who may.
 
 use crate::{
-    events::run_of,
+    events::{propagated, run_of, time_of},
     record::{Instance, PendingTimer, START_TIMER},
     tables::{Batch, Caller, INSTANCES, Keys, Message, unawaited_mark},
     time::micros,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Level, Record, Snapshot, Space, StoreFault};
-use outrigger_proto::workflows::{
-    HistoryEvent, OrchestrationStatus, PropagatedHistory, history_event::EventType,
-};
+use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
 use prost::Message as _;
 
 /// The record of an instance.
@@ -37,7 +35,7 @@ pub(crate) async fn current_record(
     let message = Message::decode_record(first.value.bytes)?;
     let event = HistoryEvent::decode(message.event).ok();
     Ok(event.and_then(|event| {
-        let at = event.timestamp.as_ref().map(micros).unwrap_or_default();
+        let at = time_of(&event);
         beginning(&event, &message.ancestry, at)
     }))
 }
@@ -78,7 +76,7 @@ pub(crate) fn beginning(event: &HistoryEvent, ancestry: &Bytes, now_us: u64) -> 
         tags: begins.tags.clone(),
         is_new: true,
         trace: begins.parent_trace_context.clone(),
-        ancestry: PropagatedHistory::decode(ancestry.clone()).ok().filter(|_| !ancestry.is_empty()),
+        ancestry: propagated(ancestry.clone()),
         ..Instance::default()
     };
     record.set_state(OrchestrationStatus::Pending);

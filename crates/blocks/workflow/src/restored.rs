@@ -6,14 +6,13 @@ pub use crate::{time::moved, turn::moved_by};
 use crate::{
     deprecated::SAGAS,
     error::WorkflowError,
-    events::{decoded, unnumbered_event},
+    events::{decoded, time_of, unnumbered_event},
     extension::Extension,
     index::Indexed,
     names::owner_of,
     read::current_record,
     record::{FAILED_IN_BACKUP, Instance, STOPPED_AT, WAS_RUNNING, listed},
     tables::{BY_STATUS, INBOX, INSTANCES, Keys, Message},
-    time::micros,
     turn::COMPLETED,
     vault::{Lack, without_keys},
     withheld,
@@ -105,7 +104,7 @@ async fn without_ruling(
     while let Some(row) = inbox.next().await? {
         let event = decoded(&row.value.event)?;
         // That message is from the backup.
-        if event.timestamp.as_ref().map_or(0, micros) < stopped_us {
+        if time_of(&event) < stopped_us {
             continue;
         }
         if let Some(EventType::ExecutionResumed(_) | EventType::ExecutionTerminated(_)) =

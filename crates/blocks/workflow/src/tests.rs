@@ -50,14 +50,14 @@ struct Setup {
     engine: Arc<Memory>,
     log: Arc<ActivityLog>,
     /// Whether the engine refuses every request of every process.
-    is_away: Arc<AtomicBool>,
+    is_unreachable: Arc<AtomicBool>,
 }
 
 impl Setup {
     fn new() -> Self {
         let world = SimWorld::new(1);
         let engine = Memory::new(Arc::clone(&world) as Arc<dyn World>);
-        Self { world, engine, log: Arc::default(), is_away: Arc::default() }
+        Self { world, engine, log: Arc::default(), is_unreachable: Arc::default() }
     }
 
     /// A process with one worker, which crashes after this many commits.
@@ -75,8 +75,8 @@ impl Setup {
     fn without_worker(&self, commits: i64) -> Workflows {
         let left = AtomicI64::new(commits);
         let engine = Arc::clone(&self.engine);
-        let is_away = Arc::clone(&self.is_away);
-        let engine = Arc::new(Crashing { engine, left, is_away });
+        let is_unreachable = Arc::clone(&self.is_unreachable);
+        let engine = Arc::new(Crashing { engine, left, is_unreachable });
         let space = Space::new(engine, Arc::clone(&self.world) as _);
         Workflows::new(space, "shop")
     }
@@ -105,7 +105,7 @@ async fn end(workflows: &Workflows, id: &str) -> (String, Option<String>) {
 struct Crashing {
     engine: Arc<Memory>,
     left: AtomicI64,
-    is_away: Arc<AtomicBool>,
+    is_unreachable: Arc<AtomicBool>,
 }
 
 impl Crashing {
@@ -116,14 +116,14 @@ impl Crashing {
 
 impl KeySpace for Crashing {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
-        if self.is_away.load(Ordering::SeqCst) {
+        if self.is_unreachable.load(Ordering::SeqCst) {
             return Box::pin(ready(Err(ReadError::Unavailable(String::new()))));
         }
         if self.is_dead() { Box::pin(pending()) } else { self.engine.snapshot(level) }
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        if self.is_away.load(Ordering::SeqCst) {
+        if self.is_unreachable.load(Ordering::SeqCst) {
             return Box::pin(ready(Err(CommitError::Unavailable(String::new()))));
         }
         // The last commit takes effect but gets no response.

@@ -1,5 +1,7 @@
 //! Stored times, which are microseconds since 1970: their protobuf timestamps, and moving them.
 
+use outrigger_kernel::Wall;
+use outrigger_server::clock::rfc3339;
 use prost_types::Timestamp;
 
 /// A timer at or after this time never fires: workers use such times to mean "no timeout".
@@ -31,6 +33,11 @@ pub(crate) fn due(time: Option<&Timestamp>) -> Option<u64> {
 #[must_use]
 pub fn moved(time_us: u64, by_us: i64) -> u64 {
     if time_us >= IMMOVABLE_FROM_US { time_us } else { time_us.saturating_add_signed(by_us) }
+}
+
+/// A time as responses have it.
+pub(crate) fn shown_time(us: u64) -> String {
+    rfc3339(Wall(us / 1_000))
 }
 
 #[cfg(test)]

@@ -15,10 +15,11 @@ use super::{
     timeline::timeline,
     waits::wait,
 };
-use crate::client::{Rerun, Stuck, Until};
-use outrigger_kernel::Wall;
+use crate::{
+    client::{Rerun, Stuck, Until},
+    time::shown_time,
+};
 use outrigger_server::{
-    clock::rfc3339,
     errors::Fault,
     http::{
         Exchange, Operation, Request,
@@ -117,32 +118,32 @@ async fn get(
     let failed = |error| fault(&codes::WORKFLOW_GET, &error);
     let found = workflows.get(&id, Until::Now, true).await.map_err(failed)?;
     let found = found.ok_or_else(|| unknown(&id))?;
+    let instance = &found.instance;
     // On request only, since it reads the history, and clients poll this route.
-    let waits = if is_true(&query.waits) {
+    let mut details = WorkflowStatus::default();
+    if is_true(&query.waits) {
         let mut waits = workflows.waits(&id).await.map_err(failed)?.into_iter().map(wait).collect();
-        Box::pin(workflows.explain_queueing(&found.instance, &mut waits)).await.map_err(failed)?;
-        Some(waits)
-    } else {
-        None
-    };
-    let parent = found.instance.parent.clone().filter(|_| waits.is_some());
-    let trace = found.instance.trace.as_ref().filter(|_| waits.is_some());
-    Ok(Json(WorkflowStatus {
-        is_saga: workflows.hub().extension().is_some(),
-        trace_id: trace.and_then(|trace| trace.trace_parent.split('-').nth(1)).map(str::to_owned),
-        parent: parent.map(|parent| ParentWorkflow {
+        Box::pin(workflows.explain_queueing(instance, &mut waits)).await.map_err(failed)?;
+        details.waits_for = Some(waits);
+        details.parent = instance.parent.clone().map(|parent| ParentWorkflow {
             id: parent.workflow_instance.unwrap_or_default().instance_id,
             app_id: parent.app_id.unwrap_or_else(|| workflows.app().to_owned()),
-        }),
+        });
+        let trace_id =
+            instance.trace.as_ref().and_then(|trace| trace.trace_parent.split('-').nth(1));
+        details.trace_id = trace_id.map(str::to_owned);
+        details.tags = instance.tags.clone();
+        details.error = instance.error().map(WorkflowFailure::in_full);
+    }
+    Ok(Json(WorkflowStatus {
         id: id.into_owned(),
-        runtime_status: status(&found.instance).to_owned(),
-        created_at: rfc3339(Wall(found.instance.created_us / 1_000)),
-        last_updated_at: rfc3339(Wall(found.instance.updated_us / 1_000)),
+        workflow_name: instance.name.clone(),
+        runtime_status: status(instance).to_owned(),
+        created_at: shown_time(instance.created_us),
+        last_updated_at: shown_time(instance.updated_us),
         properties: properties(&found)?,
-        workflow_name: found.instance.name.clone(),
-        tags: if waits.is_some() { found.instance.tags.clone() } else { Default::default() },
-        error: found.instance.error().filter(|_| waits.is_some()).map(WorkflowFailure::in_full),
-        waits_for: waits,
+        is_saga: workflows.hub().extension().is_some(),
+        ..details
     }))
 }
 

@@ -42,7 +42,8 @@ const RECENT_TURNS: usize = 12;
 /// Fewer failures of an activity are not reported, since a retry may well succeed.
 const FAILURES_MIN: u32 = 3;
 /// How long work may wait for a worker before that is a warning, and before it is an error.
-const UNSERVED_AFTER_US: (u64, u64) = (5_000_000, 60_000_000);
+const UNSERVED_WARNING_US: u64 = 5_000_000;
+const UNSERVED_ERROR_US: u64 = 60_000_000;
 
 pub(crate) static GAUGES: [Declared; 2] = [
     Declared {
@@ -186,14 +187,14 @@ impl Search<'_> {
             };
             let waited_us = self.now_us.saturating_sub(since_us);
             let severity =
-                if waited_us < UNSERVED_AFTER_US.1 { Severity::Warning } else { Severity::Error };
+                if waited_us < UNSERVED_ERROR_US { Severity::Warning } else { Severity::Error };
             let cause = if self.runs {
                 Obstacle::NoWorker.to_string()
             } else {
                 "the app does not run".to_owned()
             };
             let problem = problem(severity, "workflow-stuck", "is stuck", since_us).cause(cause);
-            return Ok((waited_us >= UNSERVED_AFTER_US.0).then_some(problem));
+            return Ok((waited_us >= UNSERVED_WARNING_US).then_some(problem));
         }
         let (obstacle, events) = match request {
             Some((_, event)) => (None, vec![event]),

@@ -18,12 +18,12 @@ use crate::{
     read::current_record,
     record::Instance,
     tables::Keys,
+    time::shown_time,
     workflows::Workflows,
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
-    clock::rfc3339,
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json, query::Parameter},
     parameters,
@@ -99,10 +99,6 @@ pub struct WorkflowQueue {
     /// When the longest wait began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<String>,
-}
-
-fn time(us: u64) -> String {
-    rfc3339(Wall(us / 1_000))
 }
 
 impl Hindrance {
@@ -182,7 +178,7 @@ impl Workflows {
                 running: tally.running,
                 waiting: tally.queued + tally.pending,
                 waits_for: hindrance.as_ref().map(Hindrance::kind),
-                waiting_since: tally.waiting_since_us.map(time),
+                waiting_since: tally.waiting_since_us.map(shown_time),
             });
         }
         Ok(WorkflowQueues { queues, is_complete })
@@ -194,8 +190,10 @@ impl Workflows {
         record: &Instance,
         waits: &mut Vec<WorkflowWait>,
     ) -> Result<(), WorkflowError> {
-        let is_waiting = record.is_queued() && !record.is_suspended;
-        let (true, Some(standing), Some(group)) = (is_waiting, &record.flow, record.group()) else {
+        if !record.is_queued() || record.is_suspended {
+            return Ok(());
+        }
+        let (Some(standing), Some(group)) = (&record.flow, record.group()) else {
             return Ok(());
         };
         let hub = self.hub();
@@ -206,7 +204,7 @@ impl Workflows {
         let mut wait = WorkflowWait {
             kind: hindrance.kind(),
             name: standing.key.clone().filter(|key| !key.is_empty()),
-            since: Some(time(standing.since_us)),
+            since: Some(shown_time(standing.since_us)),
             ..WorkflowWait::default()
         };
         if let Hindrance::Concurrency { holder, .. } = hindrance {

@@ -161,7 +161,7 @@ fn state(
         last_updated_timestamp: at(instance.updated_us),
         input,
         output,
-        custom_status: instance.custom_status.filter(|_| with_payloads),
+        custom_status: if with_payloads { instance.custom_status } else { None },
         failure_details,
         execution_id: Some(instance.run),
         completed_timestamp: at(instance.ended_us),
@@ -364,7 +364,7 @@ async fn list(
     let workflows = find(&x.host, None)?;
     let listed = workflows.list_all((Order::Oldest, after.as_deref()), max, None).await;
     let (instances, more) = listed.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
-    let last = instances.last().filter(|_| more);
+    let last = if more { instances.last() } else { None };
     let continuation_token = last.map(|(id, instance)| Order::Oldest.position(id, instance));
     let instance_ids = instances.into_iter().map(|(id, _)| id).collect();
     Ok(Response::new(pb::ListInstanceIDsResponse { instance_ids, continuation_token }))

@@ -2,13 +2,15 @@
 //! failed.
 
 use super::messages::WorkflowEvent;
-use crate::{history::Note, time::micros};
+use crate::{
+    events::{target_of, time_of},
+    history::Note,
+    time::{micros, shown_time},
+};
 use bytes::Bytes;
-use outrigger_kernel::Wall;
 use outrigger_proto::workflows::{
     HistoryEvent, TimerCreatedEvent, history_event::EventType, timer_created_event::Origin,
 };
-use outrigger_server::clock::rfc3339;
 use prost::Message;
 use std::collections::HashMap;
 
@@ -21,7 +23,7 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
     let mut scheduled: HashMap<i32, (u64, String)> = HashMap::new();
     let mut out = Vec::new();
     for event in events {
-        let at_us = event.timestamp.as_ref().map(micros).unwrap_or_default();
+        let at_us = time_of(&event);
         let Some((kind, number, name, data, error)) = summary(&event) else { continue };
         let begun = number.and_then(|number| scheduled.get(&number).cloned());
         let name =
@@ -30,9 +32,9 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
         if let (Some(number), None) = (number, took_ms) {
             scheduled.insert(number, (at_us, name.clone().unwrap_or_default()));
         }
-        let router = event.router.filter(|_| number.is_some() && took_ms.is_none());
-        let app_id = router.and_then(|router| router.target_app_id);
-        let at = rfc3339(Wall(at_us / 1_000));
+        let begins_step = number.is_some() && took_ms.is_none();
+        let app_id = if begins_step { target_of(&event).cloned() } else { None };
+        let at = shown_time(at_us);
         let event = kind.to_owned();
         out.push(WorkflowEvent { at, event, number, name, app_id, took_ms, data, error });
     }
@@ -117,13 +119,19 @@ fn of_retry(note: Note) -> EventSummary {
 /// A timer that the code set, or the timeout of its wait for an event.
 fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
     let due_us = set.fire_at.as_ref().map(micros);
-    let until = |due_us| rfc3339(Wall(due_us / 1_000));
+
     match &set.origin {
         Some(Origin::ExternalEvent(awaited)) => {
-            let until = due_us.filter(|due_us| *due_us < NEVER_US).map(until);
+            let until = due_us.filter(|due_us| *due_us < NEVER_US).map(shown_time);
             ("event awaited", number, awaited.name.clone(), until, None)
         }
-        _ => ("timer set", number, set.name.clone().unwrap_or_default(), due_us.map(until), None),
+        _ => (
+            "timer set",
+            number,
+            set.name.clone().unwrap_or_default(),
+            due_us.map(shown_time),
+            None,
+        ),
     }
 }
 

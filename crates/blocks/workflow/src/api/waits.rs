@@ -1,13 +1,14 @@
 //! What an instance waits for, as clients see it.
 
 use super::messages::WorkflowWait;
-use crate::client::{Awaited, Wait};
-use outrigger_kernel::Wall;
-use outrigger_server::clock::rfc3339;
+use crate::{
+    client::{Awaited, Wait},
+    time::shown_time,
+};
 
 /// One entry of `waitsFor`.
 pub(super) fn wait(Wait { what, since_us }: Wait) -> WorkflowWait {
-    let time = |us: u64| (us < u64::MAX).then(|| rfc3339(Wall(us / 1_000)));
+    let time = |us: u64| (us < u64::MAX).then(|| shown_time(us));
     let of = |kind: &str| WorkflowWait {
         kind: kind.to_owned(),
         since: time(since_us),

@@ -14,7 +14,6 @@ use super::{
 use crate::{
     error::WorkflowError,
     events::unnumbered_event,
-    extension::COMMAND_PREFIX,
     read::record,
     record::Instance,
     retry::{Retry, RetryError},
@@ -71,10 +70,8 @@ impl Actions<'_> {
     ) -> Result<Option<&'i Instance>, WorkflowError> {
         engine.hub().access.authorize_for(self.plan.verb().action(), instance).await?;
         let instance = instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
-        if let Some(extension) = engine.hub().extension()
-            && self.plan.event.starts_with(COMMAND_PREFIX)
-        {
-            return Err((extension.refusal)("sent an event with such a name"));
+        if let Some(extension) = engine.hub().extension() {
+            extension.check_event_name(&self.plan.event)?;
         }
         Ok(self.plan.applies_to(engine, instance).then_some(instance))
     }
@@ -82,7 +79,7 @@ impl Actions<'_> {
     /// The message for an instance, if the action is one.
     pub(super) fn message(&self, instance: &Instance) -> Option<Message> {
         let event = unnumbered_event(self.workflows.hub().now_us(), self.plan.event(true)?);
-        Some(Message { first_run: instance.first_run.clone(), ..Message::new(&event, "") })
+        Some(Message::for_instance(&event, instance))
     }
 
     /// Does the rest of the action for an instance that has been taken. `sent` is the stamp of its message, if it has got one.

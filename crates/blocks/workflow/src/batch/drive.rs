@@ -47,7 +47,7 @@ struct Stored {
 }
 
 /// Whether a later attempt may succeed. A key or an archived history that one instance lacks may never come.
-fn is_passing(error: &WorkflowError) -> bool {
+fn is_transient(error: &WorkflowError) -> bool {
     let WorkflowError::Store(fault) = error else { return false };
     (fault.is_transient() || matches!(fault, StoreFault::Full(_))) && Lack::of(fault).is_none()
 }
@@ -141,7 +141,7 @@ impl<'a> Drive<'a> {
         };
         let (page, next) = match selecting.await {
             Ok(found) => found,
-            Err(error) if is_passing(&error) => return Err(error),
+            Err(error) if is_transient(&error) => return Err(error),
             Err(error) => {
                 progress.cancel(format!("its instances cannot be selected: {error}"));
                 return Ok(Vec::new());
@@ -164,7 +164,7 @@ impl<'a> Drive<'a> {
                     progress.page.push(Target { extension, id, first_run });
                 }
                 Ok(None) => progress.count(&id, Outcome::Skipped),
-                Err(error) if is_passing(&error) => return Err(error),
+                Err(error) if is_transient(&error) => return Err(error),
                 Err(error) => progress.count(&id, Outcome::Failed(error.to_string())),
             }
         }
@@ -186,7 +186,7 @@ impl<'a> Drive<'a> {
         for (target, result) in page.iter().zip(results) {
             let outcome = match result {
                 Ok(outcome) => outcome,
-                Err(error) if tries_again && is_passing(&error) => return Err(error),
+                Err(error) if tries_again && is_transient(&error) => return Err(error),
                 Err(error) => Outcome::Failed(error.to_string()),
             };
             stored.progress.count(&target.id, outcome);

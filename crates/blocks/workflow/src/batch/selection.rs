@@ -211,7 +211,7 @@ impl<'a> Selection<'a> {
         for id in rest.iter().take(size) {
             page.push(named(workflows, id).await?);
         }
-        let next = page.last().filter(|_| rest.len() > size).map(|last| last.id.clone());
+        let next = if rest.len() > size { page.last().map(|last| last.id.clone()) } else { None };
         Ok((page, next))
     }
 }

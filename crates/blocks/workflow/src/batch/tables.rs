@@ -61,7 +61,7 @@ pub(crate) struct Plan {
     /// The name of the event to raise.
     #[prost(string, tag = "5")]
     pub(crate) event: String,
-    /// The data of that event, or the result that a retry gives a step. It is stored in [`BATCH_DATA`](crate::tables::BATCH_DATA).
+    /// The data of that event, or the result that a retry gives a step. It is stored in [`BATCH_DATA`].
     #[prost(string, optional, tag = "6")]
     pub(crate) data: Option<String>,
     /// Whether a suspension or resumption includes child workflows.

@@ -1,6 +1,6 @@
 //! Where a history is cut for its replays, and what the code must ask for at each cut.
 //!
-//! This is the [check of a turn](crate::turn::replay_check), made for every stored turn and not only for the last: the SDKs for Go and
+//! This is the [check of a turn](crate::turn::ReplayCheck), made for every stored turn and not only for the last: the SDKs for Go and
 //! Java take any activity for the stored one, and none of the SDKs says where a replay has gone wrong.
 
 use super::{
@@ -230,7 +230,10 @@ impl<'a> Plan<'a> {
                 });
             }
         }
-        let next = stored.get(matched).filter(|_| matched < cut.steps)?;
+        if matched >= cut.steps {
+            return None;
+        }
+        let next = stored.get(matched)?;
         Some(next.diverges(match other {
             Some(step) => format!("the code asks for {step}"),
             None => "the code does not ask for it".to_owned(),

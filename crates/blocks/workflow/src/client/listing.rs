@@ -87,7 +87,7 @@ impl Workflows {
         Ok((page, has_more || is_cut))
     }
 
-    /// Like [`Workflows::list`](crate::Workflows::list), over all engines.
+    /// Like [`Workflows::list`], over all engines.
     pub(crate) async fn list_all(
         &self,
         from: (Order, Option<&str>),
@@ -103,7 +103,7 @@ impl Workflows {
 }
 
 /// An order by time, and the time and id after which a page begins.
-type From = (Order, Option<(u64, String)>);
+type PageStart = (Order, Option<(u64, String)>);
 
 pub(crate) fn parse_position(position: &str) -> Result<(u64, String), WorkflowError> {
     let parts =
@@ -127,7 +127,7 @@ pub(crate) async fn by_id(
 async fn by_time(
     snapshot: &dyn Snapshot,
     app: &str,
-    (order, after): From,
+    (order, after): PageStart,
     limit: Limit,
 ) -> Result<(Vec<String>, bool), StoreFault> {
     let all = BY_TIME.range(&(app.to_owned(),));
@@ -145,7 +145,7 @@ async fn by_time(
 async fn by_status_and_time(
     snapshot: &dyn Snapshot,
     (app, status): (&str, u32),
-    (order, after): From,
+    (order, after): PageStart,
     max: usize,
 ) -> Result<(Vec<String>, bool), StoreFault> {
     let mut first = BTreeSet::new();

@@ -4,7 +4,6 @@ use crate::{
     descendants::visit_descendants,
     error::WorkflowError,
     events::unnumbered_event,
-    extension::COMMAND_PREFIX,
     hub::{Action, Signal, StartRequest, Subject},
     names::check_id,
     read::record,
@@ -153,10 +152,8 @@ impl Workflows {
         name: &str,
         input: Option<String>,
     ) -> Result<(), WorkflowError> {
-        if let Some(extension) = self.hub().extension()
-            && name.starts_with(COMMAND_PREFIX)
-        {
-            return Err((extension.refusal)("sent an event with such a name"));
+        if let Some(extension) = self.hub().extension() {
+            extension.check_event_name(name)?;
         }
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
         let instance = self.existing(id, Action::Raise).await?;
@@ -316,8 +313,7 @@ impl Workflows {
     ) -> Result<Bytes, StoreFault> {
         let hub = self.hub();
         let keys = Keys::new(&self.hub().app, id);
-        let message = Message::new(&unnumbered_event(hub.now_us(), event), "");
-        let message = Message { first_run: instance.first_run.clone(), ..message };
+        let message = Message::for_instance(&unnumbered_event(hub.now_us(), event), instance);
         let writes = keys
             .enqueue_writes_in(instance.lane(), &message)
             .into_iter()

@@ -3,7 +3,7 @@
 
 use crate::{
     error::WorkflowError,
-    events::{call_hash, step_of},
+    events::{call_hash, child_action, step_of, target_of},
     history,
     hub::{Action, Signal},
     names::check_id,
@@ -140,12 +140,12 @@ fn copy(
     let ended: BTreeSet<i32> = kept.iter().filter_map(ended_child).collect();
     let mut turn = Turn { record: initial_record(context, source, run), ..Turn::default() };
     for event in kept {
-        let input = rerun.input.clone().filter(|_| is_target(event));
+        let input = if is_target(event) { rerun.input.clone() } else { None };
         match &event.event_type {
             Some(EventType::ChildWorkflowInstanceCreated(child))
                 if !ended.contains(&event.event_id) =>
             {
-                let id = rerun.child.clone().filter(|_| is_target(event));
+                let id = if is_target(event) { rerun.child.clone() } else { None };
                 restart_child(context, &mut turn, event, child, id, input);
             }
             _ => turn.copy_event(context, event.clone(), input, is_target(event)),
@@ -166,7 +166,7 @@ fn copy(
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
     for scheduled in turn.events.iter().filter(waits) {
         if let Some(EventType::TaskScheduled(_)) = scheduled.event_type
-            && let Some(app) = target(scheduled)
+            && let Some(app) = target_of(scheduled).cloned()
         {
             let request = remote(context, &turn, app, scheduled);
             turn.outgoing.push(request);
@@ -214,11 +214,6 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
     record
 }
 
-/// The target app of an activity or child workflow, if that is another app.
-fn target(event: &HistoryEvent) -> Option<String> {
-    event.router.as_ref().and_then(|router| router.target_app_id.clone())
-}
-
 /// The event number of the child workflow whose end `event` reports.
 fn ended_child(event: &HistoryEvent) -> Option<i32> {
     match &event.event_type {
@@ -239,13 +234,11 @@ fn restart_child(
 ) {
     let action = pb::CreateChildWorkflowAction {
         instance_id: id.unwrap_or_default(),
-        name: child.name.clone(),
-        version: child.version.clone(),
+
         input: input.unwrap_or_else(|| child.input.clone()),
-        history_propagation_scope: child.history_propagation_scope,
-        retry_parent_instance_info: child.retry_parent_instance_info.clone(),
+        ..child_action(child.clone())
     };
-    let app = target(event).unwrap_or_else(|| context.app.to_owned());
+    let app = target_of(event).map_or(context.app, String::as_str).to_owned();
     let router = event.router.clone().unwrap_or_default();
     turn.start_child(context, app, event.event_id, router, action);
 }

@@ -3,14 +3,13 @@
 //! The event takes one of two ways, each a single commit. It is stored in the inbox on the condition that the instance runs or may be retried,
 //! or among the first events of a new instance on the condition that the id is free. If the condition fails, the other way is tried.
 //!
-//! An instance that [takes signals](Instance::takes_signals) cannot end by itself while its inbox has an event that its code has not
+//! An instance that [takes signals](crate::Instance::takes_signals) cannot end by itself while its inbox has an event that its code has not
 //! been given: that turn is run again, with the event. See `runner/turns.rs`.
 
 use super::operations::Start;
 use crate::{
     error::WorkflowError,
     events::unnumbered_event,
-    extension::COMMAND_PREFIX,
     hub::{Action, Subject},
     names::check_id,
     tables::{INSTANCES, Keys, Message, put},
@@ -48,10 +47,8 @@ impl Workflows {
     ) -> Result<String, WorkflowError> {
         check_id(&start.id)?;
         let engine = self.engine_for(&mut start).await?;
-        if let Some(extension) = engine.hub().extension()
-            && raised.name.starts_with(COMMAND_PREFIX)
-        {
-            return Err((extension.refusal)("sent an event with such a name"));
+        if let Some(extension) = engine.hub().extension() {
+            extension.check_event_name(&raised.name)?;
         }
         // Both are needed either way, so that the response does not depend on a race.
         for action in [Action::Schedule, Action::Raise] {
@@ -101,8 +98,7 @@ impl Workflows {
                 tx.write(put(keys.record.clone(), &record));
             }
             let event = unnumbered_event(hub.now_us(), EventType::EventRaised(raised.clone()));
-            let message =
-                Message { first_run: record.first_run.clone(), ..Message::new(&event, "") };
+            let message = Message::for_instance(&event, &record);
             let enqueued = keys.enqueue_writes_in(record.lane(), &message);
             for write in enqueued.into_iter().chain([keys.notice_write()]) {
                 tx.write(write);

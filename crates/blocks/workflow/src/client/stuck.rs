@@ -116,7 +116,10 @@ impl Workflows {
                 Some(Obstacle::NoWorker)
             } else if instance.is_stalled {
                 Some(Obstacle::Stalled(instance.stall_reason.clone()))
-            } else if let Some(count) = blocked_by.filter(|_| is_ours && has_unclaimed(&instance)) {
+            } else if is_ours
+                && has_unclaimed(&instance)
+                && let Some(count) = blocked_by
+            {
                 Some(Obstacle::Blocked(count))
             } else if let Some(app) = self.absent_app(&id, &instance).await? {
                 Some(Obstacle::NoWorkerOf(app))

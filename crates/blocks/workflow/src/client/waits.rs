@@ -2,7 +2,7 @@
 
 use crate::{
     error::WorkflowError,
-    events::{activity_of, call_hash, decoded},
+    events::{activity_of, call_hash, decoded, time_of},
     history,
     hub::Action,
     read::current_record,
@@ -98,7 +98,7 @@ impl Open {
 
     fn apply(&mut self, event: HistoryEvent) {
         let number = event.event_id;
-        let since_us = event.timestamp.as_ref().map_or(0, micros);
+        let since_us = time_of(&event);
         if let Some(call) = activity_of(&event).and_then(|number| self.calls.remove(&number)) {
             let has_failed = matches!(event.event_type, Some(EventType::TaskFailed(_)));
             let failures = self.failures.remove(&call).unwrap_or_default() + 1;
@@ -201,7 +201,8 @@ impl Workflows {
                 && let Some(since_us) =
                     claimed(&*snapshot, &keys, &record, number, app.as_deref()).await?
             {
-                (*is_running, wait.since_us) = (true, since_us);
+                *is_running = true;
+                wait.since_us = since_us;
             }
             waits.push(wait);
         }

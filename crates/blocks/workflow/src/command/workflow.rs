@@ -4,6 +4,7 @@ mod batch;
 mod check;
 mod common;
 mod control;
+mod filter;
 mod many;
 mod purge;
 mod queues;
@@ -22,6 +23,7 @@ use crate::{
     batch::Verb,
 };
 use common::{COMPONENT, as_json, print_started, usage, what};
+use filter::Search;
 use outrigger_command::{
     Context, Outcome, ProgramName,
     failure::Failure,
@@ -30,7 +32,7 @@ use outrigger_command::{
 };
 use outrigger_resources::json::Json;
 use outrigger_server::http::Operation;
-use search::{Search, count, export, failures, list};
+use search::{count, export, failures, list};
 use std::process::ExitCode;
 
 /// Start, inspect and control workflows.

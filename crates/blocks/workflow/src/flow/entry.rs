@@ -28,7 +28,10 @@ pub(super) enum Entry {
 
 impl Entry {
     pub(super) fn of(keys: &Keys, record: &Instance) -> Option<Self> {
-        let standing = record.flow.as_ref().filter(|_| !record.has_ended())?;
+        if record.has_ended() {
+            return None;
+        }
+        let standing = record.flow.as_ref()?;
         let group = record.group()?;
         let (app, id) = keys.pair();
         match standing.stage() {

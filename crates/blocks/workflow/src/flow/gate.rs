@@ -212,7 +212,7 @@ impl Gates {
             tx.delete(&WINDOWS, &prefix);
         }
         let has_more = passed.removed < queued.len() && has_free_place && !passed.is_held_up;
-        if let Some(next_us) = next_us.filter(|_| has_more) {
+        if has_more && let Some(next_us) = next_us {
             tx.write(group.gate_write(&self.app, next_us));
         }
         Ok(())

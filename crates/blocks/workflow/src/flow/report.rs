@@ -172,7 +172,9 @@ impl Hindrance {
     ) -> Result<Self, StoreFault> {
         if let Some(limit) = flow.and_then(|flow| flow.concurrency) {
             let places = occupancy(snapshot, app, group, limit).await?;
-            if let Some((_, holder)) = places.oldest.filter(|_| places.count >= limit) {
+            if places.count >= limit
+                && let Some((_, holder)) = places.oldest
+            {
                 return Ok(Self::Concurrency { holder, since_us: places.newest_us });
             }
         }

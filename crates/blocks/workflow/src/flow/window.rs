@@ -45,7 +45,10 @@ impl Window {
 
     /// If no instance may start now, when the earliest starts no longer count.
     pub(super) fn full_until(&self, rate: Rate) -> Option<u64> {
-        let earliest = self.starts.first().filter(|_| self.room(rate) == 0)?;
+        if self.room(rate) > 0 {
+            return None;
+        }
+        let earliest = self.starts.first()?;
         Some(earliest.last_us.saturating_add(period_us(rate)))
     }
 

@@ -36,8 +36,8 @@ const STALE_AFTER_MS: u64 = 30_000;
 const PUBLISH_WITHIN: Duration = Duration::from_secs(2);
 
 /// The error type and the message of an activity or a child workflow that the policy denies.
-pub(crate) const DENIED: (&str, &str) =
-    ("WorkflowAccessPolicyDenied", "access denied by workflow access policy");
+pub(crate) const DENIED_TYPE: &str = "WorkflowAccessPolicyDenied";
+pub(crate) const DENIED_MESSAGE: &str = "access denied by workflow access policy";
 
 impl Policy {
     /// All that `policies` grant; `None` if there are none, and everything is allowed.
@@ -164,7 +164,10 @@ impl Access {
     /// Writes this process's copy of the policy and removes stale ones. Returns whether any copy remains.
     async fn publish(&self, retires: bool) -> Result<bool, StoreFault> {
         let mut is_retired = self.is_retired.lock().await;
-        let own = self.own.borrow().clone().filter(|_| !*is_retired);
+        if *is_retired {
+            return Ok(false);
+        }
+        let own = self.own.borrow().clone();
         let Some(Own { id, policy }) = own else { return Ok(false) };
         *is_retired = retires;
         let now_ms = self.space.now().0;
@@ -202,7 +205,7 @@ impl Access {
         action: Action,
         subject: Subject<'_>,
     ) -> Result<Option<bool>, StoreFault> {
-        let own = self.own.borrow().clone().filter(|_| app == self.app);
+        let own = if app == self.app { self.own.borrow().clone() } else { None };
         let allows = |policy: &Policy| policy.allows(id_of(caller), action, subject);
         if let Some(own) = own {
             return Ok(own.policy.as_deref().map(allows));
@@ -268,7 +271,10 @@ impl Access {
         observer: Option<&dyn Observer>,
     ) -> Result<bool, StoreFault> {
         let is_foreign = !caller.is_empty() && caller != self.app;
-        let Some(event) = event.event_type.as_ref().filter(|_| is_foreign) else { return Ok(true) };
+        if !is_foreign {
+            return Ok(true);
+        }
+        let Some(event) = &event.event_type else { return Ok(true) };
         let Some(action) = Action::of(event) else { return Ok(true) };
         let name = match event {
             EventType::TaskScheduled(task) => &task.name,

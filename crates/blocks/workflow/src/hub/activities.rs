@@ -56,7 +56,9 @@ impl Activities {
     /// Records that the runner of `instance` has taken `report`.
     pub(crate) fn reported(&self, instance: &str, report: &Report) {
         let mut in_flight = locked(&self.in_flight);
-        if let Some(all) = in_flight.get_mut(instance).filter(|_| !report.is_late) {
+        if !report.is_late
+            && let Some(all) = in_flight.get_mut(instance)
+        {
             all.remove(&(report.run.clone(), report.number));
             if all.is_empty() {
                 in_flight.remove(instance);

@@ -3,11 +3,12 @@
 //! An instance keeps the name that it has started with, so the former names of a renamed document have its settings too.
 
 use crate::{
+    events::start_among,
     flow::{Flows, Rule},
     record::{Destination, Instance},
     sync::locked,
 };
-use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
+use outrigger_proto::workflows::HistoryEvent;
 use outrigger_resources::saga::Options;
 use std::{
     collections::BTreeMap,
@@ -127,15 +128,11 @@ impl Documents {
 
     /// Derives the tags of `record` from the start of a run, if that is among `events`.
     pub(crate) fn derive_tags(&self, record: &mut Instance, events: &[HistoryEvent]) {
-        let input = events.iter().find_map(|event| match &event.event_type {
-            Some(EventType::ExecutionStarted(started)) => Some(started.input.as_deref()),
-            _ => None,
-        });
-        if let Some(input) = input
+        if let Some(start) = start_among(events)
             && let Some(options) = self.options_of(&record.name)
             && !options.tags.is_empty()
         {
-            record.derive_tags(&options, input);
+            record.derive_tags(&options, start.input.as_deref());
         }
     }
 }

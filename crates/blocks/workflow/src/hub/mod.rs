@@ -20,7 +20,7 @@ mod mailboxes;
 mod observer;
 mod ownership;
 
-pub(crate) use access::DENIED;
+pub(crate) use access::{DENIED_MESSAGE, DENIED_TYPE};
 pub use action::Action;
 pub(crate) use action::Subject;
 pub(crate) use activities::Report;
@@ -30,6 +30,7 @@ pub use observer::Observer;
 pub(crate) use ownership::{Ownership, REQUEST_TIMEOUT};
 
 use crate::{
+    events::start_among,
     extension::Extension,
     flow::{Rule, stored_rule},
     names::{new_id, owner_of},
@@ -43,7 +44,7 @@ use activities::Activities;
 use mailboxes::Mailboxes;
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::{Level, Space, StoreFault};
-use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
+use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus};
 use outrigger_resources::saga::Flow;
 use outrigger_work::Tracker;
 use std::{
@@ -237,11 +238,8 @@ impl Hub {
         record: &mut Instance,
         history: &[HistoryEvent],
     ) -> Result<(), StoreFault> {
-        let start = history.iter().find_map(|event| match &event.event_type {
-            Some(EventType::ExecutionStarted(start)) => Some(start),
-            _ => None,
-        });
-        if let Some(start) = start.filter(|_| !record.has_key())
+        if !record.has_key()
+            && let Some(start) = start_among(history)
             && let Some(rule) = self.rule_of(app, &record.name).await?
         {
             let standing = record.standing_under(&rule, app, start.input.as_deref(), None);

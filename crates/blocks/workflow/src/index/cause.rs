@@ -125,6 +125,9 @@ impl Instance {
 }
 
 /// Finds the cause of the `failure` of `instance` in its `history`. An extension names the step at which it waits for an operator.
+///
+/// This names one step, also one whose failure the code has handled, and a wrong guess only misfiles the instance. The plan of a
+/// [retry](crate::repair) asks another question, which failures can be taken back safely. Both go by [`quotes`].
 pub(super) fn diagnose(
     instance: &Instance,
     failure: &TaskFailureDetails,

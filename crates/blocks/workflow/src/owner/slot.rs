@@ -55,7 +55,11 @@ async fn follow_marks(hub: &Arc<Hub>, slot: &Slot) {
                 Ok::<_, StoreFault>((scan.rows().await?, scan.has_more()))
             };
             let (marks, has_more) = until_done(&**hub.world(), &hub.app, read).await;
-            left = marks.last().filter(|_| has_more).map(|last| range.after(&last.stored_key));
+            left = if has_more {
+                marks.last().map(|last| range.after(&last.stored_key))
+            } else {
+                None
+            };
             marks.into_iter().for_each(|mark| found.push(mark.value, mark.key.2));
             // Reading marks is much faster than waking, so the backlog of one key hardly delays the instances of another.
             if left.is_some() && !hub.documents.flows.is_empty() && found.len() < ORDERED_MAX {

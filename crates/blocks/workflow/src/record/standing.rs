@@ -16,7 +16,7 @@ pub(crate) struct Lane {
 pub struct Standing {
     #[prost(message, required, tag = "1")]
     pub(crate) lane: Lane,
-    /// The [ids](Group::id) of the groups of its ancestors.
+    /// The ids of the groups of its ancestors.
     #[prost(fixed64, repeated, tag = "2")]
     pub(crate) ancestors: Vec<u64>,
     /// The start of its own key. `None` if it has only inherited a lane.

@@ -118,7 +118,7 @@ impl Instance {
 
     /// The failure that clients are shown. The SDKs would take a saga that waits for an operator for one that has failed.
     pub(crate) fn shown_failure(&self) -> Option<&TaskFailureDetails> {
-        self.failure.as_ref().filter(|_| self.has_ended() || self.is_stalled)
+        if self.has_ended() || self.is_stalled { self.failure.as_ref() } else { None }
     }
 
     /// Whether its history is in the archive. Events that have come for it since follow the pointer in the store.

@@ -1,7 +1,7 @@
 //! What a search needs to know of a history: what the instance waits for, and why it has failed. The record has it, so that
 //! neither the index nor a filter reads histories.
 
-use crate::time::micros;
+use crate::events::time_of;
 use outrigger_proto::workflows::{
     HistoryEvent, history_event::EventType, timer_created_event::Origin,
 };
@@ -129,7 +129,7 @@ impl Summary {
         }
         self.waits.push(Waiting {
             name,
-            since_us: event.timestamp.as_ref().map_or(0, micros),
+            since_us: time_of(event),
             numbers: vec![event.event_id],
             kind: kind.into(),
         });

@@ -59,8 +59,10 @@ impl Past {
         let blames_some_step = error.error_type.contains("TaskFailed");
         let is_last_cause = |step: &Step| step.began >= latest && is_quoted(step);
         if !open.iter().any(|(_, step)| is_last_cause(step)) {
-            let cause = handled.iter().rev().find(|(_, step)| is_quoted(step));
-            let cause = cause.or(handled.last().filter(|_| blames_some_step && open.is_empty()));
+            let mut cause = handled.iter().rev().find(|(_, step)| is_quoted(step));
+            if cause.is_none() && blames_some_step && open.is_empty() {
+                cause = handled.last();
+            }
             if let Some((_, step)) = cause {
                 let next = self.next_after(step, cut).unwrap_or(step.position);
                 let failed = describe(&self.events[step.position]);
@@ -184,7 +186,7 @@ impl Past {
 
     /// The step of `plan` that gets a result which is given by hand.
     pub(super) fn recipient(&self, plan: &Plan) -> Result<i32, RetryError> {
-        let only = plan.again.first().copied().filter(|_| plan.again.len() == 1);
+        let only = if plan.again.len() == 1 { plan.again.first().copied() } else { None };
         let number = plan.chosen.or(only);
         number
             .filter(|number| self.steps.by_number[number].kind != Kind::Timer)

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     events::{
         decoded, error_text, from_app, is_control, is_declined, is_turn_start, outcome_of,
-        target_of, unnumbered_event,
+        target_of, time_of, unnumbered_event,
     },
     family,
     history::{self, Note, history_writes},
@@ -15,7 +15,7 @@ use crate::{
     record::{Instance, PURGE_TIMER, PendingTimer, Repair, TURN},
     retry::{Retry, RetryError},
     tables::{Batch, Caller, INBOX, INSTANCES, Keys, Message, put},
-    time::{due, micros, moved, timestamp},
+    time::{due, moved, timestamp},
     turn::{Turn, moved_by},
 };
 use bytes::Bytes;
@@ -282,14 +282,18 @@ impl<'a> Edit<'a> {
             return Ok(());
         }
         // A child that was retried alone has reported its result. Its own record may be purged, or encrypted with another key.
-        let later = step.later_outcome.filter(|_| step.has_failed);
-        if let Some(EventType::ChildWorkflowInstanceCompleted(done)) =
-            later.and_then(|at| self.stored.past.events[at].event_type.as_ref())
+        if step.has_failed
+            && let Some(at) = step.later_outcome
+            && let Some(EventType::ChildWorkflowInstanceCompleted(done)) =
+                &self.stored.past.events[at].event_type
         {
             self.give_result(number, step, done.result.clone());
             return Ok(());
         }
-        match self.stored.child(step).await?.filter(|_| !has_succeeded) {
+        let child = self.stored.child(step).await?;
+        // A child that has succeeded is wanted once more.
+        let unfinished = if has_succeeded { None } else { child };
+        match unfinished {
             // It has been retried alone.
             Some((_, child)) if !child.has_ended() => {}
             Some((keys, mut child)) if child.state() == OrchestrationStatus::Completed => {
@@ -309,8 +313,7 @@ impl<'a> Edit<'a> {
     fn restart_activity(&mut self, number: i32, step: &Step, has_succeeded: bool) {
         let Turn { record, events, .. } = &mut self.turn;
         let event = &mut events[step.position];
-        if let (true, Some(EventType::TaskScheduled(task))) = (has_succeeded, &mut event.event_type)
-        {
+        if has_succeeded && let Some(EventType::TaskScheduled(task)) = &mut event.event_type {
             // Its effect is wanted once more, so the activity must not take this or a further attempt for a repetition.
             let used = std::mem::replace(&mut task.task_execution_id, self.hub.new_id());
             record.replace_execution_id(used, &task.task_execution_id);
@@ -543,8 +546,4 @@ fn record_writes(keys: &Keys, before: &Instance, mut record: Instance) -> Vec<Wr
 fn message_for(record: &Instance, event: &HistoryEvent) -> Message {
     let run = if outcome_of(event).is_some() { &*record.run } else { "" };
     Message { first_run: record.first_run.clone(), ..Message::new(event, run) }
-}
-
-fn time_of(event: &HistoryEvent) -> u64 {
-    event.timestamp.as_ref().map_or(0, micros)
 }

@@ -63,7 +63,9 @@ impl Steps {
                 step.outcome = Some(position);
                 step.has_failed = failure.is_some();
                 let start = &events[step.position];
-                if let (true, Some(call)) = (step.has_failed, call_of(start)) {
+                if step.has_failed
+                    && let Some(call) = call_of(start)
+                {
                     failed.by_call.entry(call).or_default().push(number);
                     failed.by_id.insert(id_of(start), number);
                 }

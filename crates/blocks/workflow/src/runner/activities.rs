@@ -28,8 +28,10 @@ const OFFERS_MAX: usize = 64;
 impl Runner {
     /// Brings the claims up to date in a commit of their own; `None` if they are.
     pub(super) async fn start_activities(&mut self) -> Result<Option<Next>, StoreFault> {
-        let has_activities = |record: &&Instance| !record.activities.is_empty();
-        let record = self.record().filter(has_activities).filter(|_| !self.are_activities_settled);
+        if self.are_activities_settled {
+            return Ok(None);
+        }
+        let record = self.record().filter(|record| !record.activities.is_empty());
         let Some(mut record) = record.cloned() else { return Ok(None) };
         let mut commit = Commit::default();
         let taken = self.release_claims(&mut record, &mut commit);
@@ -119,8 +121,14 @@ impl Runner {
     ) {
         self.are_activities_settled = true;
         // The unread part of the inbox may have results.
-        let session = self.hub.ownership.session().filter(|_| !self.inbox.has_backlog);
-        let Some(session) = session.filter(|_| self.has_unclaimed(record, taken)) else { return };
+        if self.inbox.has_backlog {
+            return;
+        }
+        let Some(session) = self.hub.ownership.session() else { return };
+        if !self.has_unclaimed(record, taken) {
+            return;
+        }
+
         let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
         let pending: HashSet<i32> = record.activities.iter().copied().collect();
         // Those that still run here, although their claims were taken away.

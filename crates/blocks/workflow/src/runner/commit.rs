@@ -115,8 +115,10 @@ impl Runner {
         self.inbox.is_marked = keeps_mark || has_unread;
         self.is_stale |= has_unread || self.inbox.has_backlog && !commit.rows.is_empty();
         if let (Some(record), Some(loaded)) = (commit.record, &mut self.loaded) {
-            (loaded.indexed, loaded.is_needed) = (Some(record.indexed()), is_needed);
-            (loaded.record, self.revision) = (record, committed.revision);
+            loaded.indexed = Some(record.indexed());
+            loaded.is_needed = is_needed;
+            loaded.record = record;
+            self.revision = committed.revision;
             self.creating.iter_mut().for_each(|creating| creating.unstored = None);
         }
         woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
@@ -170,7 +172,9 @@ impl Runner {
             let to = Keys::new(&app, &instance);
             // The sender's lane is the best guess: most messages stay within a family of instances.
             writes.extend(to.enqueue_writes_in(self.lane(), &message));
-            if let Some(slot) = self.hub.ownership.slot(to.slot).filter(|_| app == keys.app) {
+            if app == keys.app
+                && let Some(slot) = self.hub.ownership.slot(to.slot)
+            {
                 slots.insert(to.slot, slot);
                 woken.push(instance);
             } else {
@@ -208,7 +212,8 @@ impl Runner {
         {
             return changed();
         }
-        if let Some(receipt) = self.receipt().filter(|_| commit.record.is_some())
+        if commit.record.is_some()
+            && let Some(receipt) = self.receipt()
             && !receipt.add_to(&tx).await?
         {
             return changed();

@@ -21,12 +21,16 @@ use outrigger_work::planted::Bug;
 use std::future::ready;
 
 /// The shortest and the longest delay of a purge that has to wait for descendants: a second and an hour.
-const PURGE_DELAY_US: (u64, u64) = (1_000_000, 3_600_000_000);
+const PURGE_DELAY_MIN_US: u64 = 1_000_000;
+const PURGE_DELAY_MAX_US: u64 = 3_600_000_000;
 
 impl Runner {
     /// Applies the next control event; `None` if there is none.
     pub(super) async fn apply_control(&mut self) -> Result<Option<Next>, StoreFault> {
-        let Some(loaded) = self.loaded.as_ref().filter(|_| !self.inbox.controls.is_empty()) else {
+        if self.inbox.controls.is_empty() {
+            return Ok(None);
+        }
+        let Some(loaded) = &self.loaded else {
             return Ok(None);
         };
         let mut record = loaded.record.clone();
@@ -112,7 +116,7 @@ impl Runner {
         if Box::pin(self.links_running_workflows(record)).await? {
             let waited = now_us.saturating_sub(record.ended_us);
             let mut record = record.clone();
-            let due_us = now_us + waited.clamp(PURGE_DELAY_US.0, PURGE_DELAY_US.1);
+            let due_us = now_us + waited.clamp(PURGE_DELAY_MIN_US, PURGE_DELAY_MAX_US);
             let timer = PendingTimer { number: PURGE_TIMER, due_us };
             let due = std::mem::replace(&mut record.timers, vec![timer]).into_iter();
             commit.writes.extend(due.map(|due| Write::Delete { key: self.keys.timer(due) }));

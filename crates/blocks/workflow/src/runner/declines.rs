@@ -23,7 +23,7 @@ impl Runner {
         let mut offer = record.withdraw(TURN).unwrap_or(Offer { number: TURN, ..Offer::default() });
         let is_last = self.hub.ownership.decline(&mut offer).await?;
         offer.stall = stall.or(offer.stall);
-        let stall = offer.stall.clone().filter(|_| is_last);
+        let stall = if is_last { offer.stall.clone() } else { None };
         if is_last && stall.is_none() {
             return Ok(false);
         }

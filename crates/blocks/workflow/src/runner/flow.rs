@@ -8,11 +8,11 @@ use super::{
     state::{Next, Runner},
 };
 use crate::{
+    events::start_among,
     flow::Rule,
     record::{Instance, START_TIMER, Standing},
 };
 use outrigger_keyspace::{StoreFault, Write};
-use outrigger_proto::workflows::history_event::EventType;
 
 impl Runner {
     /// Derives the instance's key, and queues it if its workflow has limits; `None` if that takes no commit.
@@ -58,11 +58,8 @@ impl Runner {
 
     /// The input of a run that has had no turn, if its events are in memory.
     fn start_input(&self) -> Option<&str> {
-        let start = &self.loaded.as_ref()?.events.as_ref()?.start;
-        start.iter().find_map(|event| match &event.event_type {
-            Some(EventType::ExecutionStarted(started)) => started.input.as_deref(),
-            _ => None,
-        })
+        let events = self.loaded.as_ref()?.events.as_ref()?;
+        start_among(&events.start)?.input.as_deref()
     }
 
     /// The time that decides the instance's position in its queue; `None` while its start is not due.

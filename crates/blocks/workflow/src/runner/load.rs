@@ -29,8 +29,11 @@ impl Runner {
     /// Discards all that was read from the store, so that the next step reads it again.
     pub(super) fn invalidate(&mut self) {
         self.restart_creation();
-        (self.revision, self.loaded, self.inbox) = (0, None, Inbox::default());
-        (self.is_stale, self.are_activities_settled) = (true, false);
+        self.revision = 0;
+        self.loaded = None;
+        self.inbox = Inbox::default();
+        self.is_stale = true;
+        self.are_activities_settled = false;
     }
 
     /// Reads the record if it has changed, and the messages that are new. Returns whether the record had changed.
@@ -57,7 +60,8 @@ impl Runner {
             self.read_inbox(&*snapshot).await?;
             self.end_reading();
         }
-        (self.is_stale, self.are_activities_settled) = (false, false);
+        self.is_stale = false;
+        self.are_activities_settled = false;
         Ok(has_changed)
     }
 
@@ -102,9 +106,12 @@ impl Runner {
         let found = snapshot.get_many(&[self.keys.record.clone(), self.keys.start()]).await?;
         let [record, start] = <[_; 2]>::try_from(found).unwrap_or_default();
         let is_current = record.is_some_and(|value| value.revision == self.revision);
-        let Some(loaded) = self.loaded.as_mut().filter(|_| is_current) else {
-            self.invalidate();
-            return Ok(false);
+        let loaded = match &mut self.loaded {
+            Some(loaded) if is_current => loaded,
+            _ => {
+                self.invalidate();
+                return Ok(false);
+            }
         };
         let start = start.map(|start| STARTS.decode(start.bytes)).transpose()?.unwrap_or_default();
         let start = start.events.iter().map(decoded).collect::<Result<_, _>>()?;

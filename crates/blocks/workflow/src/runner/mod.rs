@@ -85,7 +85,8 @@ impl Runner {
             let in_flight = InFlight::new(&**self.hub.world(), "a turn of a workflow");
             let next = self.step().await;
             drop(in_flight);
-            (self.reading, self.pace) = (None, None);
+            self.reading = None;
+            self.pace = None;
             match next {
                 Ok(Next::Again) => {}
                 Ok(Next::Wait) if self.wait().await => return,
@@ -162,7 +163,7 @@ impl Runner {
         let cached =
             goes_on.then(|| self.hub.cache.try_take(RUNNER_BYTES + self.bytes())).flatten();
         let mut until = cached.as_ref().map(|_| Deadline::after(&*world, LINGER));
-        if let Some(reconnected) = self.reconnects_until().filter(|_| goes_on) {
+        if goes_on && let Some(reconnected) = self.reconnects_until() {
             // The runner stays, so that the worker's reconnection does not count as a new worker.
             self.invalidate();
             until = Some(reconnected);

@@ -10,29 +10,22 @@ use super::{
     state::{Next, Runner},
 };
 use crate::{
-    hub::DENIED,
+    events::propagated,
+    hub::{DENIED_MESSAGE, DENIED_TYPE},
     record::{Claim, Offer},
     tables::{Caller, Message, put, unawaited_mark},
     turn::Outgoing,
     workers::{Class, Kind},
 };
-use bytes::Bytes;
 use outrigger_keyspace::{Level, StoreFault, Write};
-use outrigger_proto::workflows::{
-    HistoryEvent, PropagatedHistory, TaskScheduledEvent, history_event::EventType,
-};
+use outrigger_proto::workflows::{HistoryEvent, TaskScheduledEvent, history_event::EventType};
 use outrigger_work::planted::Bug;
-use prost::Message as _;
 
 impl Request {
     /// A commit that depends on the request being as it was read.
     fn commit(&self) -> Commit {
         Commit { required: Some((self.row.clone(), Some(self.revision))), ..Commit::default() }
     }
-}
-
-fn propagated(ancestry: Bytes) -> Option<PropagatedHistory> {
-    if ancestry.is_empty() { None } else { PropagatedHistory::decode(ancestry).ok() }
 }
 
 impl Runner {
@@ -54,10 +47,10 @@ impl Runner {
         let slot = hub.ownership.slot(self.keys.slot);
         let session = hub.ownership.session();
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
-        let is_claimed = self.is_claimed(&message, is_running);
-        let Some(EventType::TaskScheduled(task)) =
-            event.event_type.as_ref().filter(|_| !is_claimed)
-        else {
+        if self.is_claimed(&message, is_running) {
+            return Ok(Next::Wait);
+        }
+        let Some(EventType::TaskScheduled(task)) = &event.event_type else {
             return Ok(Next::Wait);
         };
         let is_interrupted = message.claim.is_some() && !self.given_back.contains(&number);
@@ -83,15 +76,17 @@ impl Runner {
             }
         }
         let claims = may_run && (is_running || ticket.is_some());
-        let claim = session.filter(|_| claims).map(|session| Claim {
-            session,
-            since_us: hub.now_us(),
-            activities: vec![number],
-        });
+        let claim = match session {
+            Some(session) if claims => {
+                Some(Claim { session, since_us: hub.now_us(), activities: vec![number] })
+            }
+            _ => None,
+        };
         if claim.is_none() && message.claim.is_none() && !overflows {
             return Ok(Next::Wait);
         }
-        (commit.is_fenced, message.claim) = (claim.is_some() && offer.is_none(), claim);
+        commit.is_fenced = claim.is_some() && offer.is_none();
+        message.claim = claim;
         if message.claim.is_none() && overflows {
             message.offer = Some(Offer::default());
             commit.writes.push(self.keys.offers_write(1, false));
@@ -102,8 +97,10 @@ impl Runner {
         commit.writes.push(put(row, &message));
         commit.keeps_mark = true;
         self.reading = None;
-        if let (true, Some(ticket)) =
-            (self.commit(commit).await? && message.claim.is_some(), ticket)
+        let is_committed = self.commit(commit).await?;
+        if is_committed
+            && message.claim.is_some()
+            && let Some(ticket) = ticket
         {
             let history = propagated(message.ancestry);
             let request =
@@ -175,7 +172,7 @@ impl Runner {
     /// Gives the requested activity the result that the access policy denies it.
     fn deny(&mut self, caller: Caller, number: i32, task: TaskScheduledEvent) {
         let request = attempt::request((&caller.instance, &caller.run), number, task, None);
-        let denied = attempt::failed(DENIED.0, DENIED.1.to_owned());
+        let denied = attempt::failed(DENIED_TYPE, DENIED_MESSAGE.to_owned());
         let result = attempt::outcome(&self.hub, &request, denied);
         self.results.push(NewEvent::result(result, caller.run, false));
     }

@@ -105,7 +105,10 @@ impl Runner {
         encoded: &[Bytes],
         commit: &mut Commit,
     ) {
-        let Some(loaded) = self.loaded.as_mut().filter(|_| !events.is_empty()) else { return };
+        if events.is_empty() {
+            return;
+        }
+        let Some(loaded) = &mut self.loaded else { return };
         // Only the first event has been changed since it was encoded.
         let encoded = events.iter().enumerate().map(|(at, event)| match encoded.get(at) {
             Some(encoded) if at > 0 => encoded.clone(),

@@ -11,7 +11,7 @@ use crate::{
     error::WorkflowError,
     events::{failure, unnumbered_event},
     family,
-    hub::{Action, DENIED, StartRequest, Subject},
+    hub::{Action, DENIED_MESSAGE, DENIED_TYPE, StartRequest, Subject},
     read::beginning,
     record::Instance,
     tables::{Message, Origin},
@@ -47,17 +47,17 @@ impl Runner {
         let exists = self.loaded.is_some();
         let is_free = self.record().is_none_or(is_over);
         // Another app may replace only an instance that it could have started.
-        let replaced = self.record().filter(|_| is_free).map(|known| known.name.clone());
+        let replaced = if is_free { self.record().map(|known| known.name.clone()) } else { None };
         if let Some(start) = self.inbox.starts.pop_front() {
             let mut is_allowed = self.hub.admits(sender_of(&start), &start.event, "").await?;
-            if let Some(name) = replaced.filter(|_| is_allowed) {
+            if is_allowed && let Some(name) = replaced {
                 let started = ExecutionStartedEvent { name, ..ExecutionStartedEvent::default() };
                 let event = unnumbered_event(0, EventType::ExecutionStarted(started));
                 is_allowed = self.hub.admits(sender_of(&start), &event, "").await?;
             }
             if !is_allowed {
                 return self
-                    .refuse_child(start.event, start.row, (DENIED.0, DENIED.1.into()))
+                    .refuse_child(start.event, start.row, (DENIED_TYPE, DENIED_MESSAGE.into()))
                     .await;
             }
             if !is_free {
@@ -135,8 +135,10 @@ impl Runner {
 
     /// Stores a new instance that has not had a turn. Returns `false` if the store had changed meanwhile.
     pub(super) async fn create(&mut self) -> Result<bool, StoreFault> {
-        let is_stored = self.creating.as_ref().is_none_or(|creating| creating.unstored.is_none());
-        let Some(record) = self.record().filter(|_| !is_stored).cloned() else { return Ok(true) };
+        if !self.is_unstored() {
+            return Ok(true);
+        }
+        let Some(record) = self.record().cloned() else { return Ok(true) };
         self.commit(Commit { record: Some(record), ..Commit::default() }).await
     }
 

@@ -68,7 +68,8 @@ pub(super) struct Runner {
     /// Whether work that the workers could not run is sent to them again.
     pub(super) retries: bool,
     /// How many times in a row a worker could not receive the turn, and when that last happened.
-    pub(super) refusals: (u32, Mono),
+    pub(super) refusals: u32,
+    pub(super) refused_at: Mono,
 }
 
 /// The creation of an instance, until its first turn is stored or no longer waited for.
@@ -111,7 +112,8 @@ impl Runner {
             reading: None,
             pace: None,
             retries: false,
-            refusals: (0, Mono::default()),
+            refusals: 0,
+            refused_at: Mono::default(),
         }
     }
 
@@ -120,11 +122,13 @@ impl Runner {
         match signal {
             Signal::Wake => self.is_stale = true,
             Signal::Woken { pace, retries } => {
-                (self.is_stale, self.pace) = (true, pace);
+                self.is_stale = true;
+                self.pace = pace;
                 self.retries |= retries && self.reconnects_until().is_none();
             }
             Signal::SessionEnded { session, pace } => {
-                (self.is_stale, self.pace) = (true, pace);
+                self.is_stale = true;
+                self.pace = pace;
                 self.ended_sessions.push(session);
             }
             Signal::Activity(report) => {
@@ -170,8 +174,10 @@ impl Runner {
 
     /// Until when a worker that has refused an oversized turn is expected to reconnect; `None` if that is over.
     pub(super) fn reconnects_until(&self) -> Option<Deadline> {
-        let (times, at) = self.refusals;
-        let until = (times > 0).then(|| Deadline(at.plus(RECONNECTED_WITHIN)))?;
+        if self.refusals == 0 {
+            return None;
+        }
+        let until = Deadline(self.refused_at.plus(RECONNECTED_WITHIN));
         (!until.expired(self.hub.world().mono())).then_some(until)
     }
 

@@ -20,7 +20,10 @@ impl Runner {
         };
         let rule = self.hub.extension().and_then(|extension| extension.operator_wait);
         let is_open = !record.has_ended() && !record.is_stalled;
-        let wait = rule.filter(|_| is_open).and_then(|rule| rule(record));
+        let wait = match rule {
+            Some(rule) if is_open => rule(record),
+            _ => None,
+        };
         if let Some(wait) = &wait {
             record.failure = Some(failure(NEEDS_OPERATOR, wait.message.clone()));
             record.repair.get_or_insert_default().paused_us = wait.since_us;

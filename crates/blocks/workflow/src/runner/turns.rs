@@ -7,9 +7,8 @@ use super::{
 };
 use crate::{
     error::WorkflowError,
-    events::{decoded, turn_started},
+    events::{decoded, time_of, turn_started},
     record::{Instance, PendingTimer, START_TIMER, TURN},
-    time::micros,
     turn::{Turn, conclude},
     workers::{Class, Kind, REFUSALS_MAX, SMALL_BYTES, Task, Ticket, TurnRequest, too_large},
 };
@@ -81,7 +80,9 @@ impl Runner {
             let Some(large) = self.ticket(class(bytes), bytes, is_served) else { return Ok(None) };
             ticket = large;
         }
-        (self.reading, self.pace, self.retries) = (None, None, false);
+        self.reading = None;
+        self.pace = None;
+        self.retries = false;
         if let Some(input) = self.input() {
             let begun = self.hub.world().mono();
             Box::pin(self.run_turn(ticket, input)).await?;
@@ -126,7 +127,7 @@ impl Runner {
         let loaded = self.loaded.as_ref()?;
         let mut record = loaded.record.clone();
         let now_us = self.hub.now_us();
-        let time = |event: &HistoryEvent| event.timestamp.as_ref().map_or(0, micros).min(now_us);
+        let time = |event: &HistoryEvent| time_of(event).min(now_us);
         let mut events = vec![turn_started(now_us)];
         events.extend(loaded.events.as_ref()?.start.iter().cloned());
         let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
@@ -136,7 +137,7 @@ impl Runner {
                 new.push(&event.event);
             }
         }
-        let last = self.inbox.events.last().filter(|_| self.inbox.has_backlog);
+        let last = if self.inbox.has_backlog { self.inbox.events.last() } else { None };
         // An instance that takes signals gets them before its timers: code that ends at a timeout would not look at them afterwards.
         let takes_signals = record.takes_signals;
         let is_signal = |event: &HistoryEvent| {
@@ -170,7 +171,7 @@ impl Runner {
         drop(ticket);
         let response = match outcome {
             Outcome::Response(worker, response) => {
-                self.refusals.0 = 0;
+                self.refusals = 0;
                 record.worker = worker;
                 response
             }
@@ -180,9 +181,10 @@ impl Runner {
                 return Box::pin(self.decline_turn(Some(stall))).await.map(drop);
             }
             Outcome::TooLarge(bytes) => {
-                self.refusals = (self.refusals.0 + 1, self.hub.world().mono());
-                let is_last = self.refusals.0 >= REFUSALS_MAX || record.is_stalled;
-                if let Some(mut stored) = self.record().filter(|_| is_last).cloned() {
+                self.refusals += 1;
+                self.refused_at = self.hub.world().mono();
+                let is_last = self.refusals >= REFUSALS_MAX || record.is_stalled;
+                if is_last && let Some(mut stored) = self.record().cloned() {
                     self.retries = false;
                     // It is not offered, since it would end the streams of all workers.
                     stored.withdraw(TURN);
@@ -323,7 +325,8 @@ impl Runner {
             self.handle(*signal);
         }
         let has_changed = self.is_stale && self.refresh().await?;
-        (self.reading, self.pace) = (None, None);
+        self.reading = None;
+        self.pace = None;
         let may_run = self.record().is_some_and(|record| self.may_run(record, TURN));
         if has_changed || !may_run || !self.inbox.controls.is_empty() {
             return Ok(false);

@@ -119,7 +119,7 @@ async fn index_batch(hub: &Hub, found: &StoredState) -> Result<(), WorkflowError
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         summarize(&*snapshot, &Keys::new(&hub.app, id), instance).await?;
     }
-    let after = batch.last().filter(|_| has_more).map(|(id, _)| id.clone());
+    let after = if has_more { batch.last().map(|(id, _)| id.clone()) } else { None };
     let phase = if after.is_some() { IndexPhase::Building } else { IndexPhase::Complete };
     let state = IndexState { phase: phase.into(), after };
     let body = async |tx: Tx| {

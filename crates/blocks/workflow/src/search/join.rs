@@ -31,8 +31,10 @@ pub(super) struct Candidates {
 /// Up to `max` instances of `app` after `after` that meet the indexed conditions of `filter`.
 pub(super) async fn candidates(
     snapshot: &dyn Snapshot,
-    (app, filter): (&str, &Filter),
-    (direction, after): (Direction, Option<&Position>),
+    app: &str,
+    filter: &Filter,
+    direction: Direction,
+    after: Option<&Position>,
     max: usize,
 ) -> Result<Candidates, StoreFault> {
     let cursor = |term: u64| Cursor::new(TERMS.start_with(&(app.to_owned(), term)));

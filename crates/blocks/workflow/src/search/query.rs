@@ -123,12 +123,15 @@ impl Workflows {
         let mut count = Count { instances: 0, is_complete: true };
         for engine in self.engines_in_use() {
             engine.hub().access.authorize(Action::Get, Subject::All).await?;
-            let total = &mut count.instances;
-            count.is_complete &= if filter.is_decided_by_index() && engine.is_indexed().await? {
-                engine.count_rows(filter, total).await?
+            let of_engine = if filter.is_decided_by_index() && engine.is_indexed().await? {
+                engine.count_in_index(filter).await?
             } else {
-                Box::pin(engine.visit(filter, |_, _| *total += 1)).await?
+                let mut instances = 0;
+                let is_complete = Box::pin(engine.visit(filter, |_, _| instances += 1)).await?;
+                Count { instances, is_complete }
             };
+            count.instances += of_engine.instances;
+            count.is_complete &= of_engine.is_complete;
         }
         Ok(count)
     }
@@ -138,23 +141,32 @@ impl Workflows {
         state::is_complete(&*snapshot, &self.hub().app).await
     }
 
-    /// Adds the matches in the index to `total`. Returns `false` if there was no time for all.
-    async fn count_rows(&self, filter: &Filter, total: &mut u64) -> Result<bool, StoreFault> {
-        let began = self.hub().world().mono();
+    /// Counts the matches in this engine without reading their records.
+    async fn count_in_index(&self, filter: &Filter) -> Result<Count, StoreFault> {
+        let hub = self.hub();
+        let began = hub.world().mono();
+        let mut instances = 0;
         let mut after = None;
-        while self.hub().world().mono().since(began) < COUNT_WITHIN {
-            let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-            let from = (Direction::Forward, after.as_ref());
-            let found =
-                join::candidates(&*snapshot, (&self.hub().app, filter), from, COUNTED_ROWS).await?;
-            *total += found.positions.len() as u64;
+        while hub.world().mono().since(began) < COUNT_WITHIN {
+            // Each round has a snapshot of its own, so that none gets old.
+            let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+            let found = join::candidates(
+                &*snapshot,
+                &hub.app,
+                filter,
+                Direction::Forward,
+                after.as_ref(),
+                COUNTED_ROWS,
+            )
+            .await?;
+            instances += found.positions.len() as u64;
             after = found.next;
             if after.is_none() {
-                return Ok(true);
+                return Ok(Count { instances, is_complete: true });
             }
             tokio::task::yield_now().await;
         }
-        Ok(false)
+        Ok(Count { instances, is_complete: false })
     }
 
     /// Calls `visit` with each match in this engine. Returns `false` if there was no time for all.
@@ -164,6 +176,7 @@ impl Workflows {
         mut visit: impl FnMut(String, Instance),
     ) -> Result<bool, WorkflowError> {
         let began = self.hub().world().mono();
+        // The index is ordered by time, and the records by id.
         let order = if self.is_indexed().await? { Order::Newest } else { Order::Id };
         let mut after = None;
         while self.hub().world().mono().since(began) < COUNT_WITHIN {
@@ -197,6 +210,7 @@ impl Workflows {
             if after.is_none() || instances.len() >= wanted || bytes >= PAGE_BYTES_MAX {
                 break;
             }
+            // Matches are rarer than hoped, so the next batch reads more.
             rows = BATCH_ROWS_MAX.min(4 * rows);
         }
         Ok((instances, after))
@@ -212,27 +226,24 @@ impl Workflows {
     ) -> Result<Part, WorkflowError> {
         let app = &self.hub().app;
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        let (mut instances, end) = match proposed(&*snapshot, (app, filter), (order, after), rows)
-            .await?
-        {
-            Some(join::Candidates { positions, next }) => {
-                let ids = Vec::from_iter(positions.into_iter().map(|(_, id)| id));
-                let (instances, is_cut) = records(&*snapshot, app, &ids).await?;
-                let end =
-                    if is_cut { instances.last().map(|it| order.position_of(it)) } else { next };
-                (instances, end)
-            }
-            None => {
-                drop(snapshot);
-                self.in_order(filter, order, after, rows).await?
-            }
-        };
+        let (mut instances, end) =
+            match proposed(&*snapshot, app, filter, order, after, rows).await? {
+                Some(candidates) => records_of(&*snapshot, app, order, candidates).await?,
+                None => {
+                    drop(snapshot);
+                    self.in_order(filter, order, after, rows).await?
+                }
+            };
+
+        let reads_payload = filter.custom_status.is_some() || filter.error_text.is_some();
         for (id, instance) in &mut instances {
-            if filter.custom_status.is_some() || filter.error_text.is_some() {
+            if reads_payload {
+                // Without the key, the instance would seem not to match.
                 Sealed::refuse(instance.sealed.as_deref())?;
             }
-            let is_asked = filter.concerns_waits() || instance.failure.is_some();
-            if is_asked && instance.lacks_summary() {
+            // An earlier release has stored no summary, and the index may not have come to this instance yet.
+            let needs_summary = filter.concerns_waits() || instance.failure.is_some();
+            if needs_summary && instance.lacks_summary() {
                 let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
                 summarize(&*snapshot, &Keys::new(app, id), instance).await?;
             }
@@ -258,16 +269,35 @@ impl Workflows {
             Order::Oldest => filter.until.is_some_and(|until| created_us / 1_000 >= until.0),
             Order::Newest => filter.since.is_some_and(|since| created_us / 1_000 < since.0),
         };
-        let last = instances.last().map(|it| order.position_of(it));
-        Ok((instances, last.filter(|last| has_more && !is_past_times(last))))
+        let end = match instances.last().map(|it| order.position_of(it)) {
+            Some(last) if has_more && !is_past_times(&last) => Some(last),
+            _ => None,
+        };
+        Ok((instances, end))
     }
+}
+
+/// The records of `candidates`. If they are too large for one batch, the part ends with the last that is read.
+async fn records_of(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    order: Order,
+    candidates: join::Candidates,
+) -> Result<Part, StoreFault> {
+    let ids = Vec::from_iter(candidates.positions.into_iter().map(|(_, id)| id));
+    let (instances, is_cut) = records(snapshot, app, &ids).await?;
+    let end =
+        if is_cut { instances.last().map(|it| order.position_of(it)) } else { candidates.next };
+    Ok((instances, end))
 }
 
 /// The next instances that the index proposes; `None` if it cannot help.
 async fn proposed(
     snapshot: &dyn Snapshot,
-    (app, filter): (&str, &Filter),
-    (order, after): (Order, Option<&Position>),
+    app: &str,
+    filter: &Filter,
+    order: Order,
+    after: Option<&Position>,
     rows: usize,
 ) -> Result<Option<join::Candidates>, StoreFault> {
     if !state::is_complete(snapshot, app).await? {
@@ -276,28 +306,32 @@ async fn proposed(
     let direction = match order {
         Order::Oldest => Direction::Forward,
         Order::Newest => Direction::Backward,
-        Order::Id => return proposed_by_id(snapshot, (app, filter), after, rows).await,
+        Order::Id => return proposed_by_id(snapshot, app, filter, after, rows).await,
     };
-    join::candidates(snapshot, (app, filter), (direction, after), rows).await.map(Some)
+    join::candidates(snapshot, app, filter, direction, after, rows).await.map(Some)
 }
 
+/// The same in the order by id, for which the matches in the index have to be sorted.
 async fn proposed_by_id(
     snapshot: &dyn Snapshot,
-    (app, filter): (&str, &Filter),
+    app: &str,
+    filter: &Filter,
     after: Option<&Position>,
     rows: usize,
 ) -> Result<Option<join::Candidates>, StoreFault> {
     // The records themselves, and the status index, are ordered by id.
     let has_only_status = Filter { status: Vec::new(), ..filter.clone() }.is_empty();
-    if has_only_status
-        && filter.status.len() <= 1
-        && filter.status.iter().all(|it| listed(*it).is_some())
-    {
+    let is_listed = match filter.status[..] {
+        [] => true,
+        [status] => listed(status).is_some(),
+        _ => false,
+    };
+    if has_only_status && is_listed {
         return Ok(None);
     }
-    let all =
-        join::candidates(snapshot, (app, filter), (Direction::Forward, None), SORTED_MAX).await?;
+    let all = join::candidates(snapshot, app, filter, Direction::Forward, None, SORTED_MAX).await?;
     if all.next.is_some() {
+        // See `SORTED_MAX`.
         return Ok(None);
     }
     let mut positions = Vec::from_iter(all.positions.into_iter().map(|(_, id)| (0, id)));
@@ -305,6 +339,6 @@ async fn proposed_by_id(
     positions.sort_unstable();
     let has_more = positions.len() > rows;
     positions.truncate(rows);
-    let next = positions.last().filter(|_| has_more).cloned();
+    let next = if has_more { positions.last().cloned() } else { None };
     Ok(Some(join::Candidates { positions, next }))
 }

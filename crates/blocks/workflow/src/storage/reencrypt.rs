@@ -8,6 +8,7 @@ use crate::{
     withheld,
     workflows::Workflows,
 };
+use outrigger_cipher::hex;
 use outrigger_keyspace::{
     Direction, Entry, KeyRange, KeyTuple, Level, StoreFault, TransactError, Tx, Write,
 };
@@ -28,7 +29,8 @@ impl Workflows {
         is_dry_run: bool,
     ) -> Result<WorkflowReencryption, WorkflowError> {
         let vault = &self.hub().vault;
-        let parse = |text| from_hex(text).ok_or_else(|| WorkflowError::Position(text.to_owned()));
+        let parse =
+            |text| hex::decode(text).ok_or_else(|| WorkflowError::Position(text.to_owned()));
         let after = after.map(parse).transpose()?;
         if after.is_none() && !is_dry_run {
             // A runtime with the earlier settings may have been the last to announce its own.
@@ -49,7 +51,7 @@ impl Workflows {
             return Ok(report);
         };
         report.rows = rows.len() as u64;
-        report.next = rows.last().map(|last| to_hex(&last.key));
+        report.next = rows.last().map(|last| hex::encode(&last.key));
         let mut outdated = Vec::new();
         for Entry { key, value } in rows {
             match judge(form, &value.bytes, &storage, sealer)? {
@@ -110,16 +112,6 @@ impl Workflows {
         }
         Ok(None)
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 /// What a page of the stored data of workflows needed.

@@ -16,7 +16,7 @@
 //! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times; `0x0622` replaces it |
 //! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
 //! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
-//! | `0x060d` | app, stamp | [`Announcement`](crate::Announcement): a start or an end that is not published yet |
+//! | `0x060d` | app, stamp | [`Announcement`]: a start or an end that is not published yet |
 //! | `0x060e` | app, instance | [`Mark`]: the instance of an extension has a custom status |
 //! | `0x060f` | app, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
@@ -144,6 +144,11 @@ impl Message {
     pub(crate) fn new(event: &HistoryEvent, run: &str) -> Self {
         let event = prost::Message::encode_to_vec(event).into();
         Self { event, run: run.to_owned(), ..Self::default() }
+    }
+
+    /// A message with `event` for any run of `instance`, and for no later instance with its id.
+    pub(crate) fn for_instance(event: &HistoryEvent, instance: &Instance) -> Self {
+        Self { first_run: instance.first_run.clone(), ..Self::new(event, "") }
     }
 }
 

@@ -312,7 +312,7 @@ async fn a_draining_worker_keeps_its_activity_while_it_is_connected_but_not_for_
 }
 
 #[tokio::test(start_paused = true)]
-async fn activities_keep_their_claims_and_permits_while_the_store_is_away() {
+async fn activities_keep_their_claims_and_permits_while_the_store_is_unreachable() {
     let setup = Setup::new();
     let processes = [(); 3].map(|()| setup.process(i64::MAX));
     let activities = Limit { global: Some(2), ..Limit::default() };
@@ -324,9 +324,9 @@ async fn activities_keep_their_claims_and_permits_while_the_store_is_away() {
         processes[0].start(start(id, "sequence", "1")).await.unwrap();
     }
     setup.pass(5).await;
-    setup.is_away.store(true, Ordering::SeqCst);
+    setup.is_unreachable.store(true, Ordering::SeqCst);
     setup.pass(15).await;
-    setup.is_away.store(false, Ordering::SeqCst);
+    setup.is_unreachable.store(false, Ordering::SeqCst);
     setup.pass(30).await;
     let mut running = 0;
     for id in ["a", "b", "c", "d", "e", "f"] {

@@ -166,7 +166,7 @@ async fn an_activity_of_another_app_goes_to_the_process_that_knows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_has_begun_waits_while_its_code_is_away() {
+async fn work_that_has_begun_waits_while_its_code_is_unreachable() {
     for lacks in [Lacks::Workflow, Lacks::Activity] {
         let setup = Setup::new();
         let canary = setup.without_worker(i64::MAX);
@@ -184,7 +184,7 @@ async fn work_that_has_begun_waits_while_its_code_is_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_activity_of_another_app_that_has_begun_waits_while_its_code_is_away() {
+async fn an_activity_of_another_app_that_has_begun_waits_while_its_code_is_unreachable() {
     let setup = Setup::new();
     let canary = setup.app("shop");
     let caller = setup.app("blog");

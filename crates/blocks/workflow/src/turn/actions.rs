@@ -222,7 +222,8 @@ impl Turn {
         record.remote_activities.clear();
         record.children.clear();
         record.patches.clear();
-        (record.code_version, record.replacement) = (None, None);
+        record.code_version = None;
+        record.replacement = None;
         self.cleared.append(&mut record.timers);
         self.timers.clear();
         let router = from_app(context.app);

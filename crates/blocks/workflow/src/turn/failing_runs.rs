@@ -1,6 +1,9 @@
 //! Follows an activity that keeps failing from one run of a workflow to the next, since continue-as-new deletes the history.
 
-use crate::{events::decoded, record::FailingActivity, time::micros};
+use crate::{
+    events::{decoded, time_of},
+    record::FailingActivity,
+};
 use bytes::Bytes;
 use outrigger_proto::workflows::{HistoryEvent, TaskFailedEvent, history_event::EventType};
 use std::collections::{BTreeMap, HashMap};
@@ -22,7 +25,7 @@ pub(crate) fn after_run(
     let mut by_name = BTreeMap::new();
     for (name, failure, event) in outcomes(past.iter().chain(last)) {
         let first = || {
-            let since_us = event.timestamp.as_ref().map_or(0, micros);
+            let since_us = time_of(event);
             let new = || FailingActivity { name: name.to_owned(), since_us, ..Default::default() };
             Some(before.as_deref().filter(|it| it.name == name).cloned().unwrap_or_else(new))
         };

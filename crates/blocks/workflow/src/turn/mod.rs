@@ -160,7 +160,8 @@ pub(crate) fn stall(
     mut record: Instance,
     stalled: pb::ExecutionStalledEvent,
 ) -> Turn {
-    (record.is_stalled, record.stall_reason) = (true, stalled.description().to_owned());
+    record.is_stalled = true;
+    record.stall_reason = stalled.description().to_owned();
     record.failure = pause::error_in(&record.stall_reason);
     if record.failure.is_some() && record.halted_us().is_none() {
         record.repair.get_or_insert_default().paused_us = context.now_us;

@@ -36,7 +36,7 @@ pub(crate) fn of_turn(
     let patches = version.map_or(&[][..], |version| &version.patches);
     let why = match failure {
         Some(failure) if is_unregistered(failure, &record.name) => {
-            // The name of a workflow that has begun is no mistake: its code is away.
+            // The name of a workflow that has begun is no mistake: its code is missing.
             let why = format!("Workflow not available: {}", record.name);
             let stall = Refusal::Stall(StalledReason::VersionNotAvailable, why);
             return Some(if record.started_us > 0 { stall } else { Refusal::Unknown });

@@ -5,11 +5,11 @@ use super::{
     result::{Turn, TurnContext},
 };
 use crate::{
-    events::{decoded, target_of},
+    events::{child_action, decoded, target_of},
     record::Instance,
 };
 use outrigger_keyspace::StoreFault;
-use outrigger_proto::workflows::{self as pb, history_event::EventType};
+use outrigger_proto::workflows::history_event::EventType;
 use std::collections::HashSet;
 
 /// The record without [unsent](crate::Repair::unsent) steps, and the requests for them.
@@ -29,14 +29,7 @@ pub(crate) fn send_again(context: &TurnContext<'_>, record: Instance) -> Result<
                 turn.outgoing.push(request);
             }
             Some(EventType::ChildWorkflowInstanceCreated(child)) => {
-                let action = pb::CreateChildWorkflowAction {
-                    instance_id: child.instance_id,
-                    name: child.name,
-                    version: child.version,
-                    input: child.input,
-                    history_propagation_scope: child.history_propagation_scope,
-                    retry_parent_instance_info: child.retry_parent_instance_info,
-                };
+                let action = child_action(child);
                 let router = event.router.unwrap_or_default();
                 turn.start_child(context, app, event.event_id, router, action);
                 // The history and the record have the step already.

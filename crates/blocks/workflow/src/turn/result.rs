@@ -53,7 +53,9 @@ impl Turn {
         mut record: Instance,
         mut events: Vec<HistoryEvent>,
     ) -> Self {
-        (record.is_stalled, record.needs_turn, record.updated_us) = (false, false, context.now_us);
+        record.is_stalled = false;
+        record.needs_turn = false;
+        record.updated_us = context.now_us;
         record.stall_reason.clear();
         record.failure = None;
         if let Some(repair) = &mut record.repair {

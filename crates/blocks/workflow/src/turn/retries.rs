@@ -45,7 +45,8 @@ impl Instance {
                 && let Some(Ok(first)) = past.get(step.position as usize).map(decoded)
                 && let Some((_, given)) = step_of(&first)
             {
-                (*input, step.attempt) = (given.map(str::to_owned), Some(action.id));
+                *input = given.map(str::to_owned);
+                step.attempt = Some(action.id);
             }
         }
     }

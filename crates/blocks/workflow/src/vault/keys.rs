@@ -119,7 +119,7 @@ impl Keyring {
         let _reading = self.reading.lock().await;
         let generation = locked(&self.known).generation;
         let known = self.known_sealers();
-        if let Some(sealers) = known.as_ref().filter(|_| !is_outdated) {
+        if !is_outdated && let Some(sealers) = &known {
             return Ok(Arc::clone(sealers));
         }
         let storage = Arc::clone(&self.storage.borrow());

@@ -3,9 +3,8 @@
 use crate::{
     api::retry::even_null,
     batch::{Progress, State},
+    time::shown_time,
 };
-use outrigger_kernel::Wall;
-use outrigger_server::clock::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -126,7 +125,6 @@ pub struct WorkflowBatches {
 
 impl WorkflowBatch {
     pub(super) fn of(id: String, progress: Progress) -> Self {
-        let time = |us: u64| rfc3339(Wall(us / 1_000));
         Self {
             id,
             action: progress.verb().name().to_owned(),
@@ -136,8 +134,8 @@ impl WorkflowBatch {
                 State::Cancelled => BatchState::Cancelled,
                 State::Completed => BatchState::Completed,
             },
-            created_at: time(progress.created_us),
-            ended_at: progress.has_ended().then(|| time(progress.ended_us)),
+            created_at: shown_time(progress.created_us),
+            ended_at: progress.has_ended().then(|| shown_time(progress.ended_us)),
             selection: progress.selection,
             started_by: progress.started_by,
             total: progress.total,

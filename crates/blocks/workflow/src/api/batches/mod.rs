@@ -144,7 +144,7 @@ async fn list(
     let after = query.after.get().filter(|after| !after.is_empty());
     let workflows = operation::find(x.host, query.app_id.get())?;
     let (page, has_more) = workflows.batches(after, limit).await.map_err(fault)?;
-    let next = page.last().filter(|_| has_more).map(|(id, _)| id.clone());
+    let next = if has_more { page.last().map(|(id, _)| id.clone()) } else { None };
     let batches = page.into_iter().map(|(id, progress)| WorkflowBatch::of(id, progress)).collect();
     Ok(Json(WorkflowBatches { batches, next }))
 }

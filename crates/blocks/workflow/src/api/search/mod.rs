@@ -13,11 +13,10 @@ use super::{
     parameters::AppQuery,
 };
 use crate::{
-    client::Order, index::Filter, record::Instance, search::FailureGroup, workflows::Workflows,
+    client::Order, index::Filter, record::Instance, search::FailureGroup, time::shown_time,
+    workflows::Workflows,
 };
-use outrigger_kernel::Wall;
 use outrigger_server::{
-    clock::rfc3339,
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json},
     routes,
@@ -83,17 +82,13 @@ async fn warnings_for(workflows: &Workflows, filter: &Filter) -> Result<Vec<Stri
     Ok(Vec::from_iter(warning.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?))
 }
 
-fn time(us: u64) -> String {
-    rfc3339(Wall(us / 1_000))
-}
-
 fn listed(id: String, instance: Instance) -> ListedWorkflow {
     let shortened = |status: &String| format!("{status:.CUSTOM_STATUS_CHARS_MAX$}");
     ListedWorkflow {
         id,
         runtime_status: status(&instance).to_owned(),
-        created_at: time(instance.created_us),
-        last_updated_at: time(instance.updated_us),
+        created_at: shown_time(instance.created_us),
+        last_updated_at: shown_time(instance.updated_us),
         events: instance.events,
         custom_status: instance.custom_status.as_ref().map(shortened),
         error: instance.error().map(WorkflowFailure::brief),
@@ -140,8 +135,8 @@ fn shown(group: &FailureGroup, filter: &Filter) -> Option<WorkflowFailureGroup> 
         workflow_name: instance.name.clone(),
         runtime_status: status(instance).to_owned(),
         error,
-        first_at: time(group.first_us),
-        last_at: time(group.last_us),
+        first_at: shown_time(group.first_us),
+        last_at: shown_time(group.last_us),
         sample_id: id.clone(),
         query: FilterQuery::from(&filter).text(),
         filter,

@@ -3,7 +3,7 @@
 use super::{
     batch::{follow, how_to_follow, note_each},
     common::{operator, usage},
-    search::Search,
+    filter::Search,
 };
 use crate::{
     api::{

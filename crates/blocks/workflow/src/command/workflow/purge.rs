@@ -4,8 +4,8 @@
 
 use super::{
     common::{COMPONENT, done, what},
+    filter::{Pages, Search},
     many::{Many, Options},
-    search::Search,
 };
 use crate::{
     api::{http::PurgeWorkflow, parameters::PurgeQuery},
@@ -20,6 +20,7 @@ use std::process::ExitCode;
 
 /// The states of an instance that has ended.
 const ENDED: [&str; 4] = ["COMPLETED", "FAILED", "TERMINATED", "CANCELED"];
+const PAGE_SIZE: usize = 1_000;
 
 /// Delete the data of finished instances and of their child workflows.
 #[derive(Clone, Debug, clap::Args)]
@@ -46,6 +47,7 @@ pub(super) struct PurgeArgs {
 pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
     let PurgeArgs { ids, older_than, older_status: status, force, mut many, client_args } = args;
     many.all |= older_than.is_some();
+    // The loop below cannot become a batch too: a full store refuses to store one, and scripts read the ids that it prints.
     if many.needs_batch() {
         many.search.until = many.search.until.or(older_than);
         many.search.status = many.search.status.or(status);
@@ -81,9 +83,9 @@ pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
 /// The ids of the instances that match; without a state in `search`, only of those that have ended.
 async fn select(client: &Client, search: &Search) -> Result<Vec<String>, Failure> {
     let mut ids = Vec::new();
-    let mut after = Some(String::new());
-    while after.is_some() {
-        for listed in search.page(client, ("id", &mut after), 1_000).await? {
+    let mut pages = Pages::new(search, "id")?;
+    while pages.has_more() {
+        for listed in pages.next(client, PAGE_SIZE).await? {
             if search.status.is_some() || ENDED.contains(&&*listed.runtime_status) {
                 ids.push(listed.id);
             }

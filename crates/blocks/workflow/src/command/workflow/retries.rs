@@ -37,7 +37,10 @@ fn failure_of(events: &[WorkflowEvent]) -> Option<(&String, &String)> {
     let [wanted, failed, set, fired, ..] = events else { return None };
     let is_retried =
         wanted.number == failed.number && set.event == "timer set" && fired.event == "timer fired";
-    wanted.name.as_ref().zip(failed.error.as_ref()).filter(|_| is_retried)
+    if !is_retried {
+        return None;
+    }
+    wanted.name.as_ref().zip(failed.error.as_ref())
 }
 
 #[cfg(test)]

@@ -2,15 +2,14 @@
 
 use super::{
     check::recording,
-    common::{COMPONENT, by_name, tag, usage, what},
+    common::{COMPONENT, what},
+    filter::{Pages, Search, warn},
 };
 use crate::api::{
     http::{GetWorkflow, GetWorkflowHistory},
-    messages::{ListedWorkflow, WorkflowHistory, WorkflowStatus},
+    messages::{ListedWorkflow, WorkflowFailure, WorkflowHistory, WorkflowStatus},
     parameters::AppQuery,
-    search::{
-        CountWorkflows, FilterQuery, Filtered, ListWorkflowFailures, ListWorkflows, PageQuery,
-    },
+    search::{CountWorkflows, Filtered, ListWorkflowFailures},
 };
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
@@ -27,120 +26,8 @@ use outrigger_server::http::{
     answer::{self, Decode},
 };
 
-// The flags of a filter. A doc comment here would replace the help of the commands that flatten it.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(super) struct Search {
-    /// Only instances in this state, such as running, or in one of several, such as failed,stalled.
-    #[arg(long, short = 's', alias = "filter-status", value_name = "STATE")]
-    pub(super) status: Option<String>,
-    /// Only instances of this workflow.
-    #[arg(long, short = 'w', alias = "filter-name", value_name = "WORKFLOW")]
-    pub(super) name: Option<String>,
-    /// Only instances with this tag.
-    #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
-    pub(super) tags: Vec<(String, String)>,
-    /// Only instances created since this time: a timestamp, a date in UTC, or how long ago, such as 2h. For `failures`: failed since then.
-    #[arg(long, short = 'm', alias = "filter-max-age", value_name = "TIME")]
-    pub(super) since: Option<String>,
-    /// Only instances created before this time. For `failures`: failed before then.
-    #[arg(long, value_name = "TIME")]
-    pub(super) until: Option<String>,
-    /// Only instances with this custom status.
-    #[arg(long, value_name = "TEXT")]
-    pub(super) custom_status: Option<String>,
-    /// Only instances that wait for this event, activity or child workflow.
-    #[arg(long, value_name = "NAME")]
-    pub(super) waiting_for: Option<String>,
-    /// Only instances that have waited since this time, or longer.
-    #[arg(long, value_name = "TIME")]
-    pub(super) waiting_since: Option<String>,
-    /// Only instances with an error of this type, such as KeyError.
-    #[arg(long, value_name = "TYPE")]
-    pub(super) error: Option<String>,
-    /// Only instances whose error message contains this text.
-    #[arg(long, value_name = "TEXT")]
-    pub(super) error_text: Option<String>,
-    /// Only instances whose error comes from this activity, child workflow or saga step.
-    #[arg(long, value_name = "NAME")]
-    pub(super) failed_step: Option<String>,
-    /// Only instances with an error from this time or later.
-    #[arg(long, value_name = "TIME")]
-    pub(super) failed_since: Option<String>,
-    /// Only instances with an error from before this time.
-    #[arg(long, value_name = "TIME")]
-    pub(super) failed_until: Option<String>,
-    /// Only instances whose error has this cause, as `failures` prints it.
-    #[arg(long, value_name = "ID")]
-    pub(super) cause: Option<String>,
-}
-
-impl Search {
-    /// The conditions, as a request has them. Fails if one would be lost.
-    pub(super) fn conditions(&self) -> Result<FilterQuery, Failure> {
-        let query = self.query();
-        match self.tags.iter().find(|(name, value)| query.tags.0.get(name) != Some(value)) {
-            Some((name, _)) => Err(usage(&format!("--tag {name} is given with two values")).help(
-                "an instance must have all tags of a filter: run the command once for each value",
-            )),
-            None => Ok(query),
-        }
-    }
-
-    fn query(&self) -> FilterQuery {
-        FilterQuery {
-            tags: by_name(&self.tags),
-            status: self.status.clone().into(),
-            name: self.name.clone().into(),
-            since: self.since.clone().into(),
-            until: self.until.clone().into(),
-            custom_status: self.custom_status.clone().into(),
-            waiting_for: self.waiting_for.clone().into(),
-            waiting_since: self.waiting_since.clone().into(),
-            error: self.error.clone().into(),
-            error_text: self.error_text.clone().into(),
-            failed_step: self.failed_step.clone().into(),
-            failed_since: self.failed_since.clone().into(),
-            failed_until: self.failed_until.clone().into(),
-            cause: self.cause.clone().into(),
-        }
-    }
-
-    /// The same with `--since` and `--until` as times of failure, unless those have flags of their own.
-    fn by_time_of_failure(&self) -> Self {
-        let mut search = self.clone();
-        search.failed_since = search.failed_since.or_else(|| search.since.take());
-        search.failed_until = search.failed_until.or_else(|| search.until.take());
-        search
-    }
-
-    /// Whether no flag is given.
-    pub(super) fn is_empty(&self) -> bool {
-        self.query().text().is_empty()
-    }
-
-    /// Up to `limit` matches in `order` after the position `after`. Advances `after`, to `None` after the last page.
-    pub(super) async fn page(
-        &self,
-        client: &Client,
-        (order, after): (&str, &mut Option<String>),
-        limit: usize,
-    ) -> Result<Vec<ListedWorkflow>, Failure> {
-        let is_first = after.as_ref().is_none_or(String::is_empty);
-        let page = PageQuery {
-            order: Some(order.to_owned()).into(),
-            limit: Some(limit).into(),
-            after: after.take().into(),
-            ..PageQuery::default()
-        };
-        let query = Filtered::new(self.conditions()?, page);
-        let page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
-        if is_first {
-            warn(&page.warnings);
-        }
-        *after = page.next;
-        Ok(page.workflows)
-    }
-}
+/// How many instances `list` prints without `--limit`.
+const DEFAULT_LIMIT: u32 = 100;
 
 /// The last column is left out if no instance has an error.
 const INSTANCES: [Column; 6] = [
@@ -163,14 +50,10 @@ const GROUPS: [Column; 8] = [
     Column("ERROR", "error"),
 ];
 
-fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| output::note(&format!("Warning: {warning}.")));
-}
-
 /// `row` with its error as one line, for a table.
-fn with_error(row: &impl serde::Serialize, error: Option<String>) -> serde_json::Value {
+fn with_error(row: &impl serde::Serialize, error: Option<&WorkflowFailure>) -> serde_json::Value {
     let mut row = serde_json::to_value(row).unwrap_or_default();
-    row["error"] = error.into();
+    row["error"] = error.map(ToString::to_string).into();
     row
 }
 
@@ -182,22 +65,28 @@ pub(super) async fn list(
 ) -> Result<(), Failure> {
     let client = &client_args.runtime.client(context)?;
     let format = client_args.output.format();
-    // Dapr's CLI lists all, and its scripts rely on that.
-    let limit =
-        limit.unwrap_or(if context.name == ProgramName::Dapr { u32::MAX } else { 100 }) as usize;
+    let limit = match limit {
+        Some(limit) => limit,
+        // Dapr's CLI lists all, and its scripts rely on that.
+        None if context.name == ProgramName::Dapr => u32::MAX,
+        None => DEFAULT_LIMIT,
+    } as usize;
+
+    let mut pages = Pages::new(search, "newest")?;
     let mut found = Vec::new();
-    let mut after = Some(String::new());
-    while after.is_some() && found.len() < limit {
-        found.extend(search.page(client, ("newest", &mut after), limit - found.len()).await?);
+    while pages.has_more() && found.len() < limit {
+        found.extend(pages.next(client, limit - found.len()).await?);
     }
-    if format == OutputFormat::Table && found.iter().any(|it| it.error.is_some()) {
-        let rows =
-            found.iter().map(|it| with_error(it, it.error.as_ref().map(ToString::to_string)));
+
+    let has_errors = found.iter().any(|instance| instance.error.is_some());
+    if format == OutputFormat::Table && has_errors {
+        let rows = found.iter().map(|instance| with_error(instance, instance.error.as_ref()));
         output::rows(format, &INSTANCES, &Vec::from_iter(rows));
     } else {
-        output::rows(format, &INSTANCES[..INSTANCES.len() - 1], &found);
+        let [without_error @ .., _] = &INSTANCES;
+        output::rows(format, without_error, &found);
     }
-    if after.is_some() {
+    if pages.has_more() {
         output::note("There are more instances: raise --limit, or select some, as with --status.");
     } else if found.is_empty() && !search.is_empty() {
         output::note("No instance matches.");
@@ -232,7 +121,7 @@ pub(super) async fn failures(
     let query = Filtered::new(search.by_time_of_failure().conditions()?, AppQuery::default());
     let found = ListWorkflowFailures::call(client, []).query(&query).send("workflows").await?;
     if format == OutputFormat::Table {
-        let rows = found.groups.iter().map(|it| with_error(it, Some(it.error.to_string())));
+        let rows = found.groups.iter().map(|group| with_error(group, Some(&group.error)));
         output::rows(format, &GROUPS, &Vec::from_iter(rows));
     } else {
         output::rows(format, &GROUPS, &found.groups);
@@ -257,14 +146,15 @@ pub(super) async fn export(
     let client = runtime.client(context)?;
     let client = || client.within(runtime.port.timeout);
     let mut first_failure = None;
-    let mut after = Some(String::new());
-    while after.is_some() {
-        let page = search.page(&client(), ("id", &mut after), PAGE_SIZE).await?;
+    let mut pages = Pages::new(search, "id")?;
+    while pages.has_more() {
+        let page = pages.next(&client(), PAGE_SIZE).await?;
         let lines = stream::iter(page).map(|listed| exported(client(), listed));
         let mut lines = lines.buffered(READS_AT_ONCE);
         while let Some(line) = lines.next().await {
             match line {
-                Ok(line) => line.iter().for_each(|line| output::line(&line.to_string())),
+                Ok(Some(line)) => output::line(&line.to_string()),
+                Ok(None) => {}
                 // One history that cannot be read must not keep the others out of the export.
                 Err(failure) => {
                     output::note(&format!("left out: {}", failure.what()));

@@ -42,9 +42,9 @@ pub(super) struct StartArgs {
 }
 
 pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failure> {
-    let earlier = match args.id.as_deref().filter(|_| args.raise.is_none()) {
-        Some(id) => look_up(&args.client_args, context, id).await,
-        None => None,
+    let earlier = match &args.id {
+        Some(id) if args.raise.is_none() => look_up(&args.client_args, context, id).await,
+        _ => None,
     };
     let query = StartParameters {
         id: args.id.into(),
