@@ -61,7 +61,7 @@ impl Block for WorkflowBlock {
 
 impl ComponentTypes for WorkflowBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
-        &[&vault::StorageFactory]
+        &[&vault::StorageFactory { types: api::COMPONENT_TYPES }]
     }
 }
 

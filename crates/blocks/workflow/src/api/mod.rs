@@ -28,6 +28,9 @@ pub use operation::{fault, find, output_of, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
+/// The types of the component that says how workflows are stored.
+pub(crate) const COMPONENT_TYPES: &[&str] = &["workflow.outrigger", "workflow.dapr"];
+
 pub(crate) static ROUTES: &[&[Route]] = &[
     search::ROUTES,
     queues::ROUTES,

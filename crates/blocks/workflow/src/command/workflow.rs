@@ -2,8 +2,8 @@
 
 mod batch;
 mod check;
-mod common;
 mod control;
+mod conventions;
 mod filter;
 mod many;
 mod purge;
@@ -22,7 +22,7 @@ use crate::{
     },
     batch::Verb,
 };
-use common::{COMPONENT, as_json, print_started, usage, what};
+use conventions::{COMPONENT, as_json, print_started, usage, what};
 use filter::Search;
 use outrigger_command::{
     Context, Outcome, ProgramName,

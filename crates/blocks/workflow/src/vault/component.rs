@@ -22,8 +22,6 @@ const SECRET_KEY: &str = "archiveSecretKey";
 const AFTER_DEFAULT: Duration = Duration::from_hours(7 * 24);
 /// Of one request to the bucket.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
-/// The types of the component that says how workflows are stored.
-pub(crate) const COMPONENT_TYPES: &[&str] = &["workflow.outrigger", "workflow.dapr"];
 
 /// How an app stores its workflows. The default is that of an app without the component.
 #[derive(Debug, Default)]
@@ -59,11 +57,14 @@ impl Storage {
     }
 }
 
-pub(crate) struct StorageFactory;
+/// Builds the component, which has one of these `types`.
+pub(crate) struct StorageFactory {
+    pub(crate) types: &'static [&'static str],
+}
 
 impl Factory for StorageFactory {
     fn types(&self) -> &'static [&'static str] {
-        COMPONENT_TYPES
+        self.types
     }
 
     fn check(&self, component: &Component, settings: &Settings<'_>, _: bool) -> Vec<Issue> {

@@ -1,7 +1,7 @@
 //! `outrigger workflow raise`, `suspend`, `resume` and `terminate`. One instance gets a request of its own, and more a batch.
 
 use super::{
-    common::{COMPONENT, done, look_up, usage, what},
+    conventions::{COMPONENT, done, look_up, usage, what},
     many::{Many, Options},
 };
 use crate::{

@@ -1,6 +1,6 @@
 //! The flags of a filter, and the pages of the instances that match it.
 
-use super::common::{by_name, tag, usage};
+use super::conventions::{by_name, tag, usage};
 use crate::api::{
     messages::ListedWorkflow,
     search::{FilterQuery, Filtered, ListWorkflows, PageQuery},

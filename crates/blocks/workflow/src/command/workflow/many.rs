@@ -2,7 +2,7 @@
 
 use super::{
     batch::{follow, how_to_follow, note_each},
-    common::{operator, usage},
+    conventions::{operator, usage},
     filter::Search,
 };
 use crate::{

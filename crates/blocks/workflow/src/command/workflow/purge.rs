@@ -3,7 +3,7 @@
 //! The forms without a flag of a batch delete one instance after the other. They print each id, and work on a store that is full or on hold.
 
 use super::{
-    common::{COMPONENT, done, what},
+    conventions::{COMPONENT, done, what},
     filter::{Pages, Search},
     many::{Many, Options},
 };

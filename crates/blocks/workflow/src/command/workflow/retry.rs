@@ -1,7 +1,7 @@
 //! `outrigger workflow retry`: lets a failed or paused instance go on.
 
 use super::{
-    common::{COMPONENT, as_json, operator, what},
+    conventions::{COMPONENT, as_json, operator, what},
     many::{Many, Options},
 };
 use crate::{

@@ -2,7 +2,7 @@
 
 use super::{
     check::recording,
-    common::{COMPONENT, what},
+    conventions::{COMPONENT, what},
     filter::{Pages, Search, warn},
 };
 use crate::api::{

@@ -1,6 +1,6 @@
 //! `outrigger workflow start`, which can also deliver an event.
 
-use super::common::{COMPONENT, as_json, by_name, look_up, print_started, tag, what};
+use super::conventions::{COMPONENT, as_json, by_name, look_up, print_started, tag, what};
 use crate::api::{
     parameters::StartParameters,
     signal::{SignalBody, SignalWithStartWorkflow},

@@ -1,6 +1,6 @@
 //! `outrigger workflow reencrypt` and `outrigger workflow archive`.
 
-use super::common::{COMPONENT, done, what};
+use super::conventions::{COMPONENT, done, what};
 use crate::{
     api::storage::{ArchiveWorkflow, ReencryptQuery, ReencryptWorkflows},
     storage::WorkflowReencryption,

@@ -7,7 +7,7 @@ use crate::{
         Recording,
         paths::{Grouping, Paths, WorkflowPath},
     },
-    command::workflow::common::{COMPONENT, what},
+    command::workflow::conventions::{COMPONENT, what},
 };
 use http::StatusCode;
 use outrigger_command::{

@@ -1,4 +1,4 @@
-//! What the subcommands of `outrigger workflow` share.
+//! How all subcommands of `outrigger workflow` name an instance, read tags and JSON, and report what they have done.
 
 use crate::api::{
     http::GetWorkflow,
