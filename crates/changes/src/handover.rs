@@ -21,7 +21,7 @@ const LINGER_INTERVAL: Duration = Duration::from_secs(5);
 /// After so many looks in a row without an answer, a former store is taken to be gone.
 const UNANSWERED_MAX: u32 = 720;
 
-/// Whether the work in a queue of `components` leaves it within a moment. `None` if they have no queue with this `name` and
+/// Whether the work in a queue of `components` leaves it within a moment. `None` if they have no queue with this
 /// [id](queue_id).
 pub async fn is_drained(
     app: &App<'_>,
@@ -29,10 +29,10 @@ pub async fn is_drained(
     name: &str,
     id: &str,
 ) -> Option<bool> {
-    let queues = app.open_queues(components).await;
-    let open = queues.into_iter().find(|open| {
-        open.queue.name == name && queue_id(app.name, &open.queue).as_deref() == Some(id)
-    })?;
+    let mut queues = app.open_queues(components).await;
+    queues.retain(|open| queue_id(app.name, &open.queue).as_deref() == Some(id));
+    // Two caches of one store have the same id. The name may be a guess, so it only chooses between them.
+    let open = queues.into_iter().max_by_key(|open| open.queue.name == name)?;
     Some(drain(app.world, &open).await != Work::Attended)
 }
 

@@ -69,7 +69,7 @@ pub async fn watch(host: Arc<Host>, space: Option<Space>, is_durable: bool) {
 async fn keep_recorded(app: &App<'_>, host: &Host) -> Infallible {
     loop {
         let (setup, _) = app.setup(&host.components.load_full()).await;
-        // No safety depends on the records, and an outage of the store is reported elsewhere.
+        // A missing record hides no work, and an outage of the store is reported elsewhere.
         let is_written = Ledger(app).write(&setup).await.is_ok();
         app.world.sleep(if is_written { RECORD_INTERVAL } else { BUSY_INTERVAL }).await;
     }

@@ -193,27 +193,28 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
     }
     let missing_broker = missing_broker(queue, wanted);
     let is_attended = facts.is_running || *work == Work::Attended;
-    let rule = if wanted.withdrawn.contains(owner) || wanted.withdrawn.contains(&queue.name) {
-        Rule::Withdrawn
-    } else if is_of_other_sagas {
-        Rule::LocksOfOtherApps
-    } else if *work == Work::OfOtherApps {
-        Rule::OfOtherApps
-    } else if *work == Work::Unreachable {
-        Rule::Unreachable
-    } else if missing_broker.is_some() {
-        Rule::BrokerMissing
-    } else if *work == Work::Unseen {
-        Rule::WorkUnseen
-    } else if is_attended && matches!(queue.content, Content::Delayed(_)) {
-        Rule::DelayedEventsStay
-    } else if is_attended {
-        Rule::WorkWaits
-    } else if facts.allows_leftovers {
-        Rule::GivenUp
-    } else {
-        Rule::Stranded
-    };
+    let rule =
+        if wanted.withdrawn.contains(owner) || wanted.withdrawn_adoptions.contains(&queue.name) {
+            Rule::Withdrawn
+        } else if is_of_other_sagas {
+            Rule::LocksOfOtherApps
+        } else if *work == Work::OfOtherApps {
+            Rule::OfOtherApps
+        } else if *work == Work::Unreachable {
+            Rule::Unreachable
+        } else if missing_broker.is_some() {
+            Rule::BrokerMissing
+        } else if *work == Work::Unseen {
+            Rule::WorkUnseen
+        } else if is_attended && matches!(queue.content, Content::Delayed(_)) {
+            Rule::DelayedEventsStay
+        } else if is_attended {
+            Rule::WorkWaits
+        } else if facts.allows_leftovers {
+            Rule::GivenUp
+        } else {
+            Rule::Stranded
+        };
     // A release ends a wait. It does not excuse work that is known to be stranded.
     let is_released = matches!(rule.verdict(), Verdict::Wait(_)) && facts.released.contains(queue);
     let mut backlog = backlog.clone();

@@ -68,8 +68,10 @@ pub struct IdleOutbox {
 pub struct Setup {
     /// The records, by the names of their components.
     pub records: BTreeMap<String, Record>,
-    /// The names, own or adopted, of the components that exist but that the app does not get.
+    /// The names of the components that exist, but that the app does not get.
     pub withdrawn: BTreeSet<String>,
+    /// The names that those components adopt.
+    pub withdrawn_adoptions: BTreeSet<String>,
     /// The names of the default components that a declared one has replaced at some time.
     pub replaced_defaults: BTreeSet<String>,
     /// The name of the store of its actors.
@@ -130,7 +132,7 @@ impl Setup {
         for component in &documents.declared {
             if !setup.records.contains_key(&component.head.name) {
                 setup.withdrawn.insert(component.head.name.clone());
-                setup.withdrawn.extend(Adopts::written_in(component).map(|it| it.name));
+                setup.withdrawn_adoptions.extend(Adopts::written_in(component).map(|it| it.name));
             }
         }
         let of_actors = actor_store::among(components);

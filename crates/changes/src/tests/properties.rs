@@ -75,11 +75,17 @@ async fn the_same_components_always_apply() {
     }
 }
 
-/// Runtimes of earlier releases write no records.
+/// Runtimes of earlier releases write no records. Without one, a queue is taken to belong to the component of its name, so that
+/// component must not be a withdrawn namesake.
 #[tokio::test]
 async fn missing_records_never_make_a_verdict_milder() {
     for seed in 0..2_000 {
-        let case = random_case(seed);
+        let mut case = random_case(seed);
+        for backlog in &case.facts.backlog {
+            if case.before.owner_of(&backlog.queue) != Some(&backlog.queue.name) {
+                case.wanted.withdrawn.remove(&backlog.queue.name);
+            }
+        }
         let unrecorded = case.clone().with(|case| case.before = Setup::default());
         assert!(unrecorded.plan().verdict() >= case.plan().verdict(), "seed {seed}");
     }

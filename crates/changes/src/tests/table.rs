@@ -117,7 +117,11 @@ fn examples(row: &str) -> Vec<Case> {
             heir(Case::removal(writes("db", Some(1)), DUE), writes("renamed", Some(1))),
         ]
     } else if begins("It has work, and you take the app out") {
-        vec![Case::removal(OUTBOX, DUE).with(|it| it.wanted.withdrawn.extend(["old".to_owned()]))]
+        let removal = || Case::removal(OUTBOX, DUE);
+        vec![
+            removal().with(|it| it.wanted.withdrawn.extend(["old".to_owned()])),
+            removal().with(|it| it.wanted.withdrawn_adoptions.extend(["old".to_owned()])),
+        ]
     } else if begins("Its work is up to other apps") {
         vec![
             Case::removal(DELAYED, Work::OfOtherApps),
@@ -136,6 +140,12 @@ fn examples(row: &str) -> Vec<Case> {
     } else if begins("It has other work") {
         vec![
             Case::removal(OUTBOX, DUE).running(),
+            // `new` has adopted the queue. The `old` that the files have now is one of another app.
+            Case::removal(OUTBOX, DUE).running().with(|case| {
+                let adopter = case.before.records.remove("old").unwrap();
+                case.before.records.insert("new".to_owned(), adopter);
+                case.wanted.withdrawn.insert("old".to_owned());
+            }),
             Case::removal(Content::Locks, DUE).running(),
             Case::removal(writes("db", None), Work::Attended),
         ]

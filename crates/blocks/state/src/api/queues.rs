@@ -2,7 +2,7 @@
 
 use super::{CachedComponent, OutboxPublisher, StateComponent};
 use crate::{
-    cache::Owner,
+    cache::{Owner, QueueChoice},
     tables::{MARKS, PENDING, PendingWrite},
 };
 use outrigger_events::Relay;
@@ -53,7 +53,9 @@ pub(crate) async fn open(
         let Some(store) = behind.map(|it| it.store.as_cached(&it.name)) else { continue };
         let owner = owner_of_writes(cache).await;
         let queue = Queue { name: owner.1.clone(), content: Content::Writes(store) };
-        let writes = PendingWrites { space: cache.space.clone(), owner, queue: queue.clone() };
+        let choice = cache.choice.clone();
+        let writes =
+            PendingWrites { space: cache.space.clone(), choice, owner, queue: queue.clone() };
         add(name, queue, Box::new(writes));
     }
     all
@@ -151,6 +153,8 @@ impl Carrier for Published {
 /// It does not keep its cache, which flushes once more when it is dropped.
 struct PendingWrites {
     space: Space,
+    /// It is asked at each look, because `owner` is a guess if the store was slow.
+    choice: Option<QueueChoice>,
     owner: Owner,
     queue: Queue,
 }
@@ -158,7 +162,11 @@ struct PendingWrites {
 impl PendingWrites {
     async fn has_any(&self) -> Result<bool, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&self.owner));
+        let owner = match &self.choice {
+            Some(choice) => choice.peek(&*snapshot).await?,
+            None => self.owner.clone(),
+        };
+        let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&owner));
         while let Some(row) = rows.next().await? {
             // The rows may also have writes for a store that the cache has named before.
             if !row.value.is_set_aside
