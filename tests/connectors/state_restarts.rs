@@ -337,6 +337,11 @@ fn the_plan_gives_the_verdict_of_a_start_and_publishes_nothing() -> Result<()> {
     ensure!(steps[1].starts_with("apply: new is added as state.redis"), "{steps:?}");
     ensure!(steps[2].starts_with("apply: old is removed"), "{steps:?}");
 
+    let untouched = Redis::start(&[])?;
+    plan_of(&redis_component("old", "state.redis", &untouched.address(), &OUTBOX))?;
+    let commands = untouched.cli(&["INFO", "commandstats"])?;
+    ensure!(!commands.contains("cmdstat_scan") && !commands.contains("cmdstat_h"), "{commands}");
+
     let heir = system.in_redis("new", &[OUTBOX[0], OUTBOX[1], ("adopts", "old")]);
     assert_eq!(plan_of(&heir)?.0, 0);
     ensure!(published(&system.broker).is_empty());

@@ -37,6 +37,13 @@ impl fmt::Display for Step {
         let Self { rule, subject, detail } = self;
         let detail = match detail {
             Detail::Text(text) => text,
+            Detail::Work(Backlog { queue, .. }) if *rule == Rule::DelayedEventsStay => {
+                return write!(
+                    f,
+                    "delayed events of {} are published only until the app's runtimes stop, and the next start is refused",
+                    queue.name
+                );
+            }
             Detail::Work(backlog) => return f.write_str(&left_behind(backlog)),
             Detail::Move(moving) => return write!(f, "{moving}"),
         };

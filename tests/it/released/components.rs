@@ -88,3 +88,13 @@ fn the_plan_finds_the_work_of_a_release_that_has_written_no_records() -> Result<
     }
     Ok(())
 }
+
+#[test]
+fn no_plan_is_made_against_a_folder_without_data() -> Result<()> {
+    let folder = Folder::new("plan")?;
+    let file = folder.write("wanted.yaml", &store("statestore", &[]))?;
+    let refusal = plan("shop", &file, &folder.join("typo")).err().context("there is a plan")?;
+    ensure!(refusal.to_string().contains("OUTR-0022"), "{refusal}");
+    ensure!(!folder.join("typo").exists());
+    Ok(())
+}

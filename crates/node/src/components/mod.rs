@@ -340,7 +340,10 @@ impl Builder<'_> {
         spec.settings.switch(EMBEDDED)?;
         let Some(factory) = BLOCKS.factory(&component.type_name) else { return Ok(()) };
         let capabilities = factory.build(&mut self.assembly, &spec)?;
-        factory.verify(&mut self.assembly, spec).await?;
+        // That reads the store, and the first read of a database can create its tables.
+        if !self.assembly.is_dry_run {
+            factory.verify(&mut self.assembly, spec).await?;
+        }
         let hash =
             BuildHasherDefault::<DefaultHasher>::new().hash_one((&component.type_name, &values));
         self.assembly.built.insert(component.head.name.clone(), Arc::new(Fingerprint(hash)));

@@ -42,7 +42,7 @@ pub(super) struct CheckArgs {
     /// Fail for every warning, and for every change that has to wait.
     #[arg(long)]
     strict: bool,
-    /// Also compare the files with the store of --data-dir or --store, and print what would change. Nothing is written.
+    /// Also compare the files with the store of --data-dir or --store, and print what would change.
     #[arg(long)]
     plan: bool,
     #[command(flatten)]

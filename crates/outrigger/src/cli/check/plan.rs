@@ -1,6 +1,7 @@
 //! `outrigger check --plan`: what the files would change for apps that have run with a store. It writes nothing there.
 
 use crate::cli::store::GRACE;
+use outrigger_backups::FORMAT_FILE;
 use outrigger_changes::{Plan, Verdict};
 use outrigger_command::{
     Context,
@@ -8,7 +9,11 @@ use outrigger_command::{
     output::{self, Column, OutputFormat},
 };
 use outrigger_node::{Node, left_out::node_settings};
-use outrigger_settings::{Layers, app::AppSettings, node::ComponentsMode};
+use outrigger_settings::{
+    Layers,
+    app::AppSettings,
+    node::{ComponentsMode, DataLocation},
+};
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -43,6 +48,14 @@ impl Plans {
         // The store knows where it has stood in for a component.
         let mut settings = node_settings(layers, &context.environment, ComponentsMode::Auto)?;
         settings.is_dry_run = true;
+        // Opening it would create a store, against which every plan passes.
+        if let DataLocation::Folder(folder) = &settings.data
+            && !folder.join(FORMAT_FILE).exists()
+        {
+            let what = format!("there is no data in {}", folder.display());
+            return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
+                .help("name the store of the app with --data-dir or --store"));
+        }
         let namespaces = Vec::from_iter(apps.iter().map(|app| app.namespace.as_str()));
         let node = Node::open_enrolled(
             &namespaces,

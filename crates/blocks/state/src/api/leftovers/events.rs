@@ -48,8 +48,9 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
     let registered = unserved_outboxes(search).await?;
     let mut stores = searchable(components);
     stores.retain(|place, _| {
+        // The first read of a database can create its tables, so only an app that runs reads one that may be new.
         registered.keys().any(|(_, known)| known == place)
-            || publishers(components).any(|(_, it)| it.place() == *place)
+            || search.host.is_some() && publishers(components).any(|(_, it)| it.place() == *place)
     });
     // This is what is known without a search.
     let mut found = BTreeMap::new();
