@@ -1,7 +1,8 @@
 //! The catalogue of all settings, each defined once: its key in files, flag, variables, default and meaning.
 //!
 //! From this one table come the flags of `run` and `sidecar`, the keys of `outrigger.yaml`, the variables
-//! `OUTRIGGER__SECTION__NAME`, the output of `outrigger config` and the reference page. Adding a setting is adding a row.
+//! `OUTRIGGER__SECTION__NAME`, the output of `outrigger config` and the reference page. A new setting needs a row here,
+//! and a field that reads it in `app.rs` or `node.rs`.
 
 /// The variable in which the controller gives a pod the roots of the store.
 pub const ROOT_VARIABLE: &str = "OUTRIGGER_STORE_ROOT";

@@ -1,4 +1,4 @@
-//! Heartbeats between the processes that share a data folder: each sends each other one a single small message a second.
+//! Heartbeats between the processes that share a store: each sends each other one a single small message a second.
 //!
 //! ```text
 //!   Members --which are there--> Heartbeats --message--> the others' <process>-beat.sock
