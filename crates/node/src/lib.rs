@@ -14,7 +14,7 @@
 //! | open the store | `start/`, with `engines/`; `home` and `namespace` find this process's range of it |
 //! | add each app | `start/app.rs` reads its `resources`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
 //! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials` |
-//! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer commands |
+//! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer on the `command_socket` |
 //! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner |
 //! | stop | `shutdown` |
 //!
@@ -28,6 +28,7 @@ mod blocks;
 mod changes;
 pub mod check;
 pub mod cluster;
+pub mod command_socket;
 mod components;
 mod console;
 mod deleted_folder;

@@ -1,25 +1,18 @@
-//! The runtime's command socket, through which `topic tail` streams the messages of a topic.
+//! How `outrigger topic tail` gets the messages of a topic: over the runtime's [socket for commands](crate::command_socket).
 //!
-//! It goes over the HTTP socket for other processes, by a link beside the file that announces the runtime; a runtime that
-//! shares no data folder listens there itself. On the upgraded connection one JSON line is the request; the responses are
-//! lines until one side hangs up.
+//! On the upgraded connection one JSON line is the request; the responses are lines until one side hangs up.
 
 use crate::Node;
 use outrigger_events::tail;
 use outrigger_kernel::BoxFuture;
-use outrigger_membership::peers::serve_commands;
 use serde::{Deserialize, Serialize};
-use std::{
-    io,
-    os::unix::fs::{PermissionsExt, symlink},
-    path::{Path, PathBuf},
-    sync::{Arc, Weak},
-};
+use std::{io, sync::Weak};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},
-    net::{UnixListener, UnixStream},
+    net::UnixStream,
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
+
+pub use crate::command_socket::{Socket, open, socket};
 
 /// The upgrade protocol of the connection.
 pub const PROTOCOL: &str = "outrigger-topic-tail-1";
@@ -35,42 +28,6 @@ pub struct TailRequest {
     pub pubsub: String,
     /// The topic.
     pub topic: String,
-}
-
-/// The path of the command socket of process `pid`.
-pub fn socket(folder: &Path, pid: i32) -> PathBuf {
-    folder.join(format!("{pid}.sock"))
-}
-
-/// The command socket; its file is removed when dropped.
-#[derive(Debug)]
-pub struct Socket {
-    path: PathBuf,
-    _stop: DropGuard,
-}
-
-impl Drop for Socket {
-    fn drop(&mut self) {
-        drop(std::fs::remove_file(&self.path));
-    }
-}
-
-/// Opens the command socket at `path`.
-///
-/// # Errors
-/// When the socket cannot be created. Only `topic tail` is affected.
-pub fn open(path: PathBuf, node: &Arc<Node>) -> io::Result<Socket> {
-    drop(std::fs::remove_file(&path));
-    let stop = CancellationToken::new();
-    if let Some(socket) = node.peer_socket() {
-        symlink(socket, &path)?;
-    } else {
-        let listener = UnixListener::bind(&path)?;
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-        let serving = serve_commands(node.as_process(), listener, stop.clone());
-        drop(node.world.spawn("topic tail socket", serving));
-    }
-    Ok(Socket { path, _stop: stop.drop_guard() })
 }
 
 /// Handles the request on `stream`.

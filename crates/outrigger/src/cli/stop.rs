@@ -13,7 +13,7 @@ use outrigger_command::{
     target::{PortArgs, find, seconds},
 };
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_node::{stop_request, topic_tail};
+use outrigger_node::{command_socket, stop_request};
 use outrigger_resources::run_file;
 use outrigger_server::{http::Operation, metadata::http::Shutdown};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
@@ -134,7 +134,7 @@ async fn stop_apps(
     timeout: Duration,
     context: &Context,
 ) -> Result<(), Failure> {
-    let socket = topic_tail::socket(&running::folder(&context.environment), target.runtime.pid);
+    let socket = command_socket::socket(&running::folder(&context.environment), target.runtime.pid);
     let ids: BTreeSet<&str> = target.apps.iter().map(|app| app.app_id.as_str()).collect();
     for id in ids {
         let deadline = Deadline::after(&*context.world, timeout);

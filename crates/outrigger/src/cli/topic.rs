@@ -11,7 +11,10 @@ use outrigger_command::{
 use outrigger_events::command::topic::AdminCommand;
 use outrigger_kernel::{Deadline, within};
 use outrigger_membership::sockets::connect;
-use outrigger_node::topic_tail::{self, PROTOCOL, TailRequest};
+use outrigger_node::{
+    command_socket,
+    topic_tail::{PROTOCOL, TailRequest},
+};
 use outrigger_resources::json::Json;
 use serde_json::Value;
 use std::{io, process::ExitCode};
@@ -94,7 +97,7 @@ async fn tail(
         )
         .why(reason)
     };
-    let socket = topic_tail::socket(&running::folder(&context.environment), runtime.pid);
+    let socket = command_socket::socket(&running::folder(&context.environment), runtime.pid);
     let deadline = Deadline::after(&*context.world, target.port.timeout);
     let connected = within(&*context.world, deadline, connect(&socket, PROTOCOL)).await;
     let connected = connected.map_err(|_| lost(&"it took too long"))?;

@@ -28,7 +28,7 @@ use outrigger_command::{
     supervise,
 };
 use outrigger_kernel::{Deadline, Mono, TokioWorld, World, within};
-use outrigger_node::{Node, Ports, Sidecar, topic_tail};
+use outrigger_node::{Node, Ports, Sidecar, command_socket};
 use outrigger_platform as platform;
 use outrigger_server::Shutdown;
 use outrigger_settings::{node::DataLocation, ports::WhenTaken};
@@ -109,7 +109,7 @@ pub(crate) struct StartedRuntime {
     /// Shutdown requests: the index of the app, and the kind of shutdown.
     shutdowns: mpsc::Receiver<(usize, Shutdown)>,
     /// The files by which commands find this runtime; removed when dropped.
-    announcement: Option<(Announcement, Option<topic_tail::Socket>)>,
+    announcement: Option<(Announcement, Option<command_socket::Socket>)>,
 }
 
 /// Why a runtime shuts down.
@@ -422,7 +422,7 @@ fn announce(
     options: &RunOptions,
     (node, console): (&Arc<Node>, Option<String>),
     world: &Arc<TokioWorld>,
-) -> Option<(Announcement, Option<topic_tail::Socket>)> {
+) -> Option<(Announcement, Option<command_socket::Socket>)> {
     let pid = i32::try_from(std::process::id()).ok()?;
     let apps = launch.apps.iter().zip(sidecars).map(|(app, sidecar)| RunningApp {
         app_id: app.settings.id.clone(),
@@ -464,7 +464,7 @@ fn announce(
     let announcement = Announcement::write(&folder, running)
         .inspect_err(|error| tracing::debug!(%error, folder = %folder.display(), "this runtime will not be listed"))
         .ok()?;
-    let socket = topic_tail::open(topic_tail::socket(&folder, pid), node)
+    let socket = command_socket::open(command_socket::socket(&folder, pid), node)
         .inspect_err(|error| tracing::debug!(%error, "no socket for `topic tail`"));
     Some((announcement, socket.ok()))
 }
