@@ -16,7 +16,6 @@ use super::{
     Node, Notice, Sidecar,
     check::refuse_errors,
     components::{self, backend::is_late_addition, plugged::Plugged},
-    resolution::Resolution,
     resources::Loaded,
 };
 use change::Change;
@@ -25,6 +24,7 @@ use outrigger_changes::{POSTPONED, handover, leftovers};
 use outrigger_command::failure::Failure;
 use outrigger_gateway::Gateway;
 use outrigger_kernel::World;
+use outrigger_policies::resolution::Resolution;
 use outrigger_resources::{Body, Configuration, FilesVersion, Issue, Resource, type_catalog};
 use outrigger_server::{
     Components, Host,

@@ -1,8 +1,8 @@
 //! An alias of [`outrigger_settings`].
 
 pub use outrigger_settings::{
-    Entry, Environment, Layers, Origin, app, catalogue, cluster, data_dir, feed, flags,
-    read_environment, row, secrets,
+    Entry, Environment, Layers, Origin, app, catalogue, cluster, data_dir, flags, read_environment,
+    row,
 };
 
 /// An alias of [`outrigger_settings::node`].

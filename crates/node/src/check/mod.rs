@@ -113,7 +113,7 @@ pub(crate) fn token_findings(environment: &Environment, app: &AppSettings) -> Ve
         message,
         remedy: "Correct the variable, or remove it.".to_owned(),
     };
-    crate::settings::secrets::warnings(environment, app).into_iter().map(issue).collect()
+    outrigger_settings::secrets::warnings(environment, app).into_iter().map(issue).collect()
 }
 
 /// Which tokens the runtime of `app` would ask for, if it were started in this environment.

@@ -282,8 +282,8 @@ pub(super) fn embedded_entry(component: &Component) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::{Backend, Lookups, decide};
-    use crate::settings::node::ComponentsMode::{self, Auto, Embedded, Real};
     use outrigger_resources::{Body, Component};
+    use outrigger_settings::node::ComponentsMode::{self, Auto, Embedded, Real};
     use std::path::Path;
 
     const LISTENS: Lookups<'static> =

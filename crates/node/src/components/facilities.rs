@@ -1,19 +1,20 @@
 //! What a node offers to the factories of blocks.
 
-use crate::{Engines, Node, check::Strictness, policies::Policies, resources::is_default};
+use crate::{Engines, Node, resources::is_default};
 use http::Extensions;
 use outrigger_command::failure::Failure;
 use outrigger_engine_raft::tls::{Credentials, SERVER_NAME};
 use outrigger_events::{Broker, api::factory::Brokers};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
+use outrigger_policies::resiliency::Policies;
 use outrigger_resilience::Policy;
 use outrigger_resources::{Component, ComponentBlock, Direction};
 use outrigger_server::{
     Components,
     factory::{Backend, Facilities},
 };
-use outrigger_settings::{Environment, app::AppSettings};
+use outrigger_settings::{Environment, Strictness, app::AppSettings};
 use outrigger_sites::api::factory::SecretTls;
 use std::{path::Path, sync::Arc};
 

@@ -4,12 +4,11 @@
 //! topics are plain queues. Also refuses triggers and replies on a direct exchange of RabbitMQ, where they would miss events.
 
 use super::plugged::Plugged;
-use crate::check::Strictness;
 use outrigger_command::failure::Failure;
 use outrigger_events::api::{PubsubComponent, ReservedTopics};
 use outrigger_resources::{Component, saga::Trigger};
 use outrigger_server::{Components, factory::unusable};
-use outrigger_settings::app::AppSettings;
+use outrigger_settings::{Strictness, app::AppSettings};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

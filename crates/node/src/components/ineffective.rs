@@ -1,9 +1,9 @@
 //! Warnings about resources that have no effect although their names are right: policy targets and configurations.
 
-use crate::settings::app::AppSettings;
 use outrigger_resources::{
     Body, Component, PolicyTarget, Resource, default_policy_names, type_catalog::Block,
 };
+use outrigger_settings::app::AppSettings;
 use std::path::PathBuf;
 
 /// All warnings for `app`. `bodies` are the resources that apply to it, `all` the resources of every app.

@@ -22,7 +22,7 @@ pub(crate) mod sandbox;
 pub(super) mod served_externally;
 pub(crate) mod stand_in;
 
-use crate::{Node, blocks::BLOCKS, policies::Policies, resources::Loaded};
+use crate::{Node, blocks::BLOCKS, resources::Loaded};
 use backend::{Backend, Choice, Lookups};
 use facilities::AppFacilities;
 use outrigger_calls::{HttpEndpoint, Inbound};
@@ -34,6 +34,7 @@ use outrigger_connectors::{
     metadata::{self, ServedBy},
     pluggable::{Link, Offer},
 };
+use outrigger_policies::resiliency::Policies;
 use outrigger_resources::{
     Body, Component, Configuration, Head, Issue, Other, Settings, Severity, Templates,
     type_catalog::{self, Block, HostPort},

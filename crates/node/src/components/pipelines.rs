@@ -1,11 +1,11 @@
 //! The middleware that a configuration puts before the API and before the app.
 
 use super::Builder;
-use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::metadata::ServedBy;
 use outrigger_resources::{Component, Configuration, Handler, Settings};
 use outrigger_server::middleware::{self, Pipeline, Spec, TYPES};
+use outrigger_settings::app::AppSettings;
 use std::{fmt::Display, sync::Arc};
 
 const BEFORE_APP: &str = "appHttpPipeline";

@@ -12,7 +12,7 @@
 //! | `TYPE socket` | a user's own program has served such a type |
 //! | `STORE secret "NAME"` | the secret has been read from a store of such a type |
 
-use crate::settings::node::DataLocation;
+use outrigger_settings::node::DataLocation;
 use std::{
     collections::BTreeSet,
     fs::{self, OpenOptions},
@@ -82,7 +82,7 @@ impl ServedExternally {
 #[cfg(test)]
 mod tests {
     use super::ServedExternally;
-    use crate::settings::node::DataLocation;
+    use outrigger_settings::node::DataLocation;
 
     #[test]
     fn the_record_outlives_the_process() {

@@ -17,13 +17,13 @@ mod tests;
 
 use crate::{
     Node,
-    resolution::Resolution,
     resources::{self, Loaded},
 };
 use outrigger_changes::{LEFT_BEHIND, POSTPONED, ledger::Unchecked};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::companion::HOW_TO_INSTALL;
 use outrigger_kubernetes::feed::{self, Report, SECRET_STORE, Set, Version};
+use outrigger_policies::resolution::Resolution;
 use outrigger_resources::{
     Body, Component, Configuration, Issue, NamedValue, Origin, Severity, ValueSource,
 };

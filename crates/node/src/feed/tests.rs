@@ -8,7 +8,6 @@ use super::{Feed, Received, Rejection, component_key, plan::Plan};
 use crate::{
     Node,
     check::{Subject, check},
-    ports::WhenTaken,
 };
 use outrigger_changes::{App, ledger::Ledger};
 use outrigger_command::Environment;
@@ -20,6 +19,7 @@ use outrigger_settings::{
     app::AppSettings,
     feed::FeedSettings,
     node::{ComponentsMode, NodeSettings},
+    ports::WhenTaken,
     read_environment,
 };
 use serde_json::{Value, json};

@@ -11,14 +11,14 @@ use outrigger_command::{
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use outrigger_node::{
-    check::{Checked, GATEWAY_ID, Strictness, Subject, check_with},
+    check::{Checked, GATEWAY_ID, Subject, check_with},
     find_resources,
-    settings::{Layers, app::AppSettings, flags::Flags},
 };
 use outrigger_resources::{
     Issue, Severity, render, run_file,
     system::{Extent, is_unresolved},
 };
+use outrigger_settings::{Layers, Strictness, app::AppSettings, flags::Flags};
 use plan::Plans;
 use serde_json::json;
 use std::{
