@@ -191,7 +191,7 @@ async fn a_statement_that_a_pooler_has_given_up_has_an_unknown_outcome() {
     assert!(matches!(refused, BindingError::Failed(_)), "{refused:?}");
 
     // The timeout is set only once the statement waits, so that no other statement can meet it.
-    let lose_patience = async {
+    let set_timeout = async {
         let waits = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
         while query(&holder, waits, "").await != json!([[1]]) {}
         invoke(&console, "exec", "SET query_timeout = 1", "").await.unwrap();
@@ -199,7 +199,7 @@ async fn a_statement_that_a_pooler_has_given_up_has_an_unknown_outcome() {
     };
     let given_up = tokio::select! {
         error = run("INSERT INTO payments SELECT 1 FROM pg_advisory_xact_lock(1)", "") => error,
-        never = lose_patience => never,
+        never = set_timeout => never,
     };
     assert!(matches!(given_up, BindingError::Unknown(_)), "{given_up:?}");
     invoke(&holder, "exec", "SELECT pg_advisory_unlock(1)", "").await.unwrap();

@@ -21,8 +21,8 @@ async fn a_write_that_is_given_up_does_not_commit_later() {
     let sql = |text: &str| server.sql(&database, text).unwrap();
     let store = |timeout| open("state.postgresql/v2", &[("url", &url), ("timeout", timeout)]);
     let hasty = store("1s");
-    let patient = store("20s");
-    set(&patient, Set::new("k", "first")).await.unwrap();
+    let long_timeout = store("20s");
+    set(&long_timeout, Set::new("k", "first")).await.unwrap();
     sql("create function slow() returns trigger language plpgsql as $$ begin
             if new.value = 'slow' then perform pg_sleep(60); end if; return new; end $$;
         create trigger slow before insert on state for each row execute function slow()");
@@ -32,12 +32,12 @@ async fn a_write_that_is_given_up_does_not_commit_later() {
     assert_eq!(sql(SLEEPING), "0");
 
     tokio::select! {
-        outcome = set(&patient, Set::new("k", "slow")) => panic!("{outcome:?}"),
+        outcome = set(&long_timeout, Set::new("k", "slow")) => panic!("{outcome:?}"),
         () = async { while sql(SLEEPING) == "0" { tokio::task::yield_now().await } } => {}
     }
-    set(&patient, Set::new("k", "last")).await.unwrap();
+    set(&long_timeout, Set::new("k", "last")).await.unwrap();
     assert_eq!(sql(SLEEPING), "0");
-    assert_eq!(existing(&patient, "k").await.unwrap().data, "last");
+    assert_eq!(existing(&long_timeout, "k").await.unwrap().data, "last");
 }
 
 #[tokio::test(flavor = "multi_thread")]

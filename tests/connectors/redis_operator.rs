@@ -108,9 +108,9 @@ async fn configuration_is_followed_without_notifications() {
     server.cli(&["FLUSHDB"]).unwrap();
     server.cli(&["SET", "set", "2"]).unwrap();
     let world = world();
-    let patience = Duration::from_secs(30);
+    let timeout = Duration::from_secs(30);
     let changed =
-        within(&*world, Deadline::after(&*world, patience), follower.changed()).await.unwrap();
+        within(&*world, Deadline::after(&*world, timeout), follower.changed()).await.unwrap();
     assert_eq!(
         (changed["flushed"].value.as_deref(), changed["set"].value.as_deref()),
         (None, Some("2"))

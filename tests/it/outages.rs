@@ -23,7 +23,7 @@ use std::{
     thread,
     time::Duration,
 };
-use workload::{APP_PORT, APPS, Instance, Ledger, PATIENCE, PORTS};
+use workload::{APP_PORT, APPS, Instance, Ledger, PORTS, TIMEOUT};
 
 const RECOVERED_WITHIN: Duration = Duration::from_secs(15);
 /// How much of each runtime's log a failure shows.
@@ -244,10 +244,10 @@ impl<'a> System<'a> {
         let names: Vec<&str> = hosts.map(|(_, host)| &*host.machine.name).collect();
         let begun = self.ledger.now();
         let mut last = (Duration::ZERO, Default::default());
-        thread::sleep(PATIENCE);
+        thread::sleep(TIMEOUT);
         loop {
             thread::sleep(Duration::from_millis(250));
-            let since = self.ledger.now() - PATIENCE;
+            let since = self.ledger.now() - TIMEOUT;
             let troubles = self.ledger.troubles(&names, since);
             let waited = since - begun;
             let violations = self.ledger.records().violations.clone();
@@ -255,7 +255,7 @@ impl<'a> System<'a> {
             if !troubles.is_empty() {
                 ensure!(waited < RECOVERED_WITHIN, "after {after}: {troubles:#?}\n{}", self.logs());
                 last = (waited, troubles);
-            } else if waited + PATIENCE >= time {
+            } else if waited + TIMEOUT >= time {
                 eprintln!(
                     "{:4.1} s after {after}; last: {:?}",
                     last.0.as_secs_f64(),

@@ -17,7 +17,7 @@ use outrigger_tests::{Folder, Node, Start, orders::outrigger, tools, wait};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
-const PATIENT: &str = "
+const PAUSING_WORKFLOW: &str = "
 apiVersion: outrigger.dev/v1
 kind: Workflow
 metadata: {name: patient}
@@ -77,7 +77,7 @@ fn retry_all(node: &Node) -> Result<()> {
 }
 
 fn is_repaired(app: &mut Command, has_retry_policies: bool) -> Result<()> {
-    let node = Start::sidecar("shop").resource("patient.yaml", PATIENT).ready()?;
+    let node = Start::sidecar("shop").resource("patient.yaml", PAUSING_WORKFLOW).ready()?;
     let folder = Folder::new("repairs")?;
     let output = folder.join("output");
 

@@ -30,7 +30,7 @@ const AT_ONCE: usize = 16;
 /// How long their rate is measured without a batch.
 const ALONE: Duration = Duration::from_secs(5);
 /// How long the batch may stand still.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the activities of the workflow `order` have done.
 #[derive(Default)]
@@ -60,7 +60,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let begun = Instant::now();
     let batch = app.command("retry --name order --status failed --yes --no-wait -o name")?;
     let is_half_done = || effects.mailed.load(Relaxed) >= size / 2;
-    let beside = app.rate_until(|| is_half_done() || begun.elapsed() > 30 * PATIENCE)?;
+    let beside = app.rate_until(|| is_half_done() || begun.elapsed() > 30 * STALL_TIMEOUT)?;
     app.server.kill()?;
     drop(app);
     let app = App::start(&home, &effects)?;
@@ -73,7 +73,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         anyhow::Ok(listed.lines().count() as u64)
     };
     let waiting = Instant::now();
-    while count("running")? > 0 && waiting.elapsed() < PATIENCE {
+    while count("running")? > 0 && waiting.elapsed() < STALL_TIMEOUT {
         thread::sleep(Duration::from_millis(200));
     }
     let completed = count("completed")?;
@@ -138,7 +138,7 @@ impl App {
             let mut client = self.client();
             let id =
                 client.schedule_new_orchestration("order", Some("1".into()), None, None).await?;
-            client.wait_for_orchestration_completion(&id, false, Some(PATIENCE)).await?;
+            client.wait_for_orchestration_completion(&id, false, Some(STALL_TIMEOUT)).await?;
             anyhow::Ok(())
         };
         self.tasks.block_on(stream::iter(0..size).map(fail).buffer_unordered(64).try_collect())

@@ -11,7 +11,7 @@ use std::{
 };
 
 /// How long a line waits for a reader that has not stalled before, in milliseconds.
-const PATIENCE_MS: u16 = 2_000;
+const WRITE_TIMEOUT_MS: u16 = 2_000;
 /// What a pipe takes without blocking, once it has any room.
 const PIECE_BYTES: usize = 4_096;
 
@@ -45,13 +45,13 @@ impl Write for LogStream {
 fn write_line(to: BorrowedFd<'_>, line: &[u8], lost: &mut u64) {
     let notice = || format!("\n{lost} lines of this log were lost, because nothing read them\n");
     let is_read = *lost == 0 || write_all(to, notice().as_bytes(), 0);
-    *lost = if is_read { u64::from(!write_all(to, line, PATIENCE_MS)) } else { *lost + 1 };
+    *lost = if is_read { u64::from(!write_all(to, line, WRITE_TIMEOUT_MS)) } else { *lost + 1 };
 }
 
-/// Returns whether all `bytes` were written. Each piece waits for room for up to `patience_ms`.
-fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8], patience_ms: u16) -> bool {
+/// Returns whether all `bytes` were written. Each piece waits for room for up to `timeout_ms`.
+fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8], timeout_ms: u16) -> bool {
     while !bytes.is_empty() {
-        let written = match poll(&mut [PollFd::new(to, PollFlags::POLLOUT)], patience_ms) {
+        let written = match poll(&mut [PollFd::new(to, PollFlags::POLLOUT)], timeout_ms) {
             Ok(0) => return false,
             Ok(_) => nix::unistd::write(to, &bytes[..bytes.len().min(PIECE_BYTES)]),
             Err(error) => Err(error),

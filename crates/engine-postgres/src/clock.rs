@@ -1,7 +1,7 @@
 //! The store's time, which is that of the database server.
 
 use outrigger_kernel::{Wall, World};
-use outrigger_keyspace::clock::{Reading, STEP_PATIENCE, SteadyClock, TrackedClock};
+use outrigger_keyspace::clock::{Reading, STEP_GRACE_PERIOD, SteadyClock, TrackedClock};
 use tokio_postgres::{Client, Error};
 
 const READ_CLOCK: &str = "SELECT floor(extract(epoch FROM clock_timestamp()) * 1000)::bigint";
@@ -30,7 +30,7 @@ impl Clock {
             client.query_typed_one(READ_CLOCK, &[]).await?.try_get(0)?,
         ));
         let answered = world.uptime();
-        server.steer(Reading::between(asked, time, answered), answered, STEP_PATIENCE);
+        server.steer(Reading::between(asked, time, answered), answered, STEP_GRACE_PERIOD);
         Ok(())
     }
 }

@@ -215,8 +215,9 @@ impl KeySpace for Postgres {
                     waited.map_err(|_| ReadError::Unavailable(self.stopped()))?;
                 }
             }
-            let patience = deadline.remaining(self.shared.world.mono()).max(Duration::from_secs(1));
-            Ok(Arc::new(View::new(Arc::clone(&self.pool), patience)) as Arc<dyn Snapshot>)
+            let read_timeout =
+                deadline.remaining(self.shared.world.mono()).max(Duration::from_secs(1));
+            Ok(Arc::new(View::new(Arc::clone(&self.pool), read_timeout)) as Arc<dyn Snapshot>)
         })
     }
 

@@ -22,13 +22,13 @@ pub(crate) struct View {
     /// The minimum revision that the snapshot must see.
     floor: u64,
     /// How long the first read is retried.
-    patience: Duration,
+    timeout: Duration,
     pinned: OnceCell<Arc<Pinned>>,
 }
 
 impl View {
-    pub(crate) fn new(pool: Arc<Pool>, patience: Duration) -> Self {
-        Self { floor: pool.floor(), patience, pool, pinned: OnceCell::new() }
+    pub(crate) fn new(pool: Arc<Pool>, timeout: Duration) -> Self {
+        Self { floor: pool.floor(), timeout, pool, pinned: OnceCell::new() }
     }
 
     async fn rows(&self, sql: &str, values: &[Parameter<'_>]) -> Result<Vec<Row>, ReadError> {
@@ -52,7 +52,7 @@ impl View {
         values: &[Parameter<'_>],
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let world = self.pool.world();
-        let deadline = Deadline::after(world, self.patience);
+        let deadline = Deadline::after(world, self.timeout);
         let mut last = ReadFailure::TimedOut;
         while !deadline.expired(world.mono()) {
             let read = async {

@@ -11,7 +11,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_kernel::Wall;
-use outrigger_keyspace::clock::{Reading, STEP_PATIENCE};
+use outrigger_keyspace::clock::{Reading, STEP_GRACE_PERIOD};
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 /// The pause between two rounds, and that while the time is unknown.
@@ -24,7 +24,7 @@ const AGREEMENT: Duration = Duration::from_millis(400);
 /// How long a cluster that starts with clocks that disagree waits for another node to decide between them.
 const TIE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Simulations cannot wait for minutes.
-const PATIENCE: Duration = if cfg!(test) { Duration::from_secs(3) } else { STEP_PATIENCE };
+const GRACE_PERIOD: Duration = if cfg!(test) { Duration::from_secs(3) } else { STEP_GRACE_PERIOD };
 
 /// The clocks of one node.
 struct Clocks {
@@ -58,7 +58,7 @@ impl Cluster {
                     || median.uncertainty() <= AGREEMENT
                     || now.since(*tied_since.get_or_insert(now)) >= TIE_TIMEOUT
                 {
-                    time.steer(median, self.world.uptime(), PATIENCE);
+                    time.steer(median, self.world.uptime(), GRACE_PERIOD);
                 } else if tied_since == Some(now) {
                     tracing::warn!(
                         "the clocks of the running nodes differ by {:.1?}; waiting for another node",

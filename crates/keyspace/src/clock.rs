@@ -22,7 +22,7 @@ mod sources;
 mod tracked;
 
 pub use sources::{StepFilter, StoreTime, TOLERANCE};
-pub use tracked::{Reading, STEP_PATIENCE, TrackedClock};
+pub use tracked::{Reading, STEP_GRACE_PERIOD, STEP_PATIENCE, TrackedClock};
 
 use outrigger_kernel::{Mono, Wall, World};
 use std::sync::{

@@ -136,7 +136,7 @@ async fn read_at_rest(
     let paths: Vec<PathBuf> = paths(known).into_iter().collect();
     let began = world.mono();
     // How long the files may stay unfinished in the way that they are, and since when they are so.
-    let mut last_patience = Duration::ZERO;
+    let mut last_grace_period = Duration::ZERO;
     let mut waiting_since = began;
     let mut read = None;
     loop {
@@ -156,18 +156,18 @@ async fn read_at_rest(
             let is_applicable = loaded.check().is_ok() && refuse_losses(known, &loaded).is_ok();
             is_applicable && !vanished_guards(&known.loaded, &loaded).is_empty()
         };
-        let patience = if has_emptied_file(known, world) {
+        let grace_period = if has_emptied_file(known, world) {
             EMPTIED_FOR
         } else if known.iter().any(loses_guard) {
             GUARD_MISSING_FOR
         } else {
             Duration::ZERO
         };
-        if patience != last_patience {
-            last_patience = patience;
+        if grace_period != last_grace_period {
+            last_grace_period = grace_period;
             waiting_since = world.mono();
         }
-        if world.mono().since(waiting_since) >= patience {
+        if world.mono().since(waiting_since) >= grace_period {
             return Some((node, version));
         }
     }

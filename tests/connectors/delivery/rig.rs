@@ -20,7 +20,7 @@ const FAULTY_UPCAST: &str = "{'isUpcast': data.typo}";
 /// At least as many as the behaviours publish events.
 const WAITING_SAGAS: usize = 24;
 /// All receivers share the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An instance of `shop`. Its runtime stops before its app.
 pub(super) struct Instance {
@@ -63,7 +63,7 @@ pub(super) struct Rig {
 }
 
 pub(super) fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> Result<T> {
-    wait::poll(PATIENCE, probe).with_context(|| format!("waited in vain for {what}"))
+    wait::poll(TIMEOUT, probe).with_context(|| format!("waited in vain for {what}"))
 }
 
 pub(super) fn accepted(response: Response) -> Result<Value> {

@@ -180,11 +180,11 @@ impl Writers {
         compare(tally(0, "ours-"), tally(1, "usual-"), in_flight);
     }
 
-    /// Compares what `consumers` get. Events that are overtaken have `patience` to arrive.
+    /// Compares what `consumers` get. Events that are overtaken have `timeout` to arrive.
     pub(super) fn judge_events(
         &self,
         consumers: &[&Consumers],
-        patience: Duration,
+        timeout: Duration,
         in_flight: usize,
     ) {
         let seen = |side| consumers.iter().map(|one| one.seen.of(side)).collect::<Vec<_>>();
@@ -194,7 +194,7 @@ impl Writers {
                 seen(side).concat().contains(last).then_some(())
             });
         }
-        wait::poll(patience, || {
+        wait::poll(timeout, || {
             (0..2).all(|side| self.tally(side, &seen(side)).lost == 0).then_some(())
         });
         compare(self.tally(0, &seen(0)), self.tally(1, &seen(1)), in_flight);

@@ -199,9 +199,9 @@ impl Side {
         tokio::spawn(connection);
         let response = tokio::time::timeout(wait::SOON, sender.send_request(request)).await??;
         let (mut head, mut body) = response.into_parts();
-        let patience = if method.is_server_streaming() { STREAM_TIME } else { Duration::MAX };
+        let timeout = if method.is_server_streaming() { STREAM_TIME } else { Duration::MAX };
         let mut text = String::new();
-        while let Ok(Some(frame)) = tokio::time::timeout(patience, body.frame()).await {
+        while let Ok(Some(frame)) = tokio::time::timeout(timeout, body.frame()).await {
             let frame = frame?;
             text.extend(frame.data_ref().map(|it| String::from_utf8_lossy(it)));
             head.headers.extend(frame.into_trailers().unwrap_or_default());

@@ -24,7 +24,7 @@ pub(super) const APPS: [&str; 2] = ["shop", "pay"];
 pub(super) const PORTS: Ports = Ports { http: 3500, grpc: 50001, metrics: 9090 };
 pub(super) const APP_PORT: u16 = 8080;
 /// A request that takes longer has failed, and background work that takes longer is late.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 
 type Use = fn(&Instance, &mut u64) -> Result<()>;
@@ -88,7 +88,7 @@ impl Ledger {
             instances.iter().flat_map(|it| BLOCKS.map(|block| (it, block)))
         {
             let last = records.successes.get(&((*instance).to_owned(), block));
-            if last.is_none_or(|at| *at < since + PATIENCE / 2) {
+            if last.is_none_or(|at| *at < since + TIMEOUT / 2) {
                 troubles.insert(format!("{block} at {instance}: no answer"));
             }
         }
@@ -135,7 +135,7 @@ pub(super) struct Instance {
 fn send(method: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Result<Response> {
     let headers = [headers, &[("content-type", "application/json")]].concat();
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    Connection::open(PORTS.http)?.with_timeout(PATIENCE)?.request(
+    Connection::open(PORTS.http)?.with_timeout(TIMEOUT)?.request(
         method,
         path,
         &headers,

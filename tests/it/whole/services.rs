@@ -17,7 +17,7 @@ use std::{thread, time::Duration};
 const SLOW_CHARGE: Duration = Duration::from_secs(3);
 /// Every charge takes this long before and after its commit, so that faults hit some.
 const CHARGE_PAUSE: Duration = Duration::from_millis(150);
-const CLIENT_PATIENCE: Duration = Duration::from_secs(120);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Sends an order until it is accepted, and then once more in another spelling.
 pub(super) fn place(order: Order) -> Result<()> {
@@ -42,7 +42,7 @@ pub(super) fn place(order: Order) -> Result<()> {
             thread::sleep(Duration::from_millis(100));
             response.ok().filter(|it| it.status < 500 && it.status != 409)
         };
-        let response = wait::poll(CLIENT_PATIENCE, attempt)
+        let response = wait::poll(CLIENT_TIMEOUT, attempt)
             .with_context(|| format!("{order:?} is not accepted"))?;
         ensure!(response.status == 202, "{order:?}: {} {}", response.status, response.text());
     }

@@ -11,7 +11,7 @@ use std::{
 use tokio::sync::oneshot;
 
 /// How long a lookup may take before the last known addresses are used.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most names that are remembered.
 const NAMES_MAX: usize = 4_096;
 
@@ -66,7 +66,7 @@ async fn fresh_or_known(
     };
     drop(world.spawn("name lookup", Box::pin(looking)));
     let Some(known) = known else { return answer.await.map_err(io::Error::other)? };
-    if let Ok(Ok(answer)) = within(world, Deadline::after(world, PATIENCE), answer).await {
+    if let Ok(Ok(answer)) = within(world, Deadline::after(world, LOOKUP_TIMEOUT), answer).await {
         return answer;
     }
     names().get_mut(name).into_iter().for_each(|known| known.late = late.clone());
@@ -97,7 +97,7 @@ fn is_temporary(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{PATIENCE, fresh_or_known};
+    use super::{LOOKUP_TIMEOUT, fresh_or_known};
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
     use std::{io, net::IpAddr, time::Duration};
@@ -119,7 +119,7 @@ mod tests {
         let two = Some("10.0.0.2".to_owned());
         assert_eq!(ask(3, Ok(1)).await.0, one);
         assert_eq!(ask(0, Err("Temporary failure in name resolution")).await.0, one);
-        assert_eq!(ask(10, Ok(2)).await, (one.clone(), PATIENCE));
+        assert_eq!(ask(10, Ok(2)).await, (one.clone(), LOOKUP_TIMEOUT));
         assert_eq!(ask(10, Ok(3)).await, (one, Duration::ZERO));
         world.sleep(Duration::from_secs(10)).await;
         assert_eq!(ask(1, Err("Name or service not known")).await.0, two);

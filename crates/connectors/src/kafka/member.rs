@@ -41,7 +41,7 @@ const REJOIN_DELAY: Duration = Duration::from_secs(15);
 /// Most records, and about the most bytes, that are added to the inbox at once.
 const BATCH_MAX: (usize, usize) = (256, 64 * 1024);
 /// After the reader was waited for in vain, full partitions are paused at once for this long.
-const IMPATIENT_FOR: Duration = Duration::from_secs(1);
+const NO_WAITING_FOR: Duration = Duration::from_secs(1);
 /// The longest time between two looks at the id of the topic.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of a look at its partitions.
@@ -177,7 +177,7 @@ impl Member<'_> {
         let world = &*self.cluster.context.world;
         let mut joining = Some(Deadline::after(world, JOIN_TIMEOUT));
         let mut has_begun = false;
-        let mut patient_from = world.mono();
+        let mut waits_again_at = world.mono();
         let mut skip_at = world.mono();
         let mut log_at = world.mono();
         loop {
@@ -199,8 +199,8 @@ impl Member<'_> {
                 self.follow_partitions();
             }
             // What a pause discards is fetched twice, so a quick reader is waited for. A slow one would hold up all partitions.
-            if patient_from <= world.mono() && !inbox.wait_for_room() {
-                patient_from = world.mono().plus(IMPATIENT_FOR);
+            if waits_again_at <= world.mono() && !inbox.wait_for_room() {
+                waits_again_at = world.mono().plus(NO_WAITING_FOR);
             }
             let mut state = inbox.state();
             let full = state.backlog.pause();

@@ -1,6 +1,6 @@
 //! The time of a store on one machine, and that of a runtime. Both are the host's clock for as long as that is right.
 
-use super::{Reading, STEP_PATIENCE, TrackedClock, gate::Gate};
+use super::{Reading, STEP_GRACE_PERIOD, TrackedClock, gate::Gate};
 use crate::{KeySpace, Space};
 use outrigger_kernel::{Mono, Retimed, TimeSource, Wall, World};
 use std::{
@@ -39,13 +39,14 @@ impl Reference {
     }
 }
 
-/// The host's clock, without the steps that last less than [`STEP_PATIENCE`].
+/// The host's clock, without the steps that last less than [`STEP_GRACE_PERIOD`].
 #[derive(Debug, Default)]
 pub struct StepFilter(Reference);
 
 impl TimeSource for StepFilter {
     fn now_us(&self, host: &dyn World) -> u64 {
-        self.0.now_us(host, |clock, uptime| clock.steer(Reading::of(host), uptime, STEP_PATIENCE))
+        self.0
+            .now_us(host, |clock, uptime| clock.steer(Reading::of(host), uptime, STEP_GRACE_PERIOD))
     }
 }
 
@@ -87,7 +88,7 @@ impl TimeSource for StoreTime {
 
 #[cfg(test)]
 mod tests {
-    use super::{STEP_PATIENCE, StepFilter};
+    use super::{STEP_GRACE_PERIOD, StepFilter};
     use outrigger_kernel::{Retimed, World};
     use outrigger_sim::SimWorld;
 
@@ -100,7 +101,7 @@ mod tests {
             host.jump_wall(step_ms);
             for _ in 0..4 {
                 assert_eq!(filtered.wall(), right.wall());
-                host.sleep(STEP_PATIENCE / 4).await;
+                host.sleep(STEP_GRACE_PERIOD / 4).await;
             }
         }
         assert_eq!(filtered.wall(), host.wall());

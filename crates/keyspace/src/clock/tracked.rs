@@ -10,7 +10,9 @@ use std::{
 };
 
 /// How long a step of a clock has to last before a store follows it.
-pub const STEP_PATIENCE: Duration = Duration::from_secs(300);
+pub const STEP_GRACE_PERIOD: Duration = Duration::from_secs(300);
+/// Another name for [`STEP_GRACE_PERIOD`].
+pub const STEP_PATIENCE: Duration = STEP_GRACE_PERIOD;
 /// A correction of up to this many microseconds is no step, and is made at once.
 const CORRECTION_MAX_US: u64 = 400_000;
 const UNKNOWN: i64 = i64::MIN;
@@ -124,15 +126,15 @@ impl TrackedClock {
         let _always = self.offset_us.fetch_update(Relaxed, Relaxed, |it| Some(reading.nearest(it)));
     }
 
-    /// The same for a clock that may be wrong for a while: a step is followed once all readings have shown it for `patience`.
-    pub fn steer(&self, reading: Reading, uptime: Mono, patience: Duration) {
+    /// The same for a clock that may be wrong for a while: a step is followed once all readings have shown it for `grace_period`.
+    pub fn steer(&self, reading: Reading, uptime: Mono, grace_period: Duration) {
         let agrees =
             |offset_us: i64| reading.nearest(offset_us).abs_diff(offset_us) <= CORRECTION_MAX_US;
         let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
         let offset_us = self.offset_us.load(Relaxed);
         if offset_us != UNKNOWN && !agrees(offset_us) {
             let since = step.filter(|it| agrees(it.to_us)).map_or(uptime, |it| it.since);
-            if uptime.since(since) < patience {
+            if uptime.since(since) < grace_period {
                 *step = Some(Step { to_us: reading.nearest(offset_us), since });
                 return;
             }

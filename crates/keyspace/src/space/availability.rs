@@ -103,19 +103,19 @@ impl Space {
         }
     }
 
-    /// Waits up to `patience` for `read`, and not at all while the store is away.
+    /// Waits up to `timeout` for `read`, and not at all while the store is away.
     ///
     /// # Errors
-    /// When the store is away, which it counts as once `patience` has run out.
+    /// When the store is away, which it counts as once `timeout` has run out.
     pub async fn unless_away<F: Future>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         read: F,
     ) -> Result<F::Output, ReadError> {
         if let Some((_, why)) = self.absence() {
             return Err(why);
         }
-        within(&*self.world, Deadline::after(&*self.world, patience), read).await.map_err(|_| {
+        within(&*self.world, Deadline::after(&*self.world, timeout), read).await.map_err(|_| {
             let why = ReadError::Unavailable("it does not answer".to_owned());
             self.suspect(why.clone());
             why

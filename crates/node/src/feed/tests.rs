@@ -29,7 +29,7 @@ use tokio::{
     net::TcpListener,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const STORE: &str = "state.in-memory";
 const ALLOW_LEFTOVERS: &[(&str, &str)] = &[("OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS", "true")];
 const NO_RELOAD: &[(&str, &str)] = &[("OUTRIGGER__RELOAD__ENABLED", "false")];
@@ -68,7 +68,7 @@ impl Pod {
         let sidecar = Arc::clone(&pod.node.sidecars()[0]);
         sidecar.attach(port);
         let world = &*pod.node.world;
-        let deadline = Deadline::after(world, PATIENCE);
+        let deadline = Deadline::after(world, TIMEOUT);
         while Ledger(&pod.app()).actor_store().await.unwrap().is_none() {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
@@ -126,7 +126,7 @@ impl Pod {
                 world.sleep(Duration::from_millis(5)).await;
             }
         };
-        within(world, Deadline::after(world, PATIENCE), waiting).await.unwrap();
+        within(world, Deadline::after(world, TIMEOUT), waiting).await.unwrap();
     }
 
     /// Waits until new pods can find this one, which must be the first to register.
@@ -134,7 +134,7 @@ impl Pod {
     async fn register(&self) {
         self.node.join_registry().await;
         let world = &*self.node.world;
-        let deadline = Deadline::after(world, PATIENCE);
+        let deadline = Deadline::after(world, TIMEOUT);
         while super::start::find_siblings(&self.node, self.app().name).await.unwrap().is_empty() {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
@@ -158,7 +158,7 @@ impl Pod {
         // With a second trigger it does not inherit the group, which is then reported.
         renamed.workflows[0].triggers.extend_from_within(..);
         let world = &*self.node.world;
-        let deadline = Deadline::after(world, PATIENCE);
+        let deadline = Deadline::after(world, TIMEOUT);
         while renamed_triggers::find(sidecar.host(), &renamed).await.unwrap().is_empty() {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;

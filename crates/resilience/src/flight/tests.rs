@@ -96,11 +96,11 @@ async fn the_first_caller_may_leave() {
     let counts = counts();
     let start = world.mono();
     let join = || flights.join(7, world.mono(), load(&world, 1_000, &counts)).unwrap();
-    let impatient = within(&*world, Deadline(start.plus(Duration::from_millis(20))), join());
-    let mut impatient = pin!(impatient);
-    assert!(futures_poll(impatient.as_mut()).is_pending());
+    let timed = within(&*world, Deadline(start.plus(Duration::from_millis(20))), join());
+    let mut timed = pin!(timed);
+    assert!(futures_poll(timed.as_mut()).is_pending());
     let rest: Vec<_> = (0..999).map(|_| tokio_spawn(&*world, join())).collect();
-    assert!(impatient.await.is_err());
+    assert!(timed.await.is_err());
     for answer in rest {
         assert_eq!(answer.await.unwrap(), Ok(1));
     }

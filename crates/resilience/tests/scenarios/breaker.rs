@@ -58,7 +58,7 @@ fn calls_cancelled_by_an_outer_timeout_open_the_breaker() {
         }
     }
     assert_eq!(opened_after, Some(5));
-    // A target that is merely slower than impatient callers is not to blame.
+    // A target that is merely slower than the timeouts of its callers is not to blame.
     let breaker = recommended(0);
     for n in 0..1_000 {
         breaker.enter(at(n)).unwrap().cancel(at(n + 50));

@@ -116,8 +116,8 @@ async fn find(host: &Host, address: &str, deadline: Deadline) -> Result<Target, 
     if let Some(started) = host.directory.until_started()
         && host.directory.resolve(address, &host.namespace).is_err()
     {
-        let patience = deadline.earliest(Deadline::after(&*host.world, START_WAIT));
-        within(&*host.world, patience, started).await.unwrap_or_default();
+        let start_deadline = deadline.earliest(Deadline::after(&*host.world, START_WAIT));
+        within(&*host.world, start_deadline, started).await.unwrap_or_default();
     }
     host.directory.find(address, &host.namespace, deadline).await
 }

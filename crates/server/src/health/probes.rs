@@ -34,7 +34,7 @@ const SLOW: Duration = Duration::from_millis(400);
 /// This many slow answers in a row are an outage.
 const SLOW_ANSWERS: u32 = 4;
 /// After this time without an answer to its commits, the store is probed with a write; also the timeout of that.
-const WRITE_PATIENCE: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much longer a probe waits. Clients discard a dead connection only when their own timeout expires.
 const PROBE_MAX: Duration = Duration::from_secs(30);
 
@@ -126,12 +126,12 @@ async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), Strin
 
 /// Fails if the store answers no commits, as a read-only database does, or one that waits for its standby.
 async fn check_writes(space: &Space) -> Result<(), String> {
-    if space.unanswered_for() < WRITE_PATIENCE {
+    if space.unanswered_for() < WRITE_TIMEOUT {
         return Ok(());
     }
     let world = &**space.world();
     let what = "it answers reads, but takes no writes";
-    match within(world, Deadline::after(world, WRITE_PATIENCE), space.probe_room()).await {
+    match within(world, Deadline::after(world, WRITE_TIMEOUT), space.probe_room()).await {
         Ok(Ok(()) | Err(CommitError::Full(_))) => Ok(()),
         Ok(Err(error)) if error.is_throttled() => Ok(()),
         Ok(Err(error)) => Err(format!("{what}: {error}")),

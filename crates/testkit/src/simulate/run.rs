@@ -24,13 +24,13 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// What the runtime gets beyond its own timeout, so that its message arrives.
 const MARGIN: Duration = Duration::from_secs(10);
-const PATIENT_QUIET: Duration = Duration::from_millis(500);
+const THOROUGH_QUIET: Duration = Duration::from_millis(500);
 /// A scenario that was stopped has already waited for a handler that hangs. That handler gets only this share of the time again.
 const SHARE_AFTER_HANG: f64 = 0.25;
 
 /// How long to wait for work that apps do in the background, when there is reason to expect some.
-pub(super) fn patient_quiet(args: &SimulateArgs) -> Duration {
-    args.idle.unwrap_or(PATIENT_QUIET)
+pub(super) fn thorough_quiet(args: &SimulateArgs) -> Duration {
+    args.idle.unwrap_or(THOROUGH_QUIET)
 }
 
 /// Whether an app got an injected error and has not sent the request again. It may still do so in the background.
@@ -202,13 +202,13 @@ impl Runner<'_> {
             runtime.timeout
         };
         let finish = |quiet| self.finish(&runtime, quiet, timeout);
-        let patient = patient_quiet(self.args);
+        let thorough = thorough_quiet(self.args);
         let mut finished = match self.advance(&runtime, timeout).await? {
             Some(hangs) => Err(hangs),
             None => finish(manner.quiet).await?,
         };
         if has_ended(&finished) && may_retry_later(&runtime.interactions().await?) {
-            finished = finish(patient).await?;
+            finished = finish(thorough).await?;
         }
         let PendingFaults { pending } = runtime.ask(Method::DELETE, "faults", json!({})).await?;
         let interactions = runtime.interactions().await?.split_off(before);
@@ -219,8 +219,8 @@ impl Runner<'_> {
             Ok(_) => self.check(&runtime).await?,
         };
         let has_background_work = matches!(defect, Some(Defect::Check(_)))
-            && manner.quiet < patient
-            && has_ended(&finish(patient).await?)
+            && manner.quiet < thorough
+            && has_ended(&finish(thorough).await?)
             && self.check(&runtime).await?.is_none();
         if has_background_work {
             defect = None;

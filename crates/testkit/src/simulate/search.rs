@@ -7,7 +7,7 @@ use super::{
     naming::Naming,
     progress::Progress,
     results::{Finding, Results, Trial, Verdict},
-    run::{Defect, Manner, Run, Runner, patient_quiet},
+    run::{Defect, Manner, Run, Runner, thorough_quiet},
 };
 use crate::{
     fault::Fault,
@@ -18,7 +18,7 @@ use outrigger_kernel::Deadline;
 use std::time::Duration;
 
 /// Most runs are hasty: they wait little for the scenario, and for work that apps do in the background. A failure is confirmed
-/// by patient runs.
+/// by thorough runs.
 const HASTY_QUIET: Duration = Duration::from_millis(10);
 const HASTY_SCENARIO_MARGIN: Duration = Duration::from_secs(5);
 const CONFIRMATIONS_MAX: usize = 2;
@@ -32,19 +32,20 @@ pub(super) struct Search<'a> {
     until: Deadline,
     progress: Progress,
     hasty: Manner,
-    patient: Manner,
+    thorough: Manner,
     results: Results,
 }
 
 impl<'a> Search<'a> {
     pub(super) fn new(args: &'a SimulateArgs, context: &'a Context) -> Self {
-        let patient = Manner { scenario_timeout: args.sandbox.timeout, quiet: patient_quiet(args) };
+        let thorough =
+            Manner { scenario_timeout: args.sandbox.timeout, quiet: thorough_quiet(args) };
         Self {
             runner: Runner { args, context },
             until: Deadline::after(&*context.world, args.budget),
             progress: Progress::new(args.budget),
-            hasty: Manner { quiet: args.idle.unwrap_or(HASTY_QUIET), ..patient },
-            patient,
+            hasty: Manner { quiet: args.idle.unwrap_or(HASTY_QUIET), ..thorough },
+            thorough,
             results: Results::default(),
         }
     }
@@ -124,7 +125,7 @@ impl<'a> Search<'a> {
         self.progress.show(&self.results);
         let run = Box::pin(self.runner.run(faults, &manner)).await?;
         if run.has_background_work {
-            self.hasty.quiet = self.patient.quiet;
+            self.hasty.quiet = self.thorough.quiet;
         }
         self.results.runs += 1;
         self.results.took += run.took;
@@ -144,7 +145,7 @@ impl<'a> Search<'a> {
 
     /// The interactions of two runs without faults. `None` if one of them has failed, which is a finding.
     async fn baselines(&mut self) -> Result<Option<[Vec<Interaction>; 2]>, Failure> {
-        let first = self.play_without_faults(self.patient).await?;
+        let first = self.play_without_faults(self.thorough).await?;
         self.results.interactions =
             first.interactions.iter().filter(|it| it.takes_faults()).count();
         if first.interactions.len() > INTERACTIONS_MAX {
@@ -165,11 +166,11 @@ impl<'a> Search<'a> {
         if first.defect.is_none() && (second.defect.is_some() || changes(&second) < changes(&first))
         {
             // The apps work in the background, so all runs have to wait for them.
-            self.hasty.quiet = self.patient.quiet;
-            second = self.play_without_faults(self.patient).await?;
+            self.hasty.quiet = self.thorough.quiet;
+            second = self.play_without_faults(self.thorough).await?;
         }
         self.hasty.scenario_timeout =
-            self.patient.scenario_timeout.min(2 * second.took + HASTY_SCENARIO_MARGIN);
+            self.thorough.scenario_timeout.min(2 * second.took + HASTY_SCENARIO_MARGIN);
         let failed = match (&first.defect, &second.defect) {
             (None, None) => return Ok(Some([first.interactions, second.interactions])),
             (Some(defect), Some(_)) => return Err(wrong_without_faults(defect, &first)),
@@ -181,7 +182,7 @@ impl<'a> Search<'a> {
     }
 
     async fn replay(&mut self, faults: &[Fault]) -> Result<(), Failure> {
-        let run = self.play(faults, self.patient).await?;
+        let run = self.play(faults, self.thorough).await?;
         self.progress.clear();
         output::note(format!("{}{}", run.log, run.scenario.output).trim_end());
         if run.defect.is_some() {
@@ -205,7 +206,7 @@ impl<'a> Search<'a> {
         let mut run = self.play(&faults, self.hasty).await?;
         if run.defect.is_some() && run.scenario.exit.is_none() {
             // The scenario might have got through by itself, so this run proves nothing.
-            run = self.play(&faults, self.patient).await?;
+            run = self.play(&faults, self.thorough).await?;
         }
         if run.defect.is_some() {
             let finding = self.confirm(run).await?;
@@ -228,7 +229,7 @@ impl<'a> Search<'a> {
             attempts.insert(0, &run.faults[1..]);
         }
         for faults in attempts {
-            let again = self.play(faults, self.patient).await?;
+            let again = self.play(faults, self.thorough).await?;
             if again.defect.is_some() {
                 return Ok(Finding { run: again, has_repeated: true });
             }

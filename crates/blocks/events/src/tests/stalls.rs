@@ -129,7 +129,7 @@ impl Rig {
 #[tokio::test(start_paused = true)]
 async fn an_outbox_sets_the_event_aside_until_it_is_redriven() {
     for error in all_errors() {
-        let patience = if error == status() { MINUTE } else { MINUTE * 15 };
+        let grace_period = if error == status() { MINUTE } else { MINUTE * 15 };
         let rig = Rig::new(error, "bad");
         rig.commit("k", &["first", "bad", "behind"]).await;
         rig.setup.pass(Duration::from_secs(2)).await;
@@ -139,7 +139,7 @@ async fn an_outbox_sets_the_event_aside_until_it_is_redriven() {
         assert_eq!(published, ["another", "first", "other"]);
         assert_eq!(rig.dead_letters().await, 0);
 
-        assert_eq!(rig.after(patience).await[3..], ["behind"]);
+        assert_eq!(rig.after(grace_period).await[3..], ["behind"]);
         assert_eq!(rig.dead_letters().await, 1);
         rig.fail_for("nothing");
         let redrive =

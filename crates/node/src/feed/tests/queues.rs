@@ -1,7 +1,7 @@
 //! New pods that learn of a change before the running ones do.
 #![cfg(feature = "redis")]
 
-use super::{ALLOW_LEFTOVERS, NO_RELOAD, PATIENCE, Pod, component};
+use super::{ALLOW_LEFTOVERS, NO_RELOAD, Pod, TIMEOUT, component};
 use crate::other_runtimes::Others;
 use http::Method;
 use outrigger_changes::{
@@ -46,7 +46,7 @@ pub(super) fn spec(type_name: &str, settings: &[(&str, &str)]) -> Value {
 impl Pod {
     pub(super) async fn post(&self, path: &str, body: Value) {
         let port = self.node.sidecars()[0].ports().http;
-        let client = Client::new(port, None, PATIENCE, Arc::clone(&self.node.world));
+        let client = Client::new(port, None, TIMEOUT, Arc::clone(&self.node.world));
         let headers = [("content-type", "application/json")];
         let response = client.send(Method::POST, path, &headers, body.to_string()).await;
         response.unwrap().success(path).unwrap();
@@ -65,7 +65,7 @@ impl Pod {
     async fn until_queue_is_stored(&self) {
         let app = self.app();
         let world = &*self.node.world;
-        let deadline = Deadline::after(world, PATIENCE);
+        let deadline = Deadline::after(world, TIMEOUT);
         let none = Components::default();
         let others = Others { node: &self.node, app: app.name };
         let removal = || review::from_outside(&app, Outside::new(&none, &others));

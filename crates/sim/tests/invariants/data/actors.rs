@@ -297,10 +297,10 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         let machines = machines.clone();
         stage.spawn(async move {
             while own.goes_on(SECOND).await {
-                let patience =
+                let deadline =
                     Deadline::after(&*own.judge, [300 * MILLI, 20 * SECOND][own.below(2)]);
                 drop(
-                    within(&*own.judge, patience, machines[own.below(machines.len())].call(id))
+                    within(&*own.judge, deadline, machines[own.below(machines.len())].call(id))
                         .await,
                 );
             }

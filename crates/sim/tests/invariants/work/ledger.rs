@@ -4,7 +4,7 @@
 //! - **Once.** A piece of work starts once, and once more for each fault that hit a process where it started. An
 //!   outage of the store that hits all processes is no such fault for work that is claimed.
 //! - **Not after its end**, and **never early**.
-//! - **In time.** What is [expected](Ledger::expect) happens within [`PATIENCE`], unless one of its *excuses* holds, such
+//! - **In time.** What is [expected](Ledger::expect) happens within [`GRACE_PERIOD`], unless one of its *excuses* holds, such
 //!   as "the app is away". Other work that waits or fails is no excuse. The answer to a request is expected too.
 
 use super::plan::{MILLI, SECOND};
@@ -18,7 +18,7 @@ use std::{
 };
 
 /// How long anything may be late without an excuse.
-pub(super) const PATIENCE: Duration = Duration::from_secs(8);
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(8);
 /// How long work that was handed out before an end may take to reach the app.
 pub(super) const ON_ITS_WAY: Duration = Duration::from_millis(100);
 /// How long slots may take to move after a process or an app has come or gone.
@@ -133,9 +133,9 @@ impl Ledger {
         let now = self.now();
         if now >= state.checked_at + 100 * MILLI {
             state.checked_at = now;
-            let due = state.expected.iter().filter(|(_, (due, _))| *due + PATIENCE < now);
+            let due = state.expected.iter().filter(|(_, (due, _))| *due + GRACE_PERIOD < now);
             let mut due = due.filter_map(|(what, due)| Some((what, state.due_since(due)?)));
-            if let Some((what, since)) = due.find(|(_, since)| *since + PATIENCE < now) {
+            if let Some((what, since)) = due.find(|(_, since)| *since + GRACE_PERIOD < now) {
                 self.broken(format!("overdue, with no excuse since {since:?}: {what}"));
             }
         }
@@ -226,9 +226,9 @@ impl Ledger {
         }
     }
 
-    /// Whether `what` is expected, and has been due for longer than [`PATIENCE`], with or without an excuse.
+    /// Whether `what` is expected, and has been due for longer than [`GRACE_PERIOD`], with or without an excuse.
     pub(super) fn is_waiting(&self, what: &str) -> bool {
-        self.state().expected.get(what).is_some_and(|(due, _)| *due + PATIENCE < self.now())
+        self.state().expected.get(what).is_some_and(|(due, _)| *due + GRACE_PERIOD < self.now())
     }
 
     /// Sets whether an excuse holds.

@@ -96,7 +96,7 @@ impl Block for Accounts {
 
     async fn conclude(self: Arc<Self>) {
         let model = &self.model;
-        let patience = Deadline::after(&*self.model.judge, 300 * SECOND);
+        let deadline = Deadline::after(&*self.model.judge, 300 * SECOND);
         let broker = Broker::open(model.space.clone(), "b", BrokerSettings::default());
         let view = Store::new(model.space.clone(), "view");
         for name in NAMES {
@@ -129,7 +129,7 @@ impl Block for Accounts {
             };
             let projected =
                 async || view.get(name).await.unwrap().map(|it| it.data).unwrap_or_default();
-            while projected().await != fold && !patience.expired(model.judge.mono()) {
+            while projected().await != fold && !deadline.expired(model.judge.mono()) {
                 model.sleep(SECOND).await;
             }
             if projected().await != fold {

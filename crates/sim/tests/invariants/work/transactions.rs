@@ -402,8 +402,8 @@ impl Block for Transfers {
 
     async fn conclude(self: Arc<Self>) {
         self.model.sleep(21 * SECOND).await;
-        let patience = Deadline::after(&*self.model.judge, 90 * SECOND + self.model.plan.horizon);
-        while self.bank.in_doubt() && !patience.expired(self.model.judge.mono()) {
+        let deadline = Deadline::after(&*self.model.judge, 90 * SECOND + self.model.plan.horizon);
+        while self.bank.in_doubt() && !deadline.expired(self.model.judge.mono()) {
             self.model.sleep(SECOND).await;
         }
         let answers = locked(&self.answers);

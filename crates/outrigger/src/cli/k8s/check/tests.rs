@@ -204,7 +204,7 @@ async fn calls_across_the_border_name_their_grant() {
         json!(["--cart=cart.shop", "pay.bank"]);
     let policy = |id, action| json!({ "appId": id, "namespace": id, "trustDomain": "public", "defaultAction": action });
     let access = json!({ "defaultAction": "deny", "policies": [policy("audit", "allow"), policy("trial", "deny")] });
-    let patience = json!({ "policies": { "timeouts": { "short": "1s" } }, "targets": { "apps": { "stock.depot": { "timeout": "short" } } } });
+    let resiliency = json!({ "policies": { "timeouts": { "short": "1s" } }, "targets": { "apps": { "stock.depot": { "timeout": "short" } } } });
     assert_finds(
         &[
             cart,
@@ -212,7 +212,7 @@ async fn calls_across_the_border_name_their_grant() {
             pay,
             web,
             resource("Configuration", "access", json!({ "accessControl": access })),
-            resource("Resiliency", "patience", patience),
+            resource("Resiliency", "patience", resiliency),
         ],
         &[
             (Warning, "configuration/access", "grant shop --to audit --calls cart"),
