@@ -7,14 +7,15 @@ use outrigger_calls::{
     Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Redirects, Timeouts, body,
 };
 use outrigger_kernel::{Deadline, World};
-use outrigger_resilience::{Pauses, Pushback};
+use outrigger_resilience::{LoopBackoff, Pushback};
 use std::{sync::Arc, time::Duration};
 
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request is retried while the server throttles it, and the pauses in between.
+/// How long a request is retried while the server throttles it, and the backoff in between.
 const THROTTLED_FOR: Duration = Duration::from_secs(8);
-const THROTTLED_BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
+const THROTTLED_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// Limit of a response body.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 

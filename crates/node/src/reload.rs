@@ -31,7 +31,7 @@ use outrigger_server::{
     problems::{self, ListedProblem, Reported, Severity},
     queues::OpenQueue,
 };
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -59,7 +59,8 @@ const GUARD_MISSING_FOR: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The backoff between attempts at a component that the companion could not initialise.
-const REOPEN_PAUSES: Pauses = Pauses::new(Duration::from_secs(2), Duration::from_secs(15));
+const REOPEN_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_secs(2), Duration::from_secs(15));
 /// Interval between checks for a missing pluggable component.
 const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -213,9 +214,9 @@ async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn Wo
 
 /// Returns when the companion can initialise a component that is left out.
 async fn companion_recovered(known: &[Applied], world: &dyn World) {
-    let mut pauses = REOPEN_PAUSES;
+    let mut backoff = REOPEN_BACKOFF;
     loop {
-        pauses.wait(world).await;
+        backoff.wait(world).await;
         for known in known {
             if known.sidecar.secrets().has_opened().await {
                 return;

@@ -21,7 +21,7 @@
 //! | [`CallContext`] | `context.rs` | nothing: it carries deadline, criticality and idempotency |
 //! | [`Retry`], [`Restraint`], [`Matching`] | `retry.rs`, `matching.rs` | whether a failure is worth another attempt |
 //! | [`Backoff`] | `backoff.rs` | how long to wait before a retry |
-//! | `Pauses` | `pauses.rs` | how long the runtime's own loops wait after a failure |
+//! | `LoopBackoff` | `loop_backoff.rs` | how long the runtime's own loops wait after a failure |
 //! | [`Budget`] | `budget.rs` | whether there have been too many retries and hedges |
 //! | [`HedgeSettings`] | `hedge.rs` | when a slow attempt gets a hedge |
 //! | [`Attempts`] | `attempts.rs` | when the next attempt begins, with one count for retries and hedges |
@@ -98,8 +98,8 @@ mod hedge;
 #[cfg(feature = "tower")]
 pub mod layers;
 mod limit;
+mod loop_backoff;
 mod matching;
-mod pauses;
 mod percentile;
 mod policy;
 mod rate;
@@ -148,8 +148,8 @@ pub use fault::{
 pub use flight::{Joined, Lost, SingleFlight, SingleFlightSettings, TooManyWaiters};
 pub use hedge::HedgeSettings;
 pub use limit::{AdaptiveLimit, Ended, LimitSettings};
+pub use loop_backoff::{LoopBackoff, LoopBackoff as Pauses};
 pub use matching::{Matching, MatchingError};
-pub use pauses::Pauses;
 pub use percentile::{CachedDuration, Percentiles, TRACKED_MAX};
 pub use policy::Policy;
 pub use rate::{

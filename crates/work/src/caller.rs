@@ -4,7 +4,7 @@
 //! is no attempt. If it counted, a restart of a few seconds would use up the retries of all work that is due. The same
 //! holds for a call that an open circuit breaker keeps from the app.
 
-use crate::Pauses;
+use crate::LoopBackoff;
 use outrigger_kernel::{Deadline, World, sandbox::InFlight};
 use outrigger_resilience::{Class, GaveUp, Open, Policy, PolicyState};
 use std::{fmt, time::Duration};
@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 /// How often to check whether a half-open breaker admits another request.
 const PROBING_PAUSE: Duration = Duration::from_millis(100);
 /// The first and the longest backoff before an app that is away is called again.
-const AWAY_BACKOFF: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
+const AWAY_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The app certainly received nothing, and may be back later. Holds the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +97,7 @@ impl Caller<'_> {
         class: impl Fn(&T) -> Class,
         mut attempt: impl FnMut(Deadline) -> F,
     ) -> Result<T, NoAnswer> {
-        let mut pauses = AWAY_BACKOFF;
+        let mut backoff = AWAY_BACKOFF;
         let left = || due.remaining(self.world.mono());
         loop {
             let missing = match self.try_call(due, &class, &mut attempt).await {
@@ -106,7 +107,7 @@ impl Caller<'_> {
             let pause = match missing {
                 NoAnswer::Failed(_) => return Err(missing),
                 NoAnswer::Away(_) => {
-                    let pause = pauses.fail();
+                    let pause = backoff.fail();
                     // The remaining time must cover the pause and an attempt, or a timeout would hide the reason.
                     if !waits_for_app || left() <= pause * 2 {
                         return Err(missing);

@@ -40,7 +40,7 @@ mod tracker;
 
 pub use caller::{Away, Caller, NoAnswer};
 pub use drain::Drain;
-pub use outrigger_resilience::Pauses;
+pub use outrigger_resilience::{LoopBackoff, Pauses};
 pub use rewrite::{AHEAD_MAX, rewrite, rewrite_range};
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};

@@ -12,7 +12,7 @@ use crate::{
 use outrigger_coordination::GroupStatus;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::StoreFault;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -23,7 +23,7 @@ const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a type that has had one.
 const HOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first and the longest pause before a message is sent again.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(5), Duration::from_millis(100));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(5), Duration::from_millis(100));
 /// For how long the owners of the slots are relied on.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 /// The most types whose owners are kept.

@@ -22,7 +22,7 @@
 use super::{Endpoint, FindError, Found, Source};
 use arc_swap::ArcSwap;
 use outrigger_kernel::{Deadline, Mono, TaskHandle, World, within};
-use outrigger_resilience::Pauses;
+use outrigger_resilience::LoopBackoff;
 use std::{
     fmt,
     sync::{
@@ -188,8 +188,8 @@ impl Discovery {
 
 impl Inner {
     async fn run(&self, changed: impl Fn(&EndpointSet)) {
-        let mut pauses =
-            Pauses::new(self.settings.retry_min, self.settings.retry_max.max(WAIT_MIN));
+        let mut backoff =
+            LoopBackoff::new(self.settings.retry_min, self.settings.retry_max.max(WAIT_MIN));
         let mut empties = 0_u32;
         loop {
             self.is_used.store(false, SeqCst);
@@ -206,7 +206,7 @@ impl Inner {
                     self.world.sleep(self.settings.retry_min).await;
                 }
                 Ok(found) => {
-                    pauses.reset();
+                    backoff.reset();
                     empties = u32::from(found.endpoints.is_empty());
                     let valid_for = self.valid_for(&found);
                     let expires_at =
@@ -219,7 +219,7 @@ impl Inner {
                     empties = 0;
                     tracing::debug!(source = ?self.source, %error, "endpoints are not known");
                     self.mark_stale(error);
-                    self.back_off(pauses.fail()).await;
+                    self.back_off(backoff.fail()).await;
                 }
             }
         }

@@ -14,7 +14,7 @@ use super::{
 use crate::{CallError, Phase, Timeouts};
 use http::HeaderValue;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use outrigger_resilience::Pauses;
+use outrigger_resilience::LoopBackoff;
 use std::{
     collections::VecDeque,
     fmt, io,
@@ -285,7 +285,7 @@ impl Pool {
 
     fn record_connect_failure(&self) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        let pause = Pauses::new(BACKOFF_MIN, BACKOFF_MAX).after(failures);
+        let pause = LoopBackoff::new(BACKOFF_MIN, BACKOFF_MAX).after(failures);
         self.away_until.store(self.world.mono().plus(pause).0, Ordering::Relaxed);
     }
 

@@ -12,7 +12,7 @@ use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, R
 use outrigger_events::{NewMessage, PublishError, Reader, Received, dead_letter::REDRIVE_GROUP};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
@@ -233,7 +233,7 @@ impl Topics {
         let is_for_others =
             message.metadata.remove(REDRIVE_GROUP).is_some_and(|it| it != self.group);
         let first_pause = self.retry_delay.unwrap_or(RETRY_DELAY);
-        let mut backoff = Pauses::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
+        let mut backoff = LoopBackoff::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
         loop {
             let ready = ending.run_until_cancelled(handler.until_ready()).await;
             if ready.is_none() || !reader.begin(receipt) {

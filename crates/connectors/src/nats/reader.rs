@@ -114,7 +114,7 @@ pub(super) struct Terms {
     /// The server's own limit, where it could not be lifted.
     deliveries_max: Option<u32>,
     /// The least pauses between the attempts at a message.
-    pauses: Arc<[Duration]>,
+    backoff: Arc<[Duration]>,
     /// The bits a second to read at most.
     rate: Option<NonZeroU64>,
 }
@@ -128,7 +128,7 @@ impl Terms {
     ) -> Self {
         let wait = config.backoff.iter().min().copied().unwrap_or(config.ack_wait);
         let attempts_max = attempts_max(config, wanted.max_deliver);
-        let pauses = match &config.backoff[..] {
+        let backoff = match &config.backoff[..] {
             // Counted attempts must not be used up sooner than the server would.
             [] if !wanted.ack_wait.is_zero() && attempts_max.is_some() => [config.ack_wait].into(),
             backoff => backoff.into(),
@@ -137,7 +137,7 @@ impl Terms {
             lease: if wait.is_zero() { LEASE_MAX } else { LEASE_MAX.min(wait / 3) },
             attempts_max,
             deliveries_max: deliveries_max(config),
-            pauses,
+            backoff,
             rate,
         }
     }
@@ -148,8 +148,8 @@ impl Terms {
         let left = self.deliveries_max.map(|max| max.saturating_sub(earlier));
         let attempts_max = self.attempts_max.into_iter().chain(left).min();
         let is_last = left.is_some_and(|left| left <= 1);
-        let is_limited = attempts_max.is_some() || !self.pauses.is_empty();
-        is_limited.then(|| Redelivery { attempts_max, is_last, pauses: Arc::clone(&self.pauses) })
+        let is_limited = attempts_max.is_some() || !self.backoff.is_empty();
+        is_limited.then(|| Redelivery { attempts_max, is_last, pauses: Arc::clone(&self.backoff) })
     }
 }
 

@@ -12,7 +12,7 @@ use outrigger_proto::components::v1::{
     self as pb, input_binding_client::InputBindingClient,
     output_binding_client::OutputBindingClient,
 };
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 /// Maximum number of events that the app handles concurrently.
 const EVENTS_MAX: usize = 64;
 /// The backoff before the event stream is opened again.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// A binding behind a socket.
 struct PluggableBinding(Arc<Link>);

@@ -24,7 +24,7 @@ use futures_util::FutureExt;
 use outrigger_bindings::{Event, Handler, Input, Metadata, Topic, Unpublished};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings, json::Json};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -42,7 +42,7 @@ pub(super) const WILL_BE_PREPARED: &str = "outrigger.two_phase";
 /// Poll interval, for missed notifications, and the interval at which rows that were passed over are tried again.
 const POLL: Duration = Duration::from_secs(10);
 /// First and longest delay after a failure.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(2));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(250), Duration::from_secs(2));
 /// How long a silent runtime keeps the lock, unless the component's `timeout` is shorter.
 const LEASE: Duration = Duration::from_secs(10);
 /// Timeout for publishing one event.

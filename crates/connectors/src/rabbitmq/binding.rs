@@ -16,7 +16,7 @@ use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, R
 use outrigger_events::{PublishError, Reader, Received, dead_letter::Cause};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_resources::{Issue, Settings};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     sync::{Arc, Once},
     time::Duration,
@@ -25,7 +25,8 @@ use std::{
 /// The default of `prefetchCount`. The last of these messages must be handled within the server's `consumer_timeout`.
 const PREFETCH: u16 = 16;
 /// The backoff while one message after the other fails.
-const RETRY_BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(10));
+const RETRY_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// The delay before a failed reader is replaced.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 

@@ -22,7 +22,7 @@ use arc_swap::ArcSwapOption;
 use futures_util::future::try_join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use redis::{
     AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, Pipeline, PushInfo, PushKind,
     RedisError, RedisResult, Script, ScriptInvocation, Value,
@@ -397,7 +397,7 @@ impl RedisClient {
     /// Connects, and retries transient failures.
     async fn connect_with_retries(&self, number: u64) -> Result<Connected, RedisFault> {
         let RedisClientInner { target, context, .. } = &*self.0;
-        let mut backoff = Pauses::new(target.backoff.0, target.backoff.1);
+        let mut backoff = LoopBackoff::new(target.backoff.0, target.backoff.1);
         let due = self.due();
         loop {
             let connecting = || self.0.connect(target.response_timeout, Some((self, number)));

@@ -12,7 +12,7 @@ use crate::{
 };
 use outrigger_identity::{Authority, Enrolled, Workload};
 use outrigger_kernel::World;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{path::Path, sync::Arc, time::Duration};
 
 /// Interval between maintenance runs of the local authority's roots.
@@ -22,7 +22,7 @@ const FILES_EVERY: Duration = Duration::from_secs(5);
 /// The shortest time between two renewals.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Initial and maximum backoff after a failed renewal.
-const BACKOFF: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(5 * 60));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_secs(1), Duration::from_secs(5 * 60));
 
 /// Renews the certificate of each of `workloads` from `source`, until `tasks` end.
 pub(super) fn start<'a>(
@@ -158,7 +158,7 @@ impl Renewal {
         &self,
         workload: &Workload,
         error: &(dyn std::fmt::Display + Sync),
-        backoff: &mut Pauses,
+        backoff: &mut LoopBackoff,
     ) {
         let left = workload.expires().since(self.world.wall()).as_secs();
         let app = workload.identity();

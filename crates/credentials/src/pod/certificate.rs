@@ -12,13 +12,14 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_namespaces::pods::app_namespace;
 use outrigger_server::{AdminToken, http::OperatorReview};
 use outrigger_settings::pod::PodSettings;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{fmt, fs, io, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
 /// How long a restarted container waits for a new certificate before it goes on with the saved one.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(4);
-const FIRST_BACKOFF: Pauses = Pauses::new(Duration::from_millis(200), Duration::from_secs(5));
+const FIRST_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// A certificate for a day is renewed after an hour, so that an outage may last 23.
 const RENEWALS_PER_LIFETIME: u32 = 24;
 /// Includes the wait for a turn.

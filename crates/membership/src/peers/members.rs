@@ -21,7 +21,7 @@ use outrigger_engine_remote::{Change, Shared};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::placement::Placement;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     collections::{BTreeSet, HashMap},
     future::{pending, ready},
@@ -32,7 +32,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// Initial and maximum backoff after a registry error.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Maximum number of sockets probed concurrently.
 const CONCURRENT_PROBES_MAX: usize = 32;

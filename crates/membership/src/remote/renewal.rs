@@ -6,11 +6,11 @@ use super::{absence::Absence, hosts::StoreHosts};
 use outrigger_command::output;
 use outrigger_credentials::pod::PodIdentity;
 use outrigger_kernel::World;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::time::Duration;
 use tokio::sync::watch;
 
-const BACKOFF: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(30));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// The least time between two renewals.
 const DELAY_MIN_MS: u64 = 500;
 /// All pods of a node move at once. A random delay spreads their reviews over this time.

@@ -8,7 +8,7 @@ use outrigger_kubernetes::feed::{
     self, Assembler, Client, FeedError, Frame, HEARTBEAT, HEARTBEAT_INTERVAL, Hello, Lines, Offer,
     Set, Upstream,
 };
-use outrigger_resilience::Pauses;
+use outrigger_resilience::LoopBackoff;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
@@ -17,22 +17,22 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
 pub(super) async fn run(feed: Arc<Feed>, world: Arc<dyn World>) {
-    let mut pauses = Pauses::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut backoff = LoopBackoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     let mut logged = String::new();
     for connection in 1_u64.. {
         let Err(error) = Box::pin(feed.connect(connection, &world)).await;
         if feed.received.borrow().as_ref().is_some_and(|it| it.connection == connection) {
-            pauses.reset();
+            backoff.reset();
             logged.clear();
         }
-        if pauses.failures() >= FAILURES_BEFORE_WARNING && logged != error.to_string() {
+        if backoff.failures() >= FAILURES_BEFORE_WARNING && logged != error.to_string() {
             logged = error.to_string();
             tracing::warn!(
                 "cannot get resources from the controller {}, and keeps trying: {error}",
                 feed.settings.host
             );
         }
-        pauses.wait(&*world).await;
+        backoff.wait(&*world).await;
     }
 }
 

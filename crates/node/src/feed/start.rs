@@ -23,7 +23,7 @@ use outrigger_changes::{
 };
 use outrigger_kernel::{AppName, Deadline, within};
 use outrigger_kubernetes::feed::{Set, Version};
-use outrigger_resilience::Pauses;
+use outrigger_resilience::LoopBackoff;
 use outrigger_server::Components;
 use outrigger_settings::app::AppSettings;
 use outrigger_telemetry::logging::NOTICE;
@@ -48,7 +48,7 @@ pub(crate) async fn first_build(
     let mut starter = Starter { feed, node, app, silence_ends: None };
     let copy = feed.staged();
     let mut sets = feed.received.subscribe();
-    let mut pauses = Pauses::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut backoff = LoopBackoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     let mut logged = None;
     loop {
         let mut waits = None;
@@ -75,7 +75,7 @@ pub(crate) async fn first_build(
         logged = waits;
         tokio::select! {
             _ = sets.changed() => {}
-            () = pauses.wait(&*node.world) => {}
+            () = backoff.wait(&*node.world) => {}
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 };
 use outrigger_changes::ledger::{Ledger, Usage};
 use outrigger_kernel::AppName;
-use outrigger_resilience::Pauses;
+use outrigger_resilience::LoopBackoff;
 use outrigger_resources::Configuration;
 use outrigger_server::problems::Reported;
 use std::{
@@ -69,16 +69,16 @@ struct Reloader {
 impl Reloader {
     async fn run(mut self, watched: Weak<Node>) {
         let mut sets = self.feed.received.subscribe();
-        let mut pauses = Pauses::new(RETRY_INTERVAL, LONGEST_PAUSE);
+        let mut backoff = LoopBackoff::new(RETRY_INTERVAL, LONGEST_PAUSE);
         while let Some(node) = watched.upgrade() {
             Box::pin(self.converge(&node, &mut sets)).await;
             let is_done = self.problem.is_none() && self.usage.is_recorded;
-            let pause = if is_done { node.settings.reload_interval } else { pauses.fail() };
+            let pause = if is_done { node.settings.reload_interval } else { backoff.fail() };
             let world = Arc::clone(&node.world);
             let trigger = Arc::clone(&node.reload);
             drop(node);
             tokio::select! {
-                _ = sets.changed() => pauses.reset(),
+                _ = sets.changed() => backoff.reset(),
                 () = world.sleep(pause) => {}
                 () = trigger.notified() => {}
                 () = component_appeared(&watched, std::slice::from_ref(&self.known), &*world) => {}

@@ -17,7 +17,7 @@ use outrigger_node::{Node, Sidecar};
 use outrigger_server::note_restart;
 use outrigger_settings::catalogue::withheld_variables;
 use outrigger_telemetry::logging::NOTICE;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     pin::pin,
     sync::{
@@ -241,7 +241,7 @@ struct Supervisor {
 
 impl Supervisor {
     async fn run(mut self, mut process: Process) {
-        let mut backoff = Pauses::new(RESTART_MIN, RESTART_MAX);
+        let mut backoff = LoopBackoff::new(RESTART_MIN, RESTART_MAX);
         loop {
             let began = self.world.mono();
             let ending = match self.run_once(&mut process).await {
@@ -294,7 +294,11 @@ impl Supervisor {
         }
     }
 
-    async fn restart_process(&mut self, ending: ExitInfo, backoff: &mut Pauses) -> Option<Process> {
+    async fn restart_process(
+        &mut self,
+        ending: ExitInfo,
+        backoff: &mut LoopBackoff,
+    ) -> Option<Process> {
         loop {
             let name = self.slot.sidecar.app_id();
             let pause = backoff.fail();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_resilience::Pushback;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::{
@@ -24,7 +24,7 @@ const LIFETIME_DEFAULT: Duration = Duration::from_secs(5 * 60);
 /// No token is taken to last longer.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long the provider is left alone after a failure, unless it asks for more.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(8));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(250), Duration::from_secs(8));
 /// The longest `Retry-After` that is obeyed.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10 * 60);
 /// How much of a provider's reason is kept.
@@ -79,7 +79,7 @@ pub struct TokenClient {
 struct State {
     /// In the order in which they are tried. The last one that has worked is first.
     styles: Vec<AuthStyle>,
-    pauses: Pauses,
+    backoff: LoopBackoff,
     /// The last failure, and until when no request is sent.
     failure: Option<(TokenError, Mono)>,
 }
@@ -94,7 +94,7 @@ impl TokenClient {
             form = format!("{form}&scope={}", escaped(&scopes.join(" ")));
         }
         let styles = vec![AuthStyle::Basic, AuthStyle::Form];
-        let state = Mutex::new(State { styles, pauses: PAUSES, failure: None });
+        let state = Mutex::new(State { styles, backoff: BACKOFF, failure: None });
         Self { id: id.to_owned(), secret: secret.to_owned(), form, state }
     }
 
@@ -152,7 +152,7 @@ impl TokenClient {
             {
                 let mut state = self.state();
                 state.styles.sort_by_key(|other| *other != style);
-                state.pauses.reset();
+                state.backoff.reset();
                 return Ok(token);
             }
             // Providers refuse the wrong style with all kinds of statuses.
@@ -164,7 +164,7 @@ impl TokenClient {
 
     fn fail(&self, world: &dyn World, error: TokenError, asked: Option<Duration>) -> TokenError {
         let mut state = self.state();
-        let pause = state.pauses.fail().max(asked.unwrap_or_default().min(RETRY_AFTER_MAX));
+        let pause = state.backoff.fail().max(asked.unwrap_or_default().min(RETRY_AFTER_MAX));
         state.failure = Some((error.clone(), world.mono().plus(pause)));
         error
     }

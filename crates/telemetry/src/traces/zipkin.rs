@@ -13,8 +13,8 @@ use outrigger_server::trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// The pauses before a batch is sent again, and the longest that a collector may ask for.
-const RETRY_PAUSES: [Duration; 3] =
+/// The backoff before a batch is sent again, and the longest that a collector may ask for.
+const RETRY_BACKOFF: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
@@ -33,7 +33,7 @@ impl Zipkin {
         let Self { url, http_context: (world, outbound) } = self;
         let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
         let content = Bytes::from(Value::from(spans).to_string());
-        let mut pauses = RETRY_PAUSES.into_iter();
+        let mut backoff = RETRY_BACKOFF.into_iter();
         loop {
             let mut request = Request::new(body::full(content.clone()));
             *request.method_mut() = Method::POST;
@@ -45,7 +45,7 @@ impl Zipkin {
             if status.is_success() {
                 return Ok(());
             }
-            let pause = pauses.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
+            let pause = backoff.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
             let pause =
                 pause.ok_or_else(|| ExportError::Refused { url: url.to_string(), status })?;
             let asked = response.headers().get(header::RETRY_AFTER);

@@ -225,7 +225,7 @@ impl HttpApp {
             }
             host.world
                 .sleep(
-                    outrigger_work::Pauses::new(PROBE_INTERVALS.0, Duration::MAX)
+                    outrigger_work::LoopBackoff::new(PROBE_INTERVALS.0, Duration::MAX)
                         .after(failures + 1),
                 )
                 .await;

@@ -18,7 +18,7 @@ use outrigger_server::{
     calls::presence::{Presence, until_closed, until_health},
     trace::Trace,
 };
-use outrigger_work::{Drain, Pauses};
+use outrigger_work::{Drain, LoopBackoff};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
@@ -30,11 +30,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// How long a source has to acknowledge the last events once the app has finished them.
 const ACK_GRACE: Duration = Duration::from_millis(200);
 /// The initial and maximum backoff for asking an unresponsive app whether it subscribes.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// After how many such attempts a warning is logged.
 const WARN_AT_ROUND: u32 = 6;
 /// When an app that has declined a binding is asked again. It may have restarted too quickly for that to be noticed.
-const ASK_AGAIN: Pauses = Pauses::new(Duration::from_secs(10), Duration::from_secs(120));
+const ASK_AGAIN: LoopBackoff = LoopBackoff::new(Duration::from_secs(10), Duration::from_secs(120));
 /// What a source is told about an event that comes after the binding has stopped.
 const CLOSED: &str = "input binding is closed";
 
@@ -222,7 +222,7 @@ impl InputTask {
 
     /// Whether the app subscribes to the binding. Retries until the app says yes or no.
     async fn is_wanted(&self) -> bool {
-        let mut pauses = BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             let Some(host) = self.host.upgrade() else { return false };
             let answer = subscribes(&host, &self.component).await;
@@ -231,7 +231,7 @@ impl InputTask {
             }
             match answer {
                 Ok(wanted) => return wanted,
-                Err(reason) if pauses.failures() == WARN_AT_ROUND => {
+                Err(reason) if backoff.failures() == WARN_AT_ROUND => {
                     tracing::warn!(binding = %self.component.name, reason, "the app has not said whether it subscribes to the binding; asking again");
                 }
                 Err(reason) => {
@@ -239,7 +239,7 @@ impl InputTask {
                 }
             }
             drop(host);
-            pauses.wait(&*self.world).await;
+            backoff.wait(&*self.world).await;
         }
     }
 

@@ -13,7 +13,7 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, Mono};
 use outrigger_keyspace::{CommitError, Space, Stamp, TransactError, Tx, accepted::continuing};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     sync::{
         Arc,
@@ -35,7 +35,8 @@ const CHANGES_MAX: usize = 2_000;
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// The backoff after a failed commit. Shorter than a challenge leaves for its answer, so
 /// that a group is not lost just after the store has returned.
-const SAVE_BACKOFF: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
+const SAVE_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(super) struct Commits {
     pub(super) saving: Running<Saved>,

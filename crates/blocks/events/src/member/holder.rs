@@ -11,11 +11,12 @@ use crate::{
     subscription::SubscribeOptions,
     tables::GroupKeys,
 };
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{sync::Arc, time::Duration};
 
 /// First and longest backoff before joining the dispatching process is retried.
-const JOIN_BACKOFF: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(640));
+const JOIN_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(10), Duration::from_millis(640));
 /// How often it is retried.
 const JOIN_RETRIES: u32 = 7;
 

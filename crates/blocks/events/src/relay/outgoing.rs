@@ -33,7 +33,7 @@ use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx,
     Write,
 };
-use outrigger_work::{Pauses, Row, Scan, Slot, Slots, until_done};
+use outrigger_work::{LoopBackoff, Row, Scan, Slot, Slots, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -50,9 +50,10 @@ const LEAD: Duration = Duration::from_secs(2);
 /// How long a process stays in the group after the queues have become empty.
 const LINGER: Duration = Duration::from_secs(5);
 /// How long an owner may fail before another process gets the queues: at first, and at most if that does not help.
-const FAILOVER_TIMEOUTS: Pauses = Pauses::new(Duration::from_secs(5), Duration::from_secs(60));
+const FAILOVER_TIMEOUTS: LoopBackoff =
+    LoopBackoff::new(Duration::from_secs(5), Duration::from_secs(60));
 /// The first and the longest pause before a topic is tried again.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(2));
 const WHAT: &str = "delayed messages";
 
 type Queued = Row<(String, String, u64, Stamp), Message>;

@@ -10,7 +10,7 @@ use outrigger_resources::{
     json::Json,
     saga::{Action, Retries, Template},
 };
-use outrigger_work::{Pauses, planted::Bug};
+use outrigger_work::{LoopBackoff, planted::Bug};
 use std::time::Duration;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -98,7 +98,7 @@ impl Tally {
         }
         let first = retry.initial_interval.unwrap_or(INITIAL_INTERVAL);
         let longest = retry.max_interval.unwrap_or(MAX_INTERVAL.max(first));
-        let backoff_us = in_micros(Pauses::new(first, longest).after(self.failures));
+        let backoff_us = in_micros(LoopBackoff::new(first, longest).after(self.failures));
         // The jitter: sagas that have failed together are not retried together.
         backoff_us + at_us.wrapping_mul(7_919) % (backoff_us / 8 + 1)
     }

@@ -28,7 +28,7 @@ use crate::{
     workflows::Workflows,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::time::Duration;
 
 /// For how long a retry starts over while its instances keep changing.
@@ -101,7 +101,7 @@ impl Workflows {
                 return Err(RetryError::Busy);
             }
             conflicts += 1;
-            world.sleep(Pauses::new(FIRST_PAUSE, LONGEST_PAUSE).after(conflicts)).await;
+            world.sleep(LoopBackoff::new(FIRST_PAUSE, LONGEST_PAUSE).after(conflicts)).await;
         }
     }
 }

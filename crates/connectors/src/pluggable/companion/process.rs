@@ -9,7 +9,7 @@ use super::{
 };
 use crate::pluggable::channel::Channel;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     future::pending,
     path::{Path, PathBuf},
@@ -28,7 +28,7 @@ use tokio_util::{
 use tracing::Level;
 
 /// The backoff between two starts.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(2));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// After a run of this length, the backoff begins again.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// The time between two probes, and the time that each may take.

@@ -31,7 +31,7 @@ use outrigger_server::{
     calls::app_grpc::{AppService, call_error},
     names,
 };
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{sync::Arc, time::Duration};
 use tonic::Code;
 
@@ -87,7 +87,7 @@ pub(crate) async fn ask(
     report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, NoList> {
     let mut report_due = Some(Deadline::after(world, REQUEST_TIMEOUT));
-    let mut backoff = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
+    let mut backoff = LoopBackoff::new(PAUSE_FIRST, PAUSE_MAX);
     let mut errors = 0;
     loop {
         match ask_once(channel, app_id, world).await {
@@ -137,7 +137,7 @@ pub(crate) async fn ask_until_known(
     world: &dyn World,
     report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, NoList> {
-    let mut backoff = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
+    let mut backoff = LoopBackoff::new(PAUSE_FIRST, PAUSE_MAX);
     loop {
         backoff.wait(world).await;
         match ask_once(channel, app_id, world).await {

@@ -5,7 +5,7 @@
 
 use crate::delivery::CRASHES_MAX;
 use foldhash::fast::RandomState;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -15,7 +15,7 @@ use std::{
 /// From this many interruptions on, an event is a suspect: it is sent alone, after a pause.
 const SUSPECT_FROM: u32 = 2;
 /// The first pause, which doubles, and the longest.
-const PAUSE: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(10));
+const PAUSE: LoopBackoff = LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Most events that are remembered. Those that another instance has handled stay until then.
 const REMEMBERED_MAX: usize = 10_000;
 

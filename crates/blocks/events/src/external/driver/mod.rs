@@ -21,13 +21,14 @@ use crate::{
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
-use outrigger_work::{Pauses, Streak, Tracked, Tracker};
+use outrigger_work::{LoopBackoff, Streak, Tracked, Tracker};
 use source::{ALL_VERDICTS, ReaderSource};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// The backoff before a new reader is opened. A deleted queue of RabbitMQ misses the events of the first pause.
-const RECONNECT_BACKOFF: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
+const RECONNECT_BACKOFF: LoopBackoff =
+    LoopBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The timeout of every request to the broker, except waiting for messages.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a paused subscription stays in its group: an app that only restarts causes no rebalance.

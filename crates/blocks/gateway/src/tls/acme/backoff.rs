@@ -5,7 +5,7 @@
 
 use crate::tables::Issuance;
 use outrigger_kernel::Wall;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -13,11 +13,11 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// How long other processes leave an order alone.
 const LEASE: Duration = MINUTE;
-/// The pauses after any failure, also one that the authority has not seen.
+/// The backoff after any failure, also one that the authority has not seen.
 const RETRY_MAX: Duration = MINUTE.saturating_mul(15);
-const RETRIES: Pauses = Pauses::new(Duration::from_secs(30), RETRY_MAX);
-/// The pauses after orders that count: five in the first hour, and in the end one a day.
-const COUNTED: Pauses = Pauses::new(MINUTE.saturating_mul(2), DAY);
+const RETRIES: LoopBackoff = LoopBackoff::new(Duration::from_secs(30), RETRY_MAX);
+/// The backoff after orders that count: five in the first hour, and in the end one a day.
+const COUNTED: LoopBackoff = LoopBackoff::new(MINUTE.saturating_mul(2), DAY);
 /// The longest `Retry-After` that is followed: the longest period of Let's Encrypt's limits.
 const PAUSE_MAX: Duration = DAY.saturating_mul(7);
 /// A pause takes at most this part of the time to or since the old certificate's expiry. So it cannot outlast the certificate, and is

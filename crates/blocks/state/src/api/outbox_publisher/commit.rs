@@ -10,13 +10,13 @@ use outrigger_events::NewMessage;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::errors::Fault;
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::MutexGuard;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The backoff after another instance was first.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(1), Duration::from_millis(16));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(1), Duration::from_millis(16));
 /// How long the first read of the pointers may take.
 const READ_WITHIN: Duration = Duration::from_secs(2);
 

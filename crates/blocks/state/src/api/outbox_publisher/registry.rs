@@ -10,11 +10,11 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_server::storage_name;
-use outrigger_work::{Pauses, Scan, until_done};
+use outrigger_work::{LoopBackoff, Scan, until_done};
 use std::{convert::Infallible, time::Duration};
 
 /// How often the row is written: soon at first, since a publisher that was just leaving may have removed it.
-const INTERVALS: Pauses = Pauses::new(Duration::from_secs(10), Duration::from_secs(600));
+const INTERVALS: LoopBackoff = LoopBackoff::new(Duration::from_secs(10), Duration::from_secs(600));
 /// A row that is not written again for this long is that of a crashed publisher. It exceeds the longest interval.
 const ATTENDED_FOR: Duration = Duration::from_secs(660);
 /// How long the row outlasts its last write.

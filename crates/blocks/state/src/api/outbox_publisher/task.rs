@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, StoredIn};
 use outrigger_kernel::{Deadline, Mono, Wall, markers::Marker, within};
 use outrigger_keyspace::{Hold, Space, StoreFault, accepted::continuing};
-use outrigger_work::Pauses;
+use outrigger_work::LoopBackoff;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -42,9 +42,9 @@ const RESCAN_REFUSED_AFTER: Duration = Duration::from_secs(30);
 /// The same otherwise.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The first and the longest pause after a failure.
-const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
-/// The pauses between looks at the predecessors of waiting records.
-const POLLS: Pauses = Pauses::new(Duration::from_millis(1), Duration::from_millis(100));
+const BACKOFF: LoopBackoff = LoopBackoff::new(Duration::from_millis(100), Duration::from_secs(2));
+/// The backoff between looks at the predecessors of waiting records.
+const POLLS: LoopBackoff = LoopBackoff::new(Duration::from_millis(1), Duration::from_millis(100));
 /// How long a pointer outlasts its record. The etag of a deleted key may be used again, so that must not happen to a busy one.
 const POINTER_KEPT: Duration = Duration::from_secs(2);
 
@@ -65,7 +65,7 @@ struct Task<'a> {
     /// Whether the running scan may find further keys after those.
     may_find_more: bool,
     line: Line,
-    polls: Pauses,
+    polls: LoopBackoff,
     /// The published records that pointers may still name: until when, the key of the pointer, and that of the record.
     published: VecDeque<(Mono, String, String)>,
     /// The changes of published records that their lost shard has not taken yet, by key.
@@ -604,7 +604,7 @@ impl Task<'_> {
     /// Waits after one more failure, and logs the first.
     async fn pause(
         &self,
-        backoff: &mut Pauses,
+        backoff: &mut LoopBackoff,
         why: &(dyn std::fmt::Display + Sync),
     ) -> Result<(), GaveUp> {
         let Shared { world, closing, .. } = self.shared;

@@ -1,18 +1,20 @@
-//! [`Pauses`]: the backoff of the runtime's own retry loops. The retries that users configure are [policies](crate::Retry).
+//! [`LoopBackoff`]: the backoff of the runtime's own retry loops. The retries that users configure are [policies](crate::Retry).
 
 use crate::Backoff;
 use outrigger_kernel::{BoxFuture, World};
 use std::time::Duration;
 
-/// Pauses that double from one failure to the next, up to a limit. A loop names its own as a constant, and works on a copy.
+/// A backoff that doubles from one failure to the next, up to a limit. A loop names its own as a constant, and works on a copy.
+///
+/// Unlike a [`Backoff`], which is only the formula of a policy, it counts the failures.
 #[derive(Clone, Copy, Debug)]
-pub struct Pauses {
+pub struct LoopBackoff {
     first: Duration,
     longest: Duration,
     failures: u32,
 }
 
-impl Pauses {
+impl LoopBackoff {
     /// From `first` to `longest`.
     #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
@@ -53,10 +55,10 @@ impl Pauses {
 
 #[cfg(test)]
 #[test]
-fn pauses_double_up_to_their_limit() {
-    let mut pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(5));
-    assert_eq!([(); 5].map(|()| pauses.fail().as_secs()), [1, 2, 4, 5, 5]);
-    assert_eq!(pauses.after(u32::MAX).as_secs(), 5);
-    pauses.reset();
-    assert_eq!(pauses.fail().as_secs(), 1);
+fn the_backoff_doubles_up_to_its_limit() {
+    let mut backoff = LoopBackoff::new(Duration::from_secs(1), Duration::from_secs(5));
+    assert_eq!([(); 5].map(|()| backoff.fail().as_secs()), [1, 2, 4, 5, 5]);
+    assert_eq!(backoff.after(u32::MAX).as_secs(), 5);
+    backoff.reset();
+    assert_eq!(backoff.fail().as_secs(), 1);
 }
