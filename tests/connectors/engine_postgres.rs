@@ -475,7 +475,7 @@ async fn a_write_that_waits_at_a_replaced_primary_moves_to_its_successor() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn closing_does_not_wait_for_a_server_that_is_away() -> Result<()> {
+async fn closing_does_not_wait_for_a_server_that_is_unavailable() -> Result<()> {
     let mut server = Postgres::start()?;
     let world = TokioWorld::new();
     let engine = open(&at(&[server.port])?, "one").await?;

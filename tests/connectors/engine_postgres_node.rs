@@ -165,14 +165,14 @@ fn a_standby_reports_that_it_has_lost_the_database() -> Result<()> {
     let _holder = start(&url)?;
     let mut standby = Start::sidecar("app").flag("--store", &url).launch()?;
     eventually("a standby", || standby.log().contains("waits as a standby").then_some(()));
-    let is_away =
+    let is_unavailable =
         || Some(standby.get("/v1.0/healthz?components=true").ok()?.text().contains("is away"));
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(is_away(), Some(false));
+    assert_eq!(is_unavailable(), Some(false));
     server.kill();
-    eventually("an outage", || is_away()?.then_some(()));
+    eventually("an outage", || is_unavailable()?.then_some(()));
     server.restart()?;
-    eventually("its end", || (!is_away()?).then_some(()));
+    eventually("its end", || (!is_unavailable()?).then_some(()));
     ensure!(standby.stop()?.success());
     Ok(())
 }

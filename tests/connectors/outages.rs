@@ -9,8 +9,8 @@ use outrigger_tests::{
 };
 use serde_json::{Value, json};
 
-/// The names of what `node` lists as away.
-fn away(node: &Node) -> Option<Vec<Value>> {
+/// The names of what `node` lists as unavailable.
+fn unavailable(node: &Node) -> Option<Vec<Value>> {
     let answer = node.get("/v1.0/healthz?components=true").ok()?;
     match answer.status {
         204 => Some(Vec::new()),
@@ -21,8 +21,10 @@ fn away(node: &Node) -> Option<Vec<Value>> {
     }
 }
 
-fn until_away(node: &Node, names: &[&str]) {
-    eventually(&format!("{names:?} are away"), || away(node).filter(|away| away == names));
+fn until_unavailable(node: &Node, names: &[&str]) {
+    eventually(&format!("{names:?} are away"), || {
+        unavailable(node).filter(|unavailable| unavailable == names)
+    });
 }
 
 fn logs_once(node: &Node, what: &str) -> Result<()> {
@@ -46,14 +48,14 @@ fn servers_that_stop_and_return_are_noticed_without_traffic() -> Result<()> {
         .resource("a.yaml", &v1("carts", "state.redis", ("redisHost", &redis_at)))
         .resource("b.yaml", &v1("events", "pubsub.jetstream", ("natsURL", &nats_at)))
         .ready()?;
-    until_away(&node, &[]);
+    until_unavailable(&node, &[]);
     redis.kill();
     nats.kill();
-    until_away(&node, &["carts", "events"]);
+    until_unavailable(&node, &["carts", "events"]);
     ensure!(node.get("/v1.0/healthz")?.status == 204);
     redis.restart()?;
     nats.restart()?;
-    until_away(&node, &[]);
+    until_unavailable(&node, &[]);
     logs_once(&node, "the component carts")?;
     logs_once(&node, "the component events")
 }
@@ -91,14 +93,14 @@ fn a_read_only_server_is_an_outage_of_the_components_that_write() -> Result<()> 
     )?;
     eventually("both are away, although they can be read", || {
         node.get("/v1.0/state/carts/a").and(node.get("/v1.0/state/orders/a")).ok()?;
-        away(&node).filter(|away| *away == ["carts", "orders"])
+        unavailable(&node).filter(|unavailable| *unavailable == ["carts", "orders"])
     });
     let told = node.get("/v1.0/healthz?components=true")?.text();
     ensure!(told.matches("is a read-only replica").count() >= 2, "{told}");
     redis.cli(&["REPLICAOF", "NO", "ONE"])?;
     // Only a new connection has this setting, as only a new one reaches the new primary behind a name.
     read_only("off")?;
-    until_away(&node, &[]);
+    until_unavailable(&node, &[]);
     logs_once(&node, "the component carts")?;
     logs_once(&node, "the component orders")
 }
@@ -116,10 +118,10 @@ fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
     let address = redis.address();
     let entries = [("redisHost", &*address)];
     let node = start("shop").resource("b.yaml", &v1("events", "pubsub.redis", &entries)).ready()?;
-    until_away(&node, &[]);
+    until_unavailable(&node, &[]);
 
     holder.signal(Signal::SIGSTOP)?;
-    until_away(&node, &["store"]);
+    until_unavailable(&node, &["store"]);
     let read = node.get("/v1.0/configuration/settings?key=limit")?;
     ensure!(read.json()["limit"]["value"] == "10", "{read:?}");
     let flags = node.post("/ofrep/v1/evaluate/flags", &json!({ "context": {} }))?;
@@ -127,7 +129,7 @@ fn a_runtime_goes_on_while_the_holder_of_its_store_is_frozen() -> Result<()> {
     let published = node.post("/v1.0/publish/events/outages?metadata.partitionKey=k", &json!(1))?;
     ensure!(published.status == 204, "{published:?}");
     holder.signal(Signal::SIGCONT)?;
-    until_away(&node, &[]);
+    until_unavailable(&node, &[]);
     logs_once(&node, "the store")
 }
 
@@ -150,7 +152,7 @@ fn kafka_and_bindings_are_pinged() -> Result<()> {
     eventually("both are logged", || {
         (node.log().matches("-gone is away: ").count() == 2).then_some(())
     });
-    until_away(&node, &["kafka-gone", "web-gone"]);
+    until_unavailable(&node, &["kafka-gone", "web-gone"]);
     Ok(())
 }
 
@@ -162,6 +164,6 @@ fn a_service_behind_a_proxy_is_not_probed_directly() -> Result<()> {
         let text = component(name, "bindings.http", &[("url", url)]).replace("\"v2\"", "\"v1\"");
         start = start.resource(&format!("{name}.yaml"), &text);
     }
-    until_away(&start.ready()?, &["near"]);
+    until_unavailable(&start.ready()?, &["near"]);
     Ok(())
 }

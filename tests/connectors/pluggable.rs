@@ -320,8 +320,12 @@ fn a_late_or_restarted_component_is_used() -> Result<()> {
     let first = Program::start(&sockets.join("mine.sock"))?;
     eventually("the component", || (status() == 204).then_some(()));
     drop(first);
-    let away = node.get("/v1.0/state/store/a")?;
-    ensure!(away.status == 500 && away.text().contains("mine.sock"), "{}", away.text());
+    let unavailable = node.get("/v1.0/state/store/a")?;
+    ensure!(
+        unavailable.status == 500 && unavailable.text().contains("mine.sock"),
+        "{}",
+        unavailable.text()
+    );
     let second = Program::start(&sockets.join("mine.sock"))?;
     eventually("the component again", || (status() == 204).then_some(()));
     ensure!(second.count("StateStore store place=here") > 0, "{:?}", second.calls());

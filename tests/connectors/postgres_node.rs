@@ -158,8 +158,10 @@ fn the_runtime_recovers_after_a_server_restart() -> Result<()> {
     ensure!(probe()?.status == 204);
     server.kill();
     // The processes of its connections outlive the server for a moment.
-    let away = eventually("a failed probe", || probe().ok().filter(|away| away.status != 204));
-    ensure!(away.status == 503 && away.text().contains("state"), "{away:?}");
+    let unavailable = eventually("a failed probe", || {
+        probe().ok().filter(|unavailable| unavailable.status != 204)
+    });
+    ensure!(unavailable.status == 503 && unavailable.text().contains("state"), "{unavailable:?}");
     ensure!(node.get("/v1.0/healthz")?.status == 204);
     let failed = Stopwatch::start();
     ensure!(!save(200), "it was saved nowhere");

@@ -224,8 +224,11 @@ async fn errors_name_cause_and_remedy() {
     assert!(tls.contains("TLS port"), "{tls}");
 
     let closed = format!("127.0.0.1:{closed}");
-    let away = failure(&open("state.redis", &[("redisHost", &closed)])).await;
-    assert!(away.contains(&closed) && away.contains("nothing listens"), "{away}");
+    let unavailable = failure(&open("state.redis", &[("redisHost", &closed)])).await;
+    assert!(
+        unavailable.contains(&closed) && unavailable.contains("nothing listens"),
+        "{unavailable}"
+    );
     let unknown = failure(&open("state.redis", &[("redisHost", &unknown_host())])).await;
     assert!(unknown.contains("no host of that name"), "{unknown}");
 }

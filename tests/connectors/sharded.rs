@@ -374,8 +374,8 @@ fn no_keys_move_to_a_stand_in_or_to_memory() -> Result<()> {
         |name, address: &str| component(name, "state.redis", "v1", &[("redisHost", address)]);
     let node = shop(&[store("a", &redis.address())], &[("shards", "a")]).ready()?;
     fill(&node, "orders", 20)?;
-    let away = store("b", &format!("127.0.0.1:{}", outrigger_tests::ports::free()));
-    let node = shop(&[store("a", &redis.address()), away], &[("shards", "a, b")]).ready()?;
+    let unavailable = store("b", &format!("127.0.0.1:{}", outrigger_tests::ports::free()));
+    let node = shop(&[store("a", &redis.address()), unavailable], &[("shards", "a, b")]).ready()?;
     assert_ne!(node.post(SHARDS, &json!({"action": "add", "shard": "b"}))?.status, 200);
     let stores = [store("a", &redis.address()), component("b", "state.in-memory", "v1", &[])];
     let refused = shop(&stores, &[("shards", "a, b")]).ready().err().map(|it| format!("{it:#}"));

@@ -1,4 +1,4 @@
-//! Jobs and input bindings from the request to the app: names and numbers, an app that is away, and a shutdown.
+//! Jobs and input bindings from the request to the app: names and numbers, an app that is unavailable, and a shutdown.
 
 use crate::commands::stdout_of;
 use anyhow::{Result, ensure};

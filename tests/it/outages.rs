@@ -334,7 +334,7 @@ impl System<'_> {
         self.repair()
     }
 
-    /// No call may fail while the store is away for `time`, or returns.
+    /// No call may fail while the store is unavailable for `time`, or returns.
     fn lose_store(&mut self, time: Duration) -> Result<()> {
         let begun = self.ledger.now();
         self.hosts[..3].iter_mut().try_for_each(Host::lose_power)?;

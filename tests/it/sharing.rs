@@ -373,7 +373,8 @@ fn the_dispatcher_stops_and_the_handlers_of_others_run_once() -> Result<()> {
 }
 
 #[test]
-fn the_events_of_an_app_that_is_away_go_to_its_other_instance_until_it_returns() -> Result<()> {
+fn the_events_of_an_app_that_is_unavailable_go_to_its_other_instance_until_it_returns() -> Result<()>
+{
     let data = Folder::new("sharing-away")?;
     let dies = App::subscriber("pubsub", &["t"])?;
     let works = App::subscriber("pubsub", &["t"])?;

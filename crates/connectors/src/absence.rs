@@ -7,7 +7,7 @@ use std::time::Duration;
 /// How long a binding keeps its share for an app that may only be restarting.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until the app has been away for [`UNREACHABLE_MAX`].
+/// Waits until the app has been unavailable for [`UNREACHABLE_MAX`].
 pub(crate) async fn until_gone(world: &dyn World, handler: &dyn Handler) {
     loop {
         handler.until_unready().await;

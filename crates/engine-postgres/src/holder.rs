@@ -13,7 +13,7 @@ use outrigger_keyspace::{CommitId, Committed, sequencer::Sequencer};
 use std::{sync::Arc, time::Duration};
 use tokio_postgres::{Client, Error, Row, error::SqlState, types::Type};
 
-/// A claim also expires while the server is away, or waits for its standby. Then its holder has this long to renew it.
+/// A claim also expires while the server is unavailable, or waits for its standby. Then its holder has this long to renew it.
 const HEAD_START: Duration = Duration::from_millis(500);
 
 /// Why the database cannot be opened.

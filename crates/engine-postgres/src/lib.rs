@@ -162,7 +162,7 @@ impl Postgres {
         failed.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
-    /// Finishes the queued commits, and releases the claim to the database. It does not wait for a server that is away.
+    /// Finishes the queued commits, and releases the claim to the database. It does not wait for a server that is unavailable.
     pub async fn close(&self) {
         // A claim that is not released by then is lost already, or has expired.
         drop(self.call(Request::Close, self.after(schema::CLAIM_TTL)).await);

@@ -201,7 +201,7 @@ impl Cluster {
         }
     }
 
-    /// What the `replies` of the `others` say about why this node is left out, if they are not merely away.
+    /// What the `replies` of the `others` say about why this node is left out, if they are not merely unavailable.
     fn exclusion(&self, others: &[Member], replies: &[io::Result<NodeStatus>]) -> Option<String> {
         let last = self.machine.log.state().contents.last().map(|id| (id.term, id.index));
         let is_current = |it: &&NodeStatus| it.leader.is_some() && Some(it.last_entry) >= last;

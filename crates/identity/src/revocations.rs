@@ -1,7 +1,7 @@
 //! Whether the host at the other end of a connection is still admitted.
 //!
 //! A process follows the list of host credentials, and checks peers against its copy, so no connection waits for the store. While
-//! the store is away the last copy holds. A revocation is remembered, whatever the list says later. A credential that the copy
+//! the store is unavailable the last copy holds. A revocation is remembered, whatever the list says later. A credential that the copy
 //! lacks may have been issued a moment ago: it is admitted while the store is asked, and refused if the store lacks it too.
 
 use crate::{

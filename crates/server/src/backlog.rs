@@ -136,7 +136,7 @@ async fn in_time<T>(
 
 /// The backlogs of the apps of this process. One that is unknown has no series, since a zero would scale its app down.
 pub(crate) async fn gauges(host: &Arc<Host>) -> Vec<Sample> {
-    if host.is_store_away() {
+    if host.is_store_unavailable() {
         return Vec::new();
     }
     let of_app = async |app: String| {

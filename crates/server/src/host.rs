@@ -218,15 +218,21 @@ impl Host {
         self.outages().forget(&*self.world, &self.app_id, |_| true);
     }
 
-    /// Whether the runtime's own store is known to be away.
+    /// Whether the runtime's own store is known to be unavailable.
     #[must_use]
-    pub fn is_store_away(&self) -> bool {
+    pub fn is_store_unavailable(&self) -> bool {
         let outages = self.outages();
         outages.has_trouble()
             && outages
                 .troubles("")
                 .iter()
-                .any(|one| one.kind == Kind::Store && one.state == State::Away)
+                .any(|one| one.kind == Kind::Store && one.state == State::Unavailable)
+    }
+
+    /// Another name for [`Self::is_store_unavailable`].
+    #[must_use]
+    pub fn is_store_away(&self) -> bool {
+        self.is_store_unavailable()
     }
 }
 

@@ -1,8 +1,8 @@
-//! [`Outages`]: what is away, since when and why. It is the one source of the log lines, the gauge and the answer of
+//! [`Outages`]: what is unavailable, since when and why. It is the one source of the log lines, the gauge and the answer of
 //! `healthz?components=true`.
 //!
 //! Probes and calls report every result here, and only a change is logged. Reporting a success costs one atomic load
-//! while nothing is away.
+//! while nothing is unavailable.
 
 use outrigger_kernel::{Mono, Wall, World, markers::Marker};
 use prometheus_client::{
@@ -22,7 +22,7 @@ use std::{
 /// The most callees of an app that are listed, and the most breakers: apps choose their names.
 const PER_KIND_MAX: usize = 100;
 
-/// The kinds of things that can be away.
+/// The kinds of things that can be unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// The runtime's own store does not answer.
@@ -53,7 +53,7 @@ impl Kind {
         matches!(self, Self::Store | Self::Disk | Self::Component)
     }
 
-    /// Describes the one called `name`: while it is away, and when it has returned.
+    /// Describes the one called `name`: while it is unavailable, and when it has returned.
     pub(crate) fn sentences(self, name: &str) -> [String; 2] {
         let (subject, states) = match self {
             Self::Store => ("the store".to_owned(), ["is away", "is back"]),
@@ -66,7 +66,7 @@ impl Kind {
     }
 }
 
-/// Something that can be away: the id of the app that uses it (empty for all of the process), its kind and its name.
+/// Something that can be unavailable: the id of the app that uses it (empty for all of the process), its kind and its name.
 pub(crate) type Dependency<'a> = (&'a str, Kind, &'a str);
 
 /// The state of a dependency.
@@ -77,7 +77,7 @@ pub(crate) enum State {
     Up,
     /// It has failed this often in a row, which is not an outage yet.
     Failing(u32),
-    Away,
+    Unavailable,
 }
 
 /// A dependency and its state.
@@ -145,20 +145,27 @@ impl Outages {
             entry.cause.clone_from(&cause);
             entry.failed_at = now;
             let failures = match entry.state {
-                State::Away => return false,
+                State::Unavailable => return false,
                 State::Failing(earlier) => earlier + 1,
                 State::Unknown | State::Up => {
                     entry.since = since;
                     1
                 }
             };
-            entry.state = if failures < threshold { State::Failing(failures) } else { State::Away };
-            entry.state == State::Away
+            entry.state =
+                if failures < threshold { State::Failing(failures) } else { State::Unavailable };
+            entry.state == State::Unavailable
         });
         if begins {
-            let [away, _] = kind.sentences(name);
+            let [unavailable, _] = kind.sentences(name);
             let app_id = Some(app_id).filter(|id| !id.is_empty());
-            tracing::warn!(scope = "health", app_id, kind = kind.word(), name, "{away}: {cause}");
+            tracing::warn!(
+                scope = "health",
+                app_id,
+                kind = kind.word(),
+                name,
+                "{unavailable}: {cause}"
+            );
         }
     }
 
@@ -203,8 +210,8 @@ impl Outages {
             entries.extract_if(.., |one| one.app_id == app_id && is_unused(one)).collect()
         });
         for entry in removed {
-            let [away, _] = entry.kind.sentences(&entry.name);
-            entry.log_end(world, &format!("{away}, but is no longer used,"));
+            let [unavailable, _] = entry.kind.sentences(&entry.name);
+            entry.log_end(world, &format!("{unavailable}, but is no longer used,"));
         }
     }
 
@@ -263,7 +270,7 @@ impl Entry {
     }
 
     fn log_end(&self, world: &dyn World, what: &str) {
-        if self.state == State::Away {
+        if self.state == State::Unavailable {
             let Self { name, cause, .. } = self;
             let kind = self.kind.word();
             let seconds = self.duration(world).as_secs();
@@ -290,7 +297,7 @@ impl Collector for Outages {
         for Entry { app_id, kind, name, state, .. } in self.entries().iter() {
             let name = name.replace(['"', '\\', '\n'], "_");
             let labels = [("app_id", app_id.as_str()), ("kind", kind.word()), ("name", &name)];
-            ConstGauge::new(i64::from(*state == State::Away))
+            ConstGauge::new(i64::from(*state == State::Unavailable))
                 .encode(family.encode_family(&labels)?)?;
         }
         Ok(())

@@ -1,6 +1,6 @@
-//! Calls an app through the policy stack, and tells an app that is *away* from one that *failed*.
+//! Calls an app through the policy stack, and tells an app that is *unavailable* from one that *failed*.
 //!
-//! An app is away if it certainly received nothing: it refuses connections, as during a restart, or is unhealthy. That
+//! An app is unavailable if it certainly received nothing: it refuses connections, as during a restart, or is unhealthy. That
 //! is no attempt. If it counted, a restart of a few seconds would use up the retries of all work that is due. The same
 //! holds for a call that an open circuit breaker keeps from the app.
 
@@ -12,18 +12,18 @@ use tokio_util::sync::CancellationToken;
 
 /// How often to check whether a half-open breaker admits another request.
 const PROBING_PAUSE: Duration = Duration::from_millis(100);
-/// The first and the longest backoff before an app that is away is called again.
-const AWAY_BACKOFF: LoopBackoff =
+/// The first and the longest backoff before an app that is unavailable is called again.
+const UNAVAILABLE_BACKOFF: LoopBackoff =
     LoopBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The app certainly received nothing, and may be back later. Holds the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Away(pub String);
+pub struct Unavailable(pub String);
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAnswer {
-    /// The app is away. Holds the reason.
+    /// The app is unavailable. Holds the reason.
     #[error("{0}")]
     Away(String),
     /// The circuit breaker is open, so nothing was sent.
@@ -48,12 +48,12 @@ pub struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Calls the app, and does not wait if it is away: for work that can wait in the store. `class` classifies an
+    /// Calls the app, and does not wait if it is unavailable: for work that can wait in the store. `class` classifies an
     /// answer for the policy, and `attempt` is given its deadline.
     ///
     /// # Errors
     /// See [`NoAnswer`].
-    pub async fn try_call<T, F: Future<Output = Result<T, Away>>>(
+    pub async fn try_call<T, F: Future<Output = Result<T, Unavailable>>>(
         self,
         due: Deadline,
         class: impl Fn(&T) -> Class,
@@ -61,23 +61,23 @@ impl Caller<'_> {
     ) -> Result<T, NoAnswer> {
         let Self { world, policy, state, leaving } = self;
         let _in_flight = InFlight::new(world, "a call of an app, or its retry policy");
-        let class = |sent: &Result<T, Away>| match sent {
+        let class = |sent: &Result<T, Unavailable>| match sent {
             Ok(answer) if !leaving.is_cancelled() => class(answer),
             _ => Class::Ignored,
         };
         let attempt = |made: outrigger_resilience::Attempt| attempt(made.deadline);
         match outrigger_resilience::run(world, policy, state, due, class, attempt).await {
-            Ok(sent) => sent.map_err(|Away(reason)| NoAnswer::Away(reason)),
+            Ok(sent) => sent.map_err(|Unavailable(reason)| NoAnswer::Away(reason)),
             Err(GaveUp::Open(open)) => Err(NoAnswer::Open(open)),
             Err(gave_up) => Err(NoAnswer::Failed(gave_up)),
         }
     }
 
-    /// Like [`Caller::try_call`], but waits while the app is away or the breaker is open, until `due` or a drain.
+    /// Like [`Caller::try_call`], but waits while the app is unavailable or the breaker is open, until `due` or a drain.
     ///
     /// # Errors
     /// See [`NoAnswer`].
-    pub fn call<T, F: Future<Output = Result<T, Away>>>(
+    pub fn call<T, F: Future<Output = Result<T, Unavailable>>>(
         self,
         due: Deadline,
         class: impl Fn(&T) -> Class,
@@ -86,18 +86,18 @@ impl Caller<'_> {
         self.call_waiting(true, due, class, attempt)
     }
 
-    /// Like [`Caller::call`], but an app that is away is waited for only with `waits_for_app`.
+    /// Like [`Caller::call`], but an app that is unavailable is waited for only with `waits_for_app`.
     ///
     /// # Errors
     /// See [`NoAnswer`].
-    pub async fn call_waiting<T, F: Future<Output = Result<T, Away>>>(
+    pub async fn call_waiting<T, F: Future<Output = Result<T, Unavailable>>>(
         self,
         waits_for_app: bool,
         due: Deadline,
         class: impl Fn(&T) -> Class,
         mut attempt: impl FnMut(Deadline) -> F,
     ) -> Result<T, NoAnswer> {
-        let mut backoff = AWAY_BACKOFF;
+        let mut backoff = UNAVAILABLE_BACKOFF;
         let left = || due.remaining(self.world.mono());
         loop {
             let missing = match self.try_call(due, &class, &mut attempt).await {
@@ -137,7 +137,7 @@ impl fmt::Debug for Caller<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Away, Caller, NoAnswer};
+    use super::{Caller, NoAnswer, Unavailable};
     use outrigger_kernel::{Deadline, World};
     use outrigger_resilience::{BreakerSettings, Class, Policy, PolicyState};
     use outrigger_sim::SimWorld;
@@ -145,25 +145,26 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     #[tokio::test(start_paused = true)]
-    async fn an_app_that_is_away_is_waited_for_until_the_deadline_or_a_drain() {
+    async fn an_app_that_is_unavailable_is_waited_for_until_the_deadline_or_a_drain() {
         let world = SimWorld::new(1);
         let leaving = CancellationToken::new();
         let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
         let state = PolicyState::new(&policy);
         let caller = Caller { world: &*world, policy: &policy, state: &state, leaving: &leaving };
-        // Calls an app that is away for a minute. Returns the result and the seconds that it took.
+        // Calls an app that is unavailable for a minute. Returns the result and the seconds that it took.
         let call = async |seconds| {
             let start = world.mono();
             let passed = || world.mono().since(start).as_secs();
-            let attempt = |_| ready(if passed() < 60 { Err(Away("down".into())) } else { Ok(()) });
+            let attempt =
+                |_| ready(if passed() < 60 { Err(Unavailable("down".into())) } else { Ok(()) });
             let due = Deadline::after(&*world, Duration::from_secs(seconds));
             (caller.call(due, |()| Class::Success, attempt).await, passed())
         };
-        let away = Err(NoAnswer::Away("down".into()));
+        let unavailable = Err(NoAnswer::Away("down".into()));
         assert_eq!(call(100).await, (Ok(()), 60));
-        assert_eq!(call(10).await, (away.clone(), 8));
+        assert_eq!(call(10).await, (unavailable.clone(), 8));
         leaving.cancel();
-        assert_eq!(call(100).await, (away, 0));
+        assert_eq!(call(100).await, (unavailable, 0));
     }
 
     #[tokio::test(start_paused = true)]
@@ -176,8 +177,8 @@ mod tests {
         let start = world.mono();
         let due = Deadline::after(&*world, Duration::from_secs(3_600));
         while caller.try_call(due, |()| Class::Failure, |_| ready(Ok(()))).await.is_ok() {}
-        let away = |_| ready(Err(Away("down".into())));
-        let result = caller.call_waiting(false, due, |()| Class::Success, away).await;
+        let unavailable = |_| ready(Err(Unavailable("down".into())));
+        let result = caller.call_waiting(false, due, |()| Class::Success, unavailable).await;
         assert_eq!(result, Err(NoAnswer::Away("down".into())));
         assert!((1..=120).contains(&world.mono().since(start).as_secs()));
     }

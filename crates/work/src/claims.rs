@@ -59,7 +59,7 @@ impl Slots {
 
     /// Waits until the session of a claim has ended, so that its work must be started again.
     ///
-    /// All sessions expire while the store is away. So one that has expired counts as ended only if its process has not
+    /// All sessions expire while the store is unavailable. So one that has expired counts as ended only if its process has not
     /// opened it again a lease after the store has told so.
     pub async fn session_ended(&self, session: &str) {
         let world = &**self.space.world();

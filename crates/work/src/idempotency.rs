@@ -107,7 +107,7 @@ struct Entry {
     holder: u64,
     #[prost(uint64, tag = "4")]
     held_until_ms: u64,
-    /// Whether the claim was found expired, and given more time: all claims expire while the store is away.
+    /// Whether the claim was found expired, and given more time: all claims expire while the store is unavailable.
     #[prost(bool, tag = "5")]
     is_suspected: bool,
     #[prost(bool, tag = "6")]

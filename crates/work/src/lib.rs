@@ -10,7 +10,7 @@
 //! | `standby.rs` | when a process that a rollout holds back takes part in a group |
 //! | `timers.rs` | [`Timers`]: waits for the rows of a table that is ordered by due time |
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
-//! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is away from one that fails |
+//! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is unavailable from one that fails |
 //! | `drain.rs` | [`Drain`]: gives tasks a grace period at a stop |
 //! | `tracker.rs` | [`Tracker`]: lists what is under way in this process, so that it can be reported |
 //! | `streak.rs` | [`Streak`]: remembers a failure that keeps recurring, so that it can be reported |
@@ -38,7 +38,7 @@ mod tests;
 mod timers;
 mod tracker;
 
-pub use caller::{Away, Caller, NoAnswer};
+pub use caller::{Caller, NoAnswer, Unavailable, Unavailable as Away};
 pub use drain::Drain;
 pub use outrigger_resilience::{LoopBackoff, Pauses};
 pub use rewrite::{AHEAD_MAX, rewrite, rewrite_range};

@@ -31,7 +31,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
 const SEEN: (Duration, Duration) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
 
 impl Actors {
-    /// Hosts the actors of `types` until `stop`, which is also cancelled when the app turns out to be away. `instance` names the
+    /// Hosts the actors of `types` until `stop`, which is also cancelled when the app turns out to be unavailable. `instance` names the
     /// app's process, and stays the same when only this one restarts.
     ///
     /// It returns when the slots are handed over. [`Actors::drain`] waits for the turns that go on.

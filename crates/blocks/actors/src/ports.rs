@@ -9,7 +9,7 @@ use outrigger_keyspace::StoreFault;
 pub trait App: Send + Sync + 'static {
     /// Makes a request of the actor with this type and id. `chain` names the calls that may enter its turn; it may be empty.
     ///
-    /// The error is [`Cause::Moved`] if the app is away and has received nothing, and [`Cause::Unanswered`] if it may still be at work.
+    /// The error is [`Cause::Moved`] if the app is unavailable and has received nothing, and [`Cause::Unanswered`] if it may still be at work.
     fn call<'a>(
         &'a self,
         actor: (&'a str, &'a str),

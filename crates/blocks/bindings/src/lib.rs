@@ -171,14 +171,14 @@ pub type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
 
 /// Delivers events to the app.
 pub trait Handler: Send + Sync + 'static {
-    /// Delivers `event` to the app, and waits for an app that is away. Returns the app's response, which the source of
+    /// Delivers `event` to the app, and waits for an app that is unavailable. Returns the app's response, which the source of
     /// the event may use.
     ///
     /// # Errors
     /// Why the app did not handle the event. The source redelivers it, if it can.
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
 
-    /// Like [`Handler::handle`], but does not wait for an app that is away: for an event that another instance can be
+    /// Like [`Handler::handle`], but does not wait for an app that is unavailable: for an event that another instance can be
     /// given instead. Returns `false` if the app has not received it, which is also the end if it is no longer wanted.
     fn handle_unless_away<'a>(
         &'a self,
@@ -194,7 +194,7 @@ pub trait Handler: Send + Sync + 'static {
         })
     }
 
-    /// Like [`Handler::handle`], but returns `None` instead of waiting for an app that is away.
+    /// Like [`Handler::handle`], but returns `None` instead of waiting for an app that is unavailable.
     fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), String>>> {
         Box::pin(async move { Some(self.handle(event).await.map(drop)) })
     }

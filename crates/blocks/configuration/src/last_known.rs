@@ -1,4 +1,4 @@
-//! A copy in memory of a store that can be away, from which reads and new subscriptions are served during an outage.
+//! A copy in memory of a store that can be unavailable, from which reads and new subscriptions are served during an outage.
 //!
 //! Reads go to the store as long as it answers, so they stay linearizable. The copy follows the store like any subscriber.
 
@@ -17,11 +17,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const READ_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(5);
 
 impl Store {
-    /// This store with a copy of its values in memory, if it can be away. During an outage, [`crate::AnyStore`] answers
+    /// This store with a copy of its values in memory, if it can be unavailable. During an outage, [`crate::AnyStore`] answers
     /// reads and opens subscriptions from the copy.
     #[must_use]
     pub fn with_last_known(self) -> Self {
-        if !self.space().can_be_away() {
+        if !self.space().can_be_unavailable() {
             return self;
         }
         let values = SharedValues::default();
@@ -32,7 +32,7 @@ impl Store {
         store
     }
 
-    /// As [`Store::get`], but from the copy if the store is away.
+    /// As [`Store::get`], but from the copy if the store is unavailable.
     pub(crate) async fn get_or_last_known(
         &self,
         keys: &[String],
@@ -43,7 +43,7 @@ impl Store {
         self.or_from_copy(keys, self.get(keys), from_copy).await
     }
 
-    /// As [`Store::follow`], but starting from the copy if the store is away. Without a copy, the values are reported as the
+    /// As [`Store::follow`], but starting from the copy if the store is unavailable. Without a copy, the values are reported as the
     /// first change when the store is back: SDKs do not subscribe again, and most do not even tell the app of a refusal.
     pub(crate) async fn follow_or_last_known(&self, keys: &[String]) -> Result<Follower, GetError> {
         let from_copy = |values: &Values| {
@@ -70,7 +70,7 @@ impl Store {
         }
         keys.iter().try_for_each(|key| self.current_key(key).map(drop))?;
         let timeout = if lock(values).is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
-        let why = match self.space().unless_away(timeout, read).await {
+        let why = match self.space().unless_unavailable(timeout, read).await {
             Ok(Err(GetError::Store(StoreFault::Unavailable(why)))) => ReadError::Unavailable(why),
             Ok(read) => return read,
             Err(why) => why,

@@ -74,7 +74,9 @@ async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
     else {
         return false;
     };
-    let Ok(Some(token)) = tokens.check(secret, x.host.is_store_away()).await else { return false };
+    let Ok(Some(token)) = tokens.check(secret, x.host.is_store_unavailable()).await else {
+        return false;
+    };
     let may_act = token.role() == Role::Write;
     if may_act && x.parts.method != http::Method::GET {
         let request = format!("{} {}", x.parts.method, x.path);

@@ -174,7 +174,7 @@ impl Console {
             return Ok(token.clone());
         }
         let stored = match host.part::<Tokens>().get() {
-            Some(tokens) => tokens.check(secret, host.is_store_away()).await,
+            Some(tokens) => tokens.check(secret, host.is_store_unavailable()).await,
             None => Ok(None),
         };
         let stored = stored.map_err(|error| {

@@ -23,7 +23,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Tokens {
     pub(crate) space: Space,
-    /// The tokens that were accepted and not revoked since. They stay valid while the store is away, when a console is needed most.
+    /// The tokens that were accepted and not revoked since. They stay valid while the store is unavailable, when a console is needed most.
     last_known: Arc<Mutex<KnownTokens>>,
 }
 
@@ -101,19 +101,21 @@ impl Tokens {
         Ok(revoking.await.map_err(TransactError::into_error)?.0)
     }
 
-    /// The token of `secret`, if it is valid. Fails only if the store is away and the token has not been seen before.
+    /// The token of `secret`, if it is valid. Fails only if the store is unavailable and the token has not been seen before.
     pub(crate) async fn check(
         &self,
         secret: &str,
-        is_store_away: bool,
+        is_store_unavailable: bool,
     ) -> Result<Option<Token>, StoreFault> {
         if !secret.starts_with(PREFIX) {
             return Ok(None);
         }
         let hash = hash(secret);
         let world = &**self.space.world();
-        let deadline =
-            Deadline::after(world, if is_store_away { Duration::ZERO } else { CHECK_TIMEOUT });
+        let deadline = Deadline::after(
+            world,
+            if is_store_unavailable { Duration::ZERO } else { CHECK_TIMEOUT },
+        );
         let read = within(world, deadline, stored(&self.space, &hash)).await;
         let read =
             read.unwrap_or_else(|_| Err(StoreFault::Unavailable("it does not answer".to_owned())));
@@ -138,7 +140,7 @@ impl Tokens {
         });
     }
 
-    /// The token with this hash, if it is accepted while the store is away.
+    /// The token with this hash, if it is accepted while the store is unavailable.
     pub(crate) fn valid_in_outage(&self, hash: &Bytes) -> Option<Token> {
         let token = lock(&self.last_known).get(hash)?.token.clone();
         self.is_current(&token).then_some(token)

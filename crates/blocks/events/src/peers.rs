@@ -43,7 +43,7 @@ pub(crate) async fn until_lost(peers: &dyn Peers, space: &Space, name: &str) {
     let mut had_outage = false;
     loop {
         peers.until_silent(name).await;
-        had_outage |= space.is_away();
+        had_outage |= space.is_unavailable();
         let asked_at = space.world().mono();
         let has_store = space.ping().await.is_ok();
         // One request may have waited through the whole outage.

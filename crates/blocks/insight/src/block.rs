@@ -128,7 +128,7 @@ impl Lifecycle for InsightBlock {
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Ok(insight) = Insight::of(host) else { return };
-            if !host.is_store_away() {
+            if !host.is_store_unavailable() {
                 let deadline = Deadline::after(&*host.world, FLUSH_TIMEOUT);
                 let _ = within(&*host.world, deadline, insight.recorder.flush()).await;
             }

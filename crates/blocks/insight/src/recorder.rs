@@ -36,7 +36,7 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the SLOs are read while counts are written, and how long that may take.
 const OBJECTIVES_INTERVAL: Duration = Duration::from_secs(10);
 const OBJECTIVES_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most edges that wait in memory for a store that is away. Beyond that, the oldest are dropped.
+/// The most edges that wait in memory for a store that is unavailable. Beyond that, the oldest are dropped.
 const UNWRITTEN_EDGES_MAX: usize = 20_000;
 /// The duration from which a span counts as slow.
 const SLOW: Duration = Duration::from_secs(1);

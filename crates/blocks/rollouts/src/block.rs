@@ -64,7 +64,7 @@ impl Lifecycle for RolloutsBlock {
                 return;
             };
             let follower = Follower::new(host, rollouts.clone());
-            drop(rollouts.0.unless_away(FIRST_READ, follower.read()).await);
+            drop(rollouts.0.unless_unavailable(FIRST_READ, follower.read()).await);
             host.part().get_or_init(StandbyKnown::default).0.cancel();
             drop(host.world.spawn(
                 "rollouts",

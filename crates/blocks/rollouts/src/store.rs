@@ -64,7 +64,7 @@ impl Rollouts {
                 Some(new) => tx.put(&ROLLOUTS, app, new, None),
                 None => tx.delete(&ROLLOUTS, app),
             }
-            // Within a round they stay: the last of an absent instance tells since when it is away.
+            // Within a round they stay: the last of an absent instance tells since when it is unavailable.
             if old.map(|it| it.round) != new.map(|it| it.round) {
                 tx.write(Write::DeleteRange { range: REPORTS.range(app) });
             }

@@ -81,7 +81,7 @@ pub(crate) struct Rollout {
     /// Why it was rolled back.
     #[prost(string, optional, tag = "17")]
     pub(crate) cause: Option<String>,
-    /// How often all instances of the new version have been away while the old one was ready, and whether they are now.
+    /// How often all instances of the new version have been unavailable while the old one was ready, and whether they are now.
     #[prost(uint32, tag = "18")]
     pub(crate) absences: u32,
     #[prost(bool, tag = "19")]

@@ -40,7 +40,7 @@ fn reports(round: u64, ready_ms: u64) -> [Report; 2] {
 }
 
 #[test]
-fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_away() {
+fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_unavailable() {
     let stepping = Rollout { phase: Phase::Stepping.into(), is_absent: true, ..plan(&[(5.0, 5)]) };
     let next = |rollout: &Rollout, at, is_steady| match rollout.next(
         &rollout.seen(&reports(0, at)[..1]),

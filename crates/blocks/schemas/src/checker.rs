@@ -32,7 +32,7 @@ const READ_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(5);
 /// Checks payloads against the newest version of the subject `TOPIC-value`, where there is one.
 pub struct Checker {
     stored: Subjects,
-    /// Only for a store that can be away.
+    /// Only for a store that can be unavailable.
     last_known: Option<(LastKnown, Subjects)>,
     /// Whether [`Checker::may_upcast`] is filling the cache.
     is_filling: Arc<AtomicBool>,
@@ -56,7 +56,7 @@ impl Checker {
     /// A checker for the schemas of `registry`.
     #[must_use]
     pub fn new(registry: Registry) -> Self {
-        let last_known = registry.space.can_be_away().then(|| {
+        let last_known = registry.space.can_be_unavailable().then(|| {
             let copy = LastKnown::of(&registry.space);
             let subjects = Subjects::new(copy.registry.clone());
             (copy, subjects)
@@ -75,7 +75,7 @@ impl Checker {
         &self.stored.registry
     }
 
-    /// The subject of `topic`, if it has one. While the store is away, the last known one.
+    /// The subject of `topic`, if it has one. While the store is unavailable, the last known one.
     ///
     /// # Errors
     /// When the store cannot be read, and has never been.
@@ -86,7 +86,7 @@ impl Checker {
         Box::pin(async move { self.find(topic, None).await })
     }
 
-    /// As [`Checker::subject`], for work that needs no store otherwise: fails rather than wait for one that is away.
+    /// As [`Checker::subject`], for work that needs no store otherwise: fails rather than wait for one that is unavailable.
     ///
     /// # Errors
     /// As [`Checker::subject`].
@@ -118,7 +118,7 @@ impl Checker {
         let is_cached = self.stored.cached(&topic).is_ok();
         let world = Arc::clone(self.registry().space.world());
         let is_filling = Arc::clone(&self.is_filling);
-        // The pause spares a store that is away, and must not keep it open.
+        // The pause spares a store that is unavailable, and must not keep it open.
         drop(self);
         if !is_cached {
             world.sleep(READ_TIMEOUT).await;
@@ -138,7 +138,7 @@ impl Checker {
         let Some(timeout) = copy.map(|_| READ_TIMEOUT).or(timeout_without_copy) else {
             return self.stored.get(topic).await;
         };
-        let read = self.registry().space.unless_away(timeout, self.stored.get(topic)).await;
+        let read = self.registry().space.unless_unavailable(timeout, self.stored.get(topic)).await;
         match (read.unwrap_or_else(|why| Err(Mismatch::Store(why.into()))), copy) {
             (Err(Mismatch::Store(StoreFault::Unavailable(_))), Some((_, subjects))) => {
                 subjects.get(topic).await

@@ -1,4 +1,4 @@
-//! A copy in memory of the schema tables of a store that can be away, so that events are checked during an outage too.
+//! A copy in memory of the schema tables of a store that can be unavailable, so that events are checked during an outage too.
 //!
 //! The copy has the stored bytes: a schema is parsed only when its topic is used. Rows of these tables are never deleted,
 //! and a schema that a version has never changes, so an update reads the new schemas and the small rows of the versions.

@@ -16,7 +16,7 @@
 //! | `formats/` | Avro, JSON Schema and Protobuf: parsing, comparing, checking payloads |
 //! | `subject.rs` | [`Subject`]: validates payloads against the schemas of one topic |
 //! | `checker.rs`, `senders.rs` | [`Checker`]: finds and caches subjects, also those of other namespaces |
-//! | `last_known.rs` | a copy of the tables, for checks while the store is away |
+//! | `last_known.rs` | a copy of the tables, for checks while the store is unavailable |
 //! | `upcast.rs` | steps that convert a payload from one version to the next |
 //! | [`api`], `command/` | the routes, and `outrigger schema` |
 //!

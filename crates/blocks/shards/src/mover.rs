@@ -246,7 +246,7 @@ impl Run<'_> {
             .map(|it| Change::Delete(Delete::new(it.key)))
             .collect();
         let count = changes.len() as u64;
-        // While a shard is away, the old keys may be the only ones that are left.
+        // While a shard is unavailable, the old keys may be the only ones that are left.
         let (true, Some(guard)) = (store.spread(map).await?, store.guard(shard, map).await?) else {
             return Ok(None);
         };

@@ -663,17 +663,17 @@ impl AppChannel {
 
     /// Whether connecting failed recently, or the app's process is suspected to be down or has just refused a call. Other
     /// instances are then preferred.
-    pub(crate) fn is_away(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         match &self.remote {
-            _ if self.peer.as_ref().is_some_and(|peer| peer.is_away(&*self.world)) => true,
-            Some(remote) => remote.is_away(),
-            None => self.route.load().pool.is_away(),
+            _ if self.peer.as_ref().is_some_and(|peer| peer.is_unavailable(&*self.world)) => true,
+            Some(remote) => remote.is_unavailable(),
+            None => self.route.load().pool.is_unavailable(),
         }
     }
 
     /// Whether the app may have become ready without this process knowing, and its runtime can be asked.
     pub(crate) fn may_be_ready(&self) -> bool {
-        let answers = !self.is_gone() && (!self.is_away() || self.is_reached_directly());
+        let answers = !self.is_gone() && (!self.is_unavailable() || self.is_reached_directly());
         answers && self.peer.as_ref().is_some_and(PeerApp::is_outdated)
     }
 

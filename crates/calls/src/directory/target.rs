@@ -308,22 +308,24 @@ impl Instances {
                     sticky_score(session, name, it.weight.into())
                 }
             };
-            let usable = self
-                .members
-                .iter()
-                .filter(|it| takes(&&it.channel) && untried(&&it.channel) && !it.channel.is_away());
+            let usable = self.members.iter().filter(|it| {
+                takes(&&it.channel) && untried(&&it.channel) && !it.channel.is_unavailable()
+            });
             if let Some((_, found)) =
                 usable.map(|it| (score(it), it)).max_by(|one, other| one.0.total_cmp(&other.0))
             {
                 return Ok(Arc::clone(&found.channel));
             }
         }
-        let turn =
-            if count > 1 { self.next_turn(required, |it| takes(&it) && !it.is_away()) } else { 0 };
+        let turn = if count > 1 {
+            self.next_turn(required, |it| takes(&it) && !it.is_unavailable())
+        } else {
+            0
+        };
         let near_first = || self.near_first(turn);
         let fresh = || near_first().filter(takes).filter(untried);
         let picked = fresh()
-            .find(|channel| count == 1 || !channel.is_away())
+            .find(|channel| count == 1 || !channel.is_unavailable())
             .or_else(|| fresh().find(|it| it.is_reached_directly() && !it.is_refusing()))
             .or_else(|| fresh().find(|channel| channel.is_reached_directly()))
             .or_else(|| near_first().filter(untried).find(|channel| channel.may_be_ready()))
@@ -456,7 +458,7 @@ impl Requirements {
             // Without the store all are suspected, and the shares must stay as they are.
             let fresh = || all.iter().filter(is_fresh);
             let is_there = |it: &&Arc<AppChannel>| {
-                !it.is_away() || it.is_reached_directly() && !it.is_refusing()
+                !it.is_unavailable() || it.is_reached_directly() && !it.is_refusing()
             };
             fresh().filter(is_there).map(rank).min().or_else(|| fresh().map(rank).min())
         });

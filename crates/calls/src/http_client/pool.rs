@@ -119,7 +119,7 @@ pub(crate) struct Pool {
     connecting: tokio::sync::Mutex<()>,
     is_http1: AtomicBool,
     /// Until when the address counts as unreachable, and the number of consecutive failed connection attempts.
-    away_until: AtomicU64,
+    unavailable_until: AtomicU64,
     failures: AtomicU32,
     sweeping: AtomicBool,
     world: Arc<dyn World>,
@@ -153,7 +153,7 @@ impl Pool {
             http2: Mutex::default(),
             connecting: tokio::sync::Mutex::default(),
             is_http1: AtomicBool::new(protocol == Protocol::Http1),
-            away_until: AtomicU64::new(0),
+            unavailable_until: AtomicU64::new(0),
             failures: AtomicU32::new(0),
             sweeping: AtomicBool::new(false),
             world,
@@ -286,13 +286,13 @@ impl Pool {
     fn record_connect_failure(&self) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
         let pause = LoopBackoff::new(BACKOFF_MIN, BACKOFF_MAX).after(failures);
-        self.away_until.store(self.world.mono().plus(pause).0, Ordering::Relaxed);
+        self.unavailable_until.store(self.world.mono().plus(pause).0, Ordering::Relaxed);
     }
 
     /// Whether a connection attempt failed recently.
-    pub(crate) fn is_away(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         self.failures.load(Ordering::Relaxed) > 0
-            && self.world.mono().0 < self.away_until.load(Ordering::Relaxed)
+            && self.world.mono().0 < self.unavailable_until.load(Ordering::Relaxed)
     }
 
     fn idle(&self, critical: bool) -> Option<Box<Http1Connection>> {

@@ -103,7 +103,7 @@ mod tests {
     use std::{io, net::IpAddr, time::Duration};
 
     #[tokio::test(start_paused = true)]
-    async fn known_addresses_outlast_a_name_server_that_is_away_but_not_their_name() {
+    async fn known_addresses_outlast_a_name_server_that_is_unavailable_but_not_their_name() {
         let world = SimWorld::new(1);
         let ask = async |seconds, answer: Result<u8, &'static str>| {
             let began = world.mono();

@@ -213,7 +213,9 @@ impl Target for Balancing<'_> {
             takes(channel) && channel.is_reached_directly() && !channel.is_refusing()
         };
         let pick = balancer
-            .pick_where(constraints, now, random, |channel| takes(channel) && !channel.is_away())
+            .pick_where(constraints, now, random, |channel| {
+                takes(channel) && !channel.is_unavailable()
+            })
             .or_else(|_| balancer.pick_where(constraints, now, random, is_reached))
             .or_else(|_| balancer.pick_where(constraints, now, random, |it| it.may_be_ready()))
             .or_else(|_| balancer.pick_where(constraints, now, random, takes));

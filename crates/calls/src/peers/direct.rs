@@ -21,7 +21,7 @@ use std::{
 };
 
 /// How long other instances are preferred after a route has closed: until missing heartbeats would have been noticed.
-const AWAY_FOR: Duration = Duration::from_secs(15);
+const UNAVAILABLE_FOR: Duration = Duration::from_secs(15);
 
 /// The connections to one runtime, which all of its apps share.
 pub struct DirectRoute {
@@ -98,9 +98,9 @@ impl DirectRoute {
     }
 
     /// Whether the route has just closed. Most likely the runtime is gone, which the relay cannot tell before a request is sent.
-    pub(crate) fn is_away(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         let at = self.answered_at.load(Ordering::Relaxed);
-        !self.is_open() && at > 0 && self.world.mono().since(Mono(at)) < AWAY_FOR
+        !self.is_open() && at > 0 && self.world.mono().since(Mono(at)) < UNAVAILABLE_FOR
     }
 
     pub(crate) fn pool(&self) -> Arc<Pool> {

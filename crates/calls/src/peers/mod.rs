@@ -77,7 +77,7 @@ pub struct PeerApp {
     callee: HeaderValue,
     on_gone: Box<dyn Fn() + Send + Sync>,
     suspected: Arc<AtomicBool>,
-    is_registry_away: Box<dyn Fn() -> bool + Send + Sync>,
+    is_registry_unavailable: Box<dyn Fn() -> bool + Send + Sync>,
     /// Until when it counts as refusing calls, in nanoseconds of the monotonic clock.
     refusing_until: AtomicU64,
     pub(crate) direct: Option<Arc<DirectRoute>>,
@@ -95,13 +95,13 @@ impl PeerApp {
         let callee = joined(&[namespace, app_id]);
         let on_gone = Box::new(on_gone);
         let suspected = Arc::default();
-        let is_registry_away = Box::new(|| false);
+        let is_registry_unavailable = Box::new(|| false);
         Self {
             app_id: app_id.to_owned(),
             callee,
             on_gone,
             suspected,
-            is_registry_away,
+            is_registry_unavailable,
             refusing_until: AtomicU64::new(0),
             direct: None,
             is_tunnelled: false,
@@ -116,18 +116,18 @@ impl PeerApp {
         Self { suspected, ..self }
     }
 
-    /// Sets the function that tells whether the registry, which reports the app's readiness, is away.
+    /// Sets the function that tells whether the registry, which reports the app's readiness, is unavailable.
     #[must_use]
     pub fn outdated_while(
         self,
-        is_registry_away: impl Fn() -> bool + Send + Sync + 'static,
+        is_registry_unavailable: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { is_registry_away: Box::new(is_registry_away), ..self }
+        Self { is_registry_unavailable: Box::new(is_registry_unavailable), ..self }
     }
 
     /// Whether news of the app's readiness would not get here: this process or the app's is cut off from the registry.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.is_suspected() || (self.is_registry_away)()
+        self.is_suspected() || (self.is_registry_unavailable)()
     }
 
     /// Sets the route that calls take in place of the socket, while it works.
@@ -149,9 +149,9 @@ impl PeerApp {
     }
 
     /// Whether its process is suspected, has just stopped answering directly, or has just refused a call.
-    pub(crate) fn is_away(&self, world: &dyn World) -> bool {
+    pub(crate) fn is_unavailable(&self, world: &dyn World) -> bool {
         self.is_suspected()
-            || self.direct.as_ref().is_some_and(|direct| direct.is_away())
+            || self.direct.as_ref().is_some_and(|direct| direct.is_unavailable())
             || self.is_refusing(world)
     }
 
@@ -161,7 +161,7 @@ impl PeerApp {
         until > 0 && world.mono().0 < until
     }
 
-    /// Notes an error that its process has reported. The registry does not know of an app that does not listen, and may be away.
+    /// Notes an error that its process has reported. The registry does not know of an app that does not listen, and may be unavailable.
     pub(crate) fn record_refusal(&self, error: &CallError, now: Mono) {
         if error.nothing_sent() && error.is_of_one_instance() {
             self.refusing_until.store(now.plus(REFUSING_FOR).0, Ordering::Relaxed);

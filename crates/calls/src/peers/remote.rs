@@ -124,9 +124,9 @@ impl RemoteApp {
     }
 
     /// Whether connecting has failed recently for every calling app of this process.
-    pub(crate) fn is_away(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         let pools = self.pools.load();
-        !pools.is_empty() && pools.iter().all(|(_, pool)| pool.is_away())
+        !pools.is_empty() && pools.iter().all(|(_, pool)| pool.is_unavailable())
     }
 
     fn unreachable(&self, reason: String) -> CallError {

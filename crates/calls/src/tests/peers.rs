@@ -509,7 +509,7 @@ async fn an_instance_that_has_refused_a_call_is_passed_over_for_a_while() {
     let called = async || text(front.call(Call::default()).await.unwrap().into_body()).await;
     starting.set_healthy(false);
     assert!(called().await.starts_with("two"));
-    assert!(ways[0].is_away() && !ways[1].is_away());
+    assert!(ways[0].is_unavailable() && !ways[1].is_unavailable());
     starting.set_healthy(true);
     soon(&world, async { while !called().await.starts_with("one") {} }).await;
 }
@@ -526,5 +526,5 @@ async fn an_instance_that_lacks_one_capability_keeps_its_other_calls() {
     let mut call = Call::default();
     call.headers.insert("outrigger-needs", HeaderValue::from_static("pay"));
     assert_eq!(front.call(call).await.unwrap_err().kind(), Kind::Unavailable);
-    assert!(!way.is_away());
+    assert!(!way.is_unavailable());
 }

@@ -409,7 +409,7 @@ async fn a_balancer_skips_a_recently_unreachable_instance() {
     ];
     drop(gone);
     soon(&world, async {
-        while !channel.is_away() {
+        while !channel.is_unavailable() {
             drop(send(&world, &channel, get("/")).await);
         }
     })

@@ -216,21 +216,21 @@ async fn keep_alive_does_not_close_a_slow_peer() {
 }
 
 #[tokio::test]
-async fn an_app_that_was_not_reached_counts_as_away_for_a_while() {
+async fn an_app_that_was_not_reached_counts_as_unavailable_for_a_while() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |_| async { Response::new(body::empty()) }).await;
     let channel = server.channel(&world, Http);
     send(&world, &channel, get("/")).await.unwrap();
-    assert!(!channel.is_away());
+    assert!(!channel.is_unavailable());
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     channel.set_port(closed);
     send(&world, &channel, get("/")).await.unwrap_err();
-    assert!(channel.is_away());
+    assert!(channel.is_unavailable());
     channel.set_port(server.address.port());
     send(&world, &channel, get("/")).await.unwrap();
-    assert!(!channel.is_away());
+    assert!(!channel.is_unavailable());
     let h2c = server.channel(&world, H2c);
-    assert!(!h2c.is_away(), "there was no call yet");
+    assert!(!h2c.is_unavailable(), "there was no call yet");
 }
 
 #[tokio::test]

@@ -85,9 +85,9 @@ async fn a_call_waits_for_an_app_that_restarts_as_its_policy_says() {
     assert_eq!(unknown.kind(), Kind::NotFound);
     drop(fixture.open("before").await);
 
-    let away = fixture.call(None, None, body::full("x")).await.unwrap_err();
-    assert!(matches!(&away, CallError::Away { app } if app == "shop"), "{away}");
-    assert_eq!((away.kind(), away.nothing_sent()), (Kind::Unavailable, true));
+    let unavailable = fixture.call(None, None, body::full("x")).await.unwrap_err();
+    assert!(matches!(&unavailable, CallError::Away { app } if app == "shop"), "{unavailable}");
+    assert_eq!((unavailable.kind(), unavailable.nothing_sent()), (Kind::Unavailable, true));
     let stream = || pieces([Frame::data(Bytes::from("x")), Frame::data(Bytes::from("y"))]);
     let policy = for_ever();
     for sent in [body::full("x"), stream()] {

@@ -24,7 +24,7 @@ struct Others {
     directory: Arc<Directory>,
     names: Vec<(String, Arc<AppChannel>)>,
     silent: Vec<Arc<AtomicBool>>,
-    is_registry_away: Arc<AtomicBool>,
+    is_registry_unavailable: Arc<AtomicBool>,
 }
 
 impl Others {
@@ -35,12 +35,12 @@ impl Others {
         let mut names = Vec::new();
         let mut silent = Vec::new();
         let mut apps = Vec::new();
-        let is_registry_away = Arc::<AtomicBool>::default();
+        let is_registry_unavailable = Arc::<AtomicBool>::default();
         for (number, (zone, weight)) in all.iter().enumerate() {
             let suspected = Arc::<AtomicBool>::default();
             let peer = PeerApp::new("a", "default", || ()).suspected_by(suspected.clone());
-            let away = is_registry_away.clone();
-            let peer = peer.outdated_while(move || away.load(Ordering::Relaxed));
+            let unavailable = is_registry_unavailable.clone();
+            let peer = peer.outdated_while(move || unavailable.load(Ordering::Relaxed));
             let channel = AppChannel::to_local_peer(Http, "nowhere".into(), peer, world.clone());
             names.push((format!("{zone}{number}"), channel.clone()));
             silent.push(suspected);
@@ -53,7 +53,7 @@ impl Others {
             });
         }
         directory.set_peer_instances(apps);
-        Self { directory, names, silent, is_registry_away }
+        Self { directory, names, silent, is_registry_unavailable }
     }
 
     /// How many of 60 calls each instance gets.
@@ -89,7 +89,7 @@ async fn a_suspected_instance_gets_no_calls_while_there_is_another() {
 #[tokio::test]
 async fn without_the_registry_an_unready_instance_is_tried_if_there_is_no_other() {
     let others = Others::new(None, &[("", 1), ("", 1)]);
-    others.is_registry_away.store(true, Ordering::Relaxed);
+    others.is_registry_unavailable.store(true, Ordering::Relaxed);
     others.names[0].1.set_ready(false);
     assert_eq!(others.turns(), BTreeMap::from([("1", 60)]));
     others.names[1].1.set_ready(false);
@@ -101,7 +101,7 @@ async fn without_the_registry_an_unready_instance_is_tried_if_there_is_no_other(
     assert_eq!(others.turns(), BTreeMap::from([("0", 60)]));
     others.names[1].1.set_ready(false);
 
-    others.is_registry_away.store(false, Ordering::Relaxed);
+    others.is_registry_unavailable.store(false, Ordering::Relaxed);
     let Ok(Target::App(instances)) = others.directory.resolve("a", "default") else { panic!() };
     let refused = instances.pick(&[], &Requirements::default());
     assert!(matches!(refused, Err(CallError::Unhealthy { .. })));

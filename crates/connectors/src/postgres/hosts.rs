@@ -149,7 +149,7 @@ async fn log_in<T, F: Future<Output = Result<T, Error>>>(
     }
 }
 
-/// `config` with the addresses of its host, which are the last known ones while the name server is away.
+/// `config` with the addresses of its host, which are the last known ones while the name server is unavailable.
 async fn resolved(config: &Config, world: &dyn World) -> Config {
     let mut resolved = config.clone();
     if let ([Host::Tcp(name)], []) = (config.get_hosts(), config.get_hostaddrs())

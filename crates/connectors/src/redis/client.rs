@@ -81,7 +81,7 @@ pub(super) struct Scanned {
     pub(super) run: String,
     /// Its `CLUSTER NODES`, in a cluster.
     pub(super) nodes: String,
-    /// Whether another server has answered. The library turns to any when one is away, and its map of slots may be old.
+    /// Whether another server has answered. The library turns to any when one is unavailable, and its map of slots may be old.
     pub(super) is_of_another: bool,
 }
 

@@ -237,7 +237,7 @@ async fn a_time_between_two_full_backups_restores_the_earlier_one() {
     let mut fixture = Fixture::new();
     let first = write(&fixture.engine, vec![put("a", "1")]).await.unwrap();
     fixture.take().await.unwrap();
-    // While its file is away, the next backup is a full one.
+    // While its file is unavailable, the next backup is a full one.
     let file = fixture.backup().join("rows-000001");
     let aside = fixture.folder.path().join("aside");
     fs::rename(&file, &aside).unwrap();

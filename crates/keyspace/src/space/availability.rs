@@ -1,7 +1,7 @@
-//! What the clones of a [`Space`] know about their store: whether it is away, answers no commits, or refuses them for lack of room.
+//! What the clones of a [`Space`] know about their store: whether it is unavailable, answers no commits, or refuses them for lack of room.
 //!
 //! Work that has a last known value to go on with asks here, so that only the first request of an outage waits. While
-//! the store counts as away, one task reads from it until it answers. Otherwise nothing runs.
+//! the store counts as unavailable, one task reads from it until it answers. Otherwise nothing runs.
 
 use super::Space;
 use crate::{CommitError, Committed, Level, ReadError, Write};
@@ -18,15 +18,15 @@ use tokio::sync::watch;
 
 /// The key that probes use. It is in table 0, which no block has, and never has a value.
 const PROBED: &[u8] = b"\0\0probe";
-/// The pause between two reads from a store that is away, and the timeout of each.
+/// The pause between two reads from a store that is unavailable, and the timeout of each.
 const PING_PAUSE: Duration = Duration::from_millis(250);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a store may be away for an election or a failover.
+/// How long a store may be unavailable for an election or a failover.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Availability {
-    is_away: AtomicBool,
+    is_unavailable: AtomicBool,
     /// The start and the latest cause of the last absence.
     absence: Mutex<Option<(Mono, ReadError)>>,
     /// When the first commit began after which none was answered, in nanoseconds; 0 if there is none.
@@ -56,7 +56,7 @@ impl Availability {
         }
         match result {
             // A read that follows the commit must see it.
-            Ok(_) if self.is_away.load(SeqCst) => self.is_away.store(false, SeqCst),
+            Ok(_) if self.is_unavailable.load(SeqCst) => self.is_unavailable.store(false, SeqCst),
             // A quota says nothing about the disk.
             Err(CommitError::Full(why)) if !why.starts_with(crate::StoreFault::OVER_QUOTA) => {
                 drop(self.refusals.send_replace(why.clone()))
@@ -73,14 +73,26 @@ impl Availability {
 impl Space {
     /// Whether the store depends on another process or machine. May access the disk.
     #[must_use]
-    pub fn can_be_away(&self) -> bool {
+    pub fn can_be_unavailable(&self) -> bool {
         !matches!(self.engine.status().engine, "local" | "memory")
+    }
+
+    /// Another name for [`Self::can_be_unavailable`].
+    #[must_use]
+    pub fn can_be_away(&self) -> bool {
+        self.can_be_unavailable()
     }
 
     /// Whether the store was [suspected](Space::suspect), and has not answered since.
     #[must_use]
+    pub fn is_unavailable(&self) -> bool {
+        self.availability.is_unavailable.load(SeqCst)
+    }
+
+    /// Another name for [`Self::is_unavailable`].
+    #[must_use]
     pub fn is_away(&self) -> bool {
-        self.availability.is_away.load(SeqCst)
+        self.is_unavailable()
     }
 
     /// For how long commits have been sent without an answer to any. A commit that its caller gave up counts too.
@@ -92,10 +104,10 @@ impl Space {
         }
     }
 
-    /// Fails at once if the store has been away for longer than a failover takes.
+    /// Fails at once if the store has been unavailable for longer than a failover takes.
     ///
     /// # Errors
-    /// Why the store is away.
+    /// Why the store is unavailable.
     pub fn check_outage(&self) -> Result<(), ReadError> {
         match self.absence() {
             Some((since, why)) if self.world.mono().since(since) >= FAILOVER_MAX => Err(why),
@@ -103,11 +115,11 @@ impl Space {
         }
     }
 
-    /// Waits up to `timeout` for `read`, and not at all while the store is away.
+    /// Waits up to `timeout` for `read`, and not at all while the store is unavailable.
     ///
     /// # Errors
-    /// When the store is away, which it counts as once `timeout` has run out.
-    pub async fn unless_away<F: Future>(
+    /// When the store is unavailable, which it counts as once `timeout` has run out.
+    pub async fn unless_unavailable<F: Future>(
         &self,
         timeout: Duration,
         read: F,
@@ -122,10 +134,22 @@ impl Space {
         })
     }
 
-    /// Counts the store as away until it answers a read or accepts a commit.
+    /// Another name for [`Self::unless_unavailable`].
+    ///
+    /// # Errors
+    /// When the store is unavailable.
+    pub async fn unless_away<F: Future>(
+        &self,
+        timeout: Duration,
+        read: F,
+    ) -> Result<F::Output, ReadError> {
+        self.unless_unavailable(timeout, read).await
+    }
+
+    /// Counts the store as unavailable until it answers a read or accepts a commit.
     pub fn suspect(&self, why: ReadError) {
         let mut absence = self.availability.absence();
-        if !self.availability.is_away.swap(true, SeqCst) {
+        if !self.availability.is_unavailable.swap(true, SeqCst) {
             *absence = Some((self.world.mono(), why));
             drop(absence);
             drop(self.world.spawn("store away", Box::pin(self.clone().ping_until_back())));
@@ -167,14 +191,14 @@ impl Space {
     }
 
     fn absence(&self) -> Option<(Mono, ReadError)> {
-        self.is_away().then(|| self.availability.absence().clone()).flatten()
+        self.is_unavailable().then(|| self.availability.absence().clone()).flatten()
     }
 
     async fn ping_until_back(self) {
-        while self.is_away() && Arc::strong_count(&self.availability) > 1 {
+        while self.is_unavailable() && Arc::strong_count(&self.availability) > 1 {
             let deadline = Deadline::after(&*self.world, PING_TIMEOUT);
             match within(&*self.world, deadline, self.ping()).await {
-                Ok(Ok(())) => return self.availability.is_away.store(false, SeqCst),
+                Ok(Ok(())) => return self.availability.is_unavailable.store(false, SeqCst),
                 Ok(Err(error)) => {
                     if let Some((_, why)) = &mut *self.availability.absence() {
                         *why = error;

@@ -227,7 +227,7 @@ impl Heartbeats {
         }
         changes.iter().for_each(|change| self.log_change(change));
         // A node without a majority still reaches the others. It must look silent, so that its work passes on.
-        if self.routes.remote().is_some() && self.store.get().is_some_and(Space::is_away) {
+        if self.routes.remote().is_some() && self.store.get().is_some_and(Space::is_unavailable) {
             return;
         }
         for (process, heartbeat) in heartbeats {

@@ -336,7 +336,7 @@ impl Members {
         let space = self.parts.space.clone();
         let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
             .suspected_by(suspicion)
-            .outdated_while(move || space.is_away())
+            .outdated_while(move || space.is_unavailable())
             .tunnelled(self.parts.routes.local.is_proxy(&socket))
             .reached_by(self.direct.route(process).cloned());
         Some(AppChannel::to_local_peer(

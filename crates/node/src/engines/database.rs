@@ -118,7 +118,7 @@ pub(super) fn connector(
     Arc::new(move || server.connect(&world))
 }
 
-/// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
+/// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is unavailable.
 async fn open_postgres(
     server: &postgres::Server,
     has_started: bool,

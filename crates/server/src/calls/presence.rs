@@ -5,7 +5,7 @@ pub use crate::roles::lifecycle::HealthWatch;
 use crate::Host;
 use outrigger_calls::{AppChannel, CallError, Health};
 use outrigger_kernel::{BoxFuture, Deadline, Kind};
-use outrigger_work::Away;
+use outrigger_work::Unavailable;
 use std::{future::pending, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
@@ -37,30 +37,30 @@ impl Presence {
         &'a self,
         channel: &'a AppChannel,
         due: Deadline,
-    ) -> BoxFuture<'a, Result<OwnedSemaphorePermit, Away>> {
+    ) -> BoxFuture<'a, Result<OwnedSemaphorePermit, Unavailable>> {
         Box::pin(async move {
             self.check_health()?;
             let turn = channel.turn(self.leaving.cancelled(), due).await;
-            let turn = turn.map_err(|error| Away(error.to_string()))?;
+            let turn = turn.map_err(|error| Unavailable(error.to_string()))?;
             self.check_health().map(|()| turn)
         })
     }
 
     /// Fails if the app is unhealthy.
-    fn check_health(&self) -> Result<(), Away> {
+    fn check_health(&self) -> Result<(), Unavailable> {
         let is_healthy = self.health.as_ref().is_none_or(|now| *now.borrow() == Health::Healthy);
-        if is_healthy { Ok(()) } else { Err(Away("the app is unhealthy".to_owned())) }
+        if is_healthy { Ok(()) } else { Err(Unavailable("the app is unhealthy".to_owned())) }
     }
 
-    /// Fails if `error` means that the app is away, and remembers that.
-    pub fn check_error(&self, error: &CallError) -> Result<(), Away> {
+    /// Fails if `error` means that the app is unavailable, and remembers that.
+    pub fn check_error(&self, error: &CallError) -> Result<(), Unavailable> {
         if !is_unreachable(error) {
             return Ok(());
         }
         if !self.is_unreachable.send_replace(true) && !self.leaving.is_cancelled() {
             tracing::info!(%error, "the app is away; its jobs and bindings wait for it");
         }
-        Err(Away(error.to_string()))
+        Err(Unavailable(error.to_string()))
     }
 
     /// Waits until the app can be called.

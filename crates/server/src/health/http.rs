@@ -126,7 +126,7 @@ async fn outages(host: &Host) -> Vec<Outage> {
     loop {
         let mut troubles = host.outages().troubles(&host.app_id);
         if !troubles.iter().any(is_new) {
-            troubles.retain(|one| matches!(one.state, State::Away | State::Unknown));
+            troubles.retain(|one| matches!(one.state, State::Unavailable | State::Unknown));
             return troubles;
         }
         host.world.sleep(Duration::from_millis(5)).await;

@@ -1,6 +1,6 @@
 //! Probes of the runtime's own store and of the external systems of components, which report to [`Outages`].
 //!
-//! A dependency is away when two probes in a row fail, or when it is silent for five seconds. A store in this process is
+//! A dependency is unavailable when two probes in a row fail, or when it is silent for five seconds. A store in this process is
 //! not probed, and its disk only after it has refused a write.
 
 use crate::{
@@ -24,7 +24,7 @@ use std::{
 };
 
 /// The same during an outage.
-const AWAY_INTERVAL: Duration = Duration::from_millis(500);
+const UNAVAILABLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause before a failed probe is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(250);
 /// The silence that is an outage: longer than an election or a failover takes.
@@ -66,9 +66,9 @@ pub fn watch_store(
                 format!("{why} ({place})")
             };
             // A process that shares a data folder may come to hold it.
-            while space.can_be_away() {
+            while space.can_be_unavailable() {
                 let is_up = probe(world, &outages, STORE, ping, on_failure).await;
-                world.sleep(if is_up { INTERVAL } else { AWAY_INTERVAL }).await;
+                world.sleep(if is_up { INTERVAL } else { UNAVAILABLE_INTERVAL }).await;
             }
             outages.works(world, STORE);
         };
@@ -92,7 +92,7 @@ pub fn watch_store(
     }
 }
 
-/// Reports that the store is away while `trouble` says why a standby could not take it over. Never returns.
+/// Reports that the store is unavailable while `trouble` says why a standby could not take it over. Never returns.
 pub async fn watch_standby(
     metrics: &Metrics,
     world: &dyn World,
@@ -196,7 +196,7 @@ async fn probe<F: Future<Output = Result<(), String>>>(
     let mut result = within(world, Deadline::after(world, SILENCE_MAX), &mut twice).await;
     if result.is_err() {
         // A known cause says more.
-        if outages.state(key) != Some(State::Away) {
+        if outages.state(key) != Some(State::Unavailable) {
             fail(format!("it has not answered for {} s", SILENCE_MAX.as_secs()));
         }
         result = within(world, Deadline::after(world, PROBE_MAX), twice).await;

@@ -10,25 +10,29 @@ use crate::{
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let app = host.storage_name();
     let id = &host.app_id;
-    let away = host.outages().troubles(id).into_iter().filter(|one| one.state == State::Away);
-    away.map(|one| {
-        let [what, _] = one.kind.sentences(&one.name);
-        let name = outrigger_command::output::shell_value(&one.name);
-        let (kind, app, next) = match one.kind {
-            Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
-            Kind::Disk => ("store-full", "", "outrigger doctor".to_owned()),
-            Kind::Component => ("component-away", &*app, format!("outrigger metadata -a {app}")),
-            Kind::Callee => ("callee-away", &*app, "outrigger list".to_owned()),
-            Kind::Breaker => {
-                ("breaker-open", &*app, format!("outrigger policy status {name} -a {app}"))
-            }
-        };
-        let problem = ListedProblem::new(Severity::Error, kind, app, what);
-        problem.since(one.since.0).cause(one.cause).next(next).about("target", one.name)
-    })
-    .chain(super::store::problems(host))
-    .chain(super::app::problem(host))
-    .collect()
+    let unavailable =
+        host.outages().troubles(id).into_iter().filter(|one| one.state == State::Unavailable);
+    unavailable
+        .map(|one| {
+            let [what, _] = one.kind.sentences(&one.name);
+            let name = outrigger_command::output::shell_value(&one.name);
+            let (kind, app, next) = match one.kind {
+                Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
+                Kind::Disk => ("store-full", "", "outrigger doctor".to_owned()),
+                Kind::Component => {
+                    ("component-away", &*app, format!("outrigger metadata -a {app}"))
+                }
+                Kind::Callee => ("callee-away", &*app, "outrigger list".to_owned()),
+                Kind::Breaker => {
+                    ("breaker-open", &*app, format!("outrigger policy status {name} -a {app}"))
+                }
+            };
+            let problem = ListedProblem::new(Severity::Error, kind, app, what);
+            problem.since(one.since.0).cause(one.cause).next(next).about("target", one.name)
+        })
+        .chain(super::store::problems(host))
+        .chain(super::app::problem(host))
+        .collect()
 }
 
 /// Whether the runtime's store refuses writes for lack of space.

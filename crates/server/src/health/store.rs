@@ -54,7 +54,7 @@ async fn get(x: &Exchange<'_>, _: Request<'_, GetStore>) -> Result<Json<StoreSta
 async fn runtimes(host: &Host) -> Vec<ListedRuntime> {
     let mut runtimes = versions::registered(host);
     // The status is wanted most during an outage, so it then has only what is in memory.
-    if !host.is_store_away() {
+    if !host.is_store_unavailable() {
         let deadline = Deadline::after(&*host.world, READ_TIMEOUT);
         for block in host.blocks.diagnostics() {
             let read = within(&*host.world, deadline, block.runtimes_elsewhere(host)).await;

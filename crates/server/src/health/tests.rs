@@ -105,10 +105,10 @@ async fn a_store_that_hangs_or_refuses_is_shown_until_it_returns() {
         let (status, outages) = after(&host, 592).await;
         assert_eq!((status, outages[0]["cause"].as_str()), (503, Some(cause)));
         assert!((598..=600).contains(&outages[0]["seconds"].as_u64().unwrap()), "{outages}");
-        assert!(space.is_away() && has_gauge(&host, r#"kind="store",name="store"} 1"#));
+        assert!(space.is_unavailable() && has_gauge(&host, r#"kind="store",name="store"} 1"#));
         link.interrupt(None);
         assert_eq!(after(&host, 1).await.0, 204);
-        assert!(!space.is_away() && has_gauge(&host, r#"kind="store",name="store"} 0"#));
+        assert!(!space.is_unavailable() && has_gauge(&host, r#"kind="store",name="store"} 0"#));
     }
 }
 
@@ -137,7 +137,7 @@ async fn a_store_that_keeps_answering_slowly_is_shown_but_still_waited_for() {
     }
     let (status, outages) = after(&host, 0).await;
     assert!(status == 503 && outages[0]["cause"].to_string().contains("above 400 ms"), "{outages}");
-    assert!(!space.is_away());
+    assert!(!space.is_unavailable());
     assert_eq!(after(&host, 1).await.0, 204);
 }
 

@@ -71,7 +71,8 @@ async fn metrics(host: &Arc<Host>) -> String {
     let world = &*host.world;
     let apps = Apps::not_elsewhere(host);
     // A scrape must be quick above all in an outage.
-    let timeout = if host.is_store_away() { Duration::from_millis(50) } else { GAUGES_TIMEOUT };
+    let timeout =
+        if host.is_store_unavailable() { Duration::from_millis(50) } else { GAUGES_TIMEOUT };
     let deadline = Deadline::after(world, timeout);
     let asked =
         host.blocks.diagnostics().map(|block| within(world, deadline, block.gauges(host, &apps)));

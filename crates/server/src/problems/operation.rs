@@ -36,7 +36,7 @@ pub(super) fn of_process(host: &Arc<Host>) -> Vec<ListedProblem> {
 
 /// The problems that the store shows. A block that cannot tell says so, since silence would read as health.
 pub(super) async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> {
-    let timeout = if host.is_store_away() { Duration::ZERO } else { STORE_TIMEOUT };
+    let timeout = if host.is_store_unavailable() { Duration::ZERO } else { STORE_TIMEOUT };
     let deadline = Deadline::after(&*host.world, timeout);
     let mut names = Vec::new();
     let mut asked = Vec::new();

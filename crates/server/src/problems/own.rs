@@ -66,7 +66,7 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
         let silent_ms = node.status.map_or(0, |status| status.silence.as_millis());
         let since =
             host.world.wall().0.saturating_sub(u64::try_from(silent_ms).unwrap_or(u64::MAX));
-        let (severity, cause) = match host.is_store_away() {
+        let (severity, cause) = match host.is_store_unavailable() {
             true => (
                 Severity::Warning,
                 "it may well be running: the heartbeats of other hosts pass through the store, which is away",

@@ -192,7 +192,7 @@ impl Service {
         });
     }
 
-    /// One stay of the app: until `stop`, until it is `gone` or unhealthy, or a call finds it away.
+    /// One stay of the app: until `stop`, until it is `gone` or unhealthy, or a call finds it unavailable.
     async fn host(
         &self,
         app: (Arc<dyn App>, &str),

@@ -113,7 +113,7 @@ struct Ticks {
 }
 
 impl Ticks {
-    /// Makes the call that waits, or returns its tick to the store if the app is away.
+    /// Makes the call that waits, or returns its tick to the store if the app is unavailable.
     async fn deliver(&self) {
         let Cron { jobs, name, schedule, world, .. } = &self.cron;
         let taken = OnceLock::new();

@@ -39,7 +39,7 @@ use outrigger_server::{
     trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
 use outrigger_state::api::{save_items, save_json};
-use outrigger_work::{Away, Caller, NoAnswer};
+use outrigger_work::{Caller, NoAnswer, Unavailable};
 use serde_json::value::RawValue;
 use std::{sync::Arc, time::Duration};
 use tokio_util::task::TaskTracker;
@@ -90,7 +90,7 @@ pub(super) enum Unhandled {
     Failed(String),
 }
 
-/// Delivers `event` to the app, and returns its response. An app that is away is waited for, unless the source
+/// Delivers `event` to the app, and returns its response. An app that is unavailable is waited for, unless the source
 /// keeps the event in its care with `is_wanted`.
 pub(super) async fn deliver(
     host: &Arc<Host>,
@@ -194,7 +194,7 @@ impl BindingCall<'_> {
         due: Deadline,
         is_wanted: IsWanted<'_>,
         trace: &Trace,
-    ) -> Result<Result<Bytes, DeliveryFailure>, Away> {
+    ) -> Result<Result<Bytes, DeliveryFailure>, Unavailable> {
         let (content, actions) = match self.send(due, is_wanted).await? {
             Ok(response) => response,
             Err(failure) => return Ok(Err(failure)),
@@ -208,21 +208,25 @@ impl BindingCall<'_> {
         Ok(Ok(content))
     }
 
-    async fn send(self, due: Deadline, is_wanted: IsWanted<'_>) -> Result<DeliveryResult, Away> {
+    async fn send(
+        self,
+        due: Deadline,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<DeliveryResult, Unavailable> {
         let _turn = self.presence.turn(self.channel, due).await?;
         if !is_wanted() {
-            return Err(Away("the event was withdrawn".to_owned()));
+            return Err(Unavailable("the event was withdrawn".to_owned()));
         }
         let _call = super::problems::track(self.host, self.name);
         if self.channel.protocol().is_grpc() { self.grpc(due).await } else { self.http(due).await }
     }
 
-    fn without_response(self, error: &CallError) -> Result<DeliveryResult, Away> {
+    fn without_response(self, error: &CallError) -> Result<DeliveryResult, Unavailable> {
         self.presence.check_error(error)?;
         Ok(Err(DeliveryFailure(Class::Failure, error.to_string())))
     }
 
-    async fn http(self, due: Deadline) -> Result<DeliveryResult, Away> {
+    async fn http(self, due: Deadline) -> Result<DeliveryResult, Unavailable> {
         let failed = |class, reason: String| Ok(Err(DeliveryFailure(class, reason)));
         let data = self.event.data.clone();
         let world = &*self.host.world;
@@ -259,7 +263,7 @@ impl BindingCall<'_> {
         Ok(Ok((content, actions)))
     }
 
-    async fn grpc(self, due: Deadline) -> Result<DeliveryResult, Away> {
+    async fn grpc(self, due: Deadline) -> Result<DeliveryResult, Unavailable> {
         let world = &*self.host.world;
         let event = self.event;
         let mut request = tonic::Request::new(pb::BindingEventRequest {

@@ -179,7 +179,12 @@ impl Flags {
     pub async fn current(&self) -> Result<Arc<FlagSet>, GetError> {
         match self.cached() {
             Some(cached) => Ok(cached),
-            None => self.store.space().unless_away(READ_TIMEOUT_WITHOUT_COPY, self.load()).await?,
+            None => {
+                self.store
+                    .space()
+                    .unless_unavailable(READ_TIMEOUT_WITHOUT_COPY, self.load())
+                    .await?
+            }
         }
     }
 
@@ -202,8 +207,14 @@ impl Flags {
 
     /// Whether the store of the flags depends on another process or machine.
     #[must_use]
+    pub fn can_be_unavailable(&self) -> bool {
+        self.store.space().can_be_unavailable()
+    }
+
+    /// Another name for [`Self::can_be_unavailable`].
+    #[must_use]
     pub fn can_be_away(&self) -> bool {
-        self.store.space().can_be_away()
+        self.can_be_unavailable()
     }
 
     async fn load(&self) -> Result<Arc<FlagSet>, GetError> {

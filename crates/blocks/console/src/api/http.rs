@@ -60,10 +60,10 @@ async fn with_tokens<'a, T, F>(
 where
     F: Future<Output = Result<T, StoreFault>>,
 {
-    let away = |why| Fault::new(&codes::CONSOLE_STORE, why);
-    let tokens = x.host.part().get().ok_or_else(|| away("this runtime has no store"))?;
-    if x.host.is_store_away() {
-        return Err(away("the store is away"));
+    let unavailable = |why| Fault::new(&codes::CONSOLE_STORE, why);
+    let tokens = x.host.part().get().ok_or_else(|| unavailable("this runtime has no store"))?;
+    if x.host.is_store_unavailable() {
+        return Err(unavailable("the store is away"));
     }
     let done = within(&*x.host.world, x.deadline, Box::pin(work(tokens)))
         .await

@@ -93,7 +93,7 @@ impl Protections {
         });
         let exchanged = own.exchanged.notified();
         own.reloaded.notify_one();
-        if space.hold() != Hold::Unknown && !space.is_away() {
+        if space.hold() != Hold::Unknown && !space.is_unavailable() {
             within(&*host.world, Deadline::after(&*host.world, STORE_TIMEOUT), exchanged)
                 .await
                 .unwrap_or_default();

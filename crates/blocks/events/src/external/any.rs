@@ -363,7 +363,7 @@ impl External {
         let publishing = async {
             let is_behind = match self.stored.as_ref().map(|stored| &stored.outgoing.delayed) {
                 Some(delayed) if delayed.may_overtake(&messages, now) => {
-                    delayed.space.is_away() || !delayed.catch_up(topic, &messages, now).await
+                    delayed.space.is_unavailable() || !delayed.catch_up(topic, &messages, now).await
                 }
                 _ => false,
             };

@@ -77,7 +77,7 @@ impl TemporaryGroups {
     /// Deletes the temporary groups of this process, which is ending. If that fails, another process does it later.
     pub(crate) async fn end(&self) {
         for group in self.own.send_replace(BTreeMap::new()).values() {
-            drop(self.space.unless_away(GONE_WITHIN, self.delete(group)).await);
+            drop(self.space.unless_unavailable(GONE_WITHIN, self.delete(group)).await);
         }
     }
 

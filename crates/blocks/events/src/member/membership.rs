@@ -175,7 +175,7 @@ impl Membership {
                 Ok(Err(_)) => break,
                 Err(_) => false,
             };
-            if has_store_failed || context.space.is_away() {
+            if has_store_failed || context.space.is_unavailable() {
                 deadline = Deadline::after(world, MOVE_WITHIN);
             }
             world.sleep(RETRY_PAUSE).await;

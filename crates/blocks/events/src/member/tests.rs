@@ -338,7 +338,7 @@ async fn a_challenged_dispatcher_that_resumes_delivers_only_if_it_keeps_its_grou
 
 #[tokio::test(start_paused = true)]
 async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
-    for away_seconds in 11..16 {
+    for unavailable_seconds in 11..16 {
         let machine = Machine::new();
         let a = machine.start("a");
         let b = machine.start("b");
@@ -346,10 +346,10 @@ async fn a_dispatcher_keeps_its_group_when_the_store_returns() {
         let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
         machine.set_refused("a", true);
         machine.publish(&b, 0..1).await;
-        machine.world.sleep(Duration::from_secs(away_seconds)).await;
+        machine.world.sleep(Duration::from_secs(unavailable_seconds)).await;
         machine.set_refused("a", false);
         machine.isolate("a");
-        assert!(b.subscribe(options(), acks("b", &log)).await.is_err(), "{away_seconds} s");
+        assert!(b.subscribe(options(), acks("b", &log)).await.is_err(), "{unavailable_seconds} s");
         assert_eq!([log.count("a"), log.count("b")], [1, 0]);
     }
 }

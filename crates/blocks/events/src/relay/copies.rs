@@ -72,7 +72,7 @@ impl Copies {
         let storing = async move {
             let space = copies.space();
             // The publish is not repeated: after an unknown outcome, that could list the letter twice.
-            while space.is_away() || space.ping().await.is_err() {
+            while space.is_unavailable() || space.ping().await.is_err() {
                 space.world().sleep(RETRY_DELAY).await;
             }
             if let Err(error) = copies.store(&topic, letter).await {
@@ -82,7 +82,7 @@ impl Copies {
         };
         let space = self.broker.space();
         drop(space.world().spawn("copy of a dead letter", Box::pin(storing)));
-        drop(space.unless_away(HOLD_BACK_MAX, ended).await);
+        drop(space.unless_unavailable(HOLD_BACK_MAX, ended).await);
     }
 }
 

@@ -136,7 +136,7 @@ impl Ledger {
         let mut paused_until = world.mono();
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
-            if world.mono() < paused_until || self.space.is_away() {
+            if world.mono() < paused_until || self.space.is_unavailable() {
                 batch.clear();
                 continue;
             }

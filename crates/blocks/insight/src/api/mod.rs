@@ -20,12 +20,12 @@ fn fault(error: StoreFault) -> Fault {
     Fault::new(&codes::INSIGHT_STORE, error.to_string()).of_store(&error)
 }
 
-/// Runs an operation on the store within the request's deadline, and not at all while the store is known to be away.
+/// Runs an operation on the store within the request's deadline, and not at all while the store is known to be unavailable.
 async fn with_store<T>(
     x: &outrigger_server::http::Exchange<'_>,
     work: impl Future<Output = Result<T, StoreFault>>,
 ) -> Result<T, Fault> {
-    if x.host.is_store_away() {
+    if x.host.is_store_unavailable() {
         return Err(fault(StoreFault::Unavailable("it is away".to_owned())));
     }
     let done = outrigger_kernel::within(&*x.host.world, x.deadline, Box::pin(work)).await;

@@ -81,7 +81,7 @@ async fn no_traffic_is_no_data_and_few_failures_do_not_alert() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_change_reaches_a_webhook_that_was_away_once_and_in_order() {
+async fn each_change_reaches_a_webhook_that_was_unavailable_once_and_in_order() {
     let space = space();
     let slos = slos(&space).await;
     let posted = Mutex::new(Vec::new());

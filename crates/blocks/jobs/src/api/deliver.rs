@@ -36,7 +36,7 @@ use outrigger_server::{
     observation::{EdgeKind, Observation, Outcome, WatchedWork, WorkKind},
     trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
-use outrigger_work::{Away, Caller, NoAnswer};
+use outrigger_work::{Caller, NoAnswer, Unavailable};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -64,7 +64,7 @@ struct AppJobHandler {
     presence: Presence,
 }
 
-type Attempt = Result<Result<(), CallFailure>, Away>;
+type Attempt = Result<Result<(), CallFailure>, Unavailable>;
 
 impl Handler for AppJobHandler {
     fn call<'a>(
@@ -79,7 +79,7 @@ impl Handler for AppJobHandler {
             let settings = &self.host.settings;
             let deadline = || Deadline::after(world, settings.call_timeout);
             let turn = self.presence.turn(&self.channel, deadline()).await;
-            let _turn = turn.map_err(|Away(why)| CallFailure::Away(why))?;
+            let _turn = turn.map_err(|Unavailable(why)| CallFailure::Away(why))?;
             confirm.await?;
             let started = Started::now(world);
             let due = deadline();

@@ -61,8 +61,11 @@ impl Duties {
             join_all(ready.iter().map(CancellationToken::cancelled)).await;
         };
         // An app without documents does not wait for a store that may be unreachable.
-        let timeout =
-            if documents.is_empty() && space.can_be_away() { Duration::ZERO } else { WAIT_TIMEOUT };
+        let timeout = if documents.is_empty() && space.can_be_unavailable() {
+            Duration::ZERO
+        } else {
+            WAIT_TIMEOUT
+        };
         within(world, Deadline::after(world, timeout), settled).await.unwrap_or_default();
     }
 

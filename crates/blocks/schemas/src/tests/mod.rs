@@ -267,7 +267,7 @@ async fn payloads_are_upcast_along_the_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_known_schemas_apply_while_the_store_is_away() {
+async fn the_last_known_schemas_apply_while_the_store_is_unavailable() {
     const SECOND: Duration = Duration::from_secs(1);
     for outage in [Interruption::Hangs, Interruption::Refuses] {
         let world: Arc<dyn World> = SimWorld::new(1);

@@ -183,7 +183,7 @@ impl Pending {
             })
         };
         if !self.yields() {
-            let found = marks.space.unless_away(LOOKUP_TIMEOUT, marks.read(&keys)).await;
+            let found = marks.space.unless_unavailable(LOOKUP_TIMEOUT, marks.read(&keys)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();
             found.iter().flatten().find(is_foreign).map(|it| self.seen.set(it.saga.clone()));
             return Ok(Default::default());

@@ -130,7 +130,7 @@ impl Cache {
     async fn log(&self, keys: Vec<String>) -> bool {
         let space = self.space.clone().with_durability(Durability::Relaxed);
         let appending = space.write_making_room(vec![self.invalidation(keys)]);
-        !space.is_away()
+        !space.is_unavailable()
             && matches!(
                 within(self.world(), Deadline::after(self.world(), TRUSTED_FOR), appending).await,
                 Ok(Ok(_))

@@ -73,7 +73,7 @@ impl Report {
         match answer {
             None => return,
             Some(Ok(list)) => {
-                // While the store is away, its runtimes may not know of each other.
+                // While the store is unavailable, its runtimes may not know of each other.
                 let is_partial =
                     |one: &ListedProblem| matches!(&*one.kind, "not-checked" | "store-away");
                 let is_complete = !list.problems.iter().any(is_partial);

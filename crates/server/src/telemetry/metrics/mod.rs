@@ -65,7 +65,7 @@ pub struct Metrics {
     of_blocks: TypeMap,
     store: Source<StoreReport>,
     nodes: Source<NodesReport>,
-    /// What is away, for the gauge and for `healthz`.
+    /// What is unavailable, for the gauge and for `healthz`.
     pub(crate) outages: Outages,
     next_app: AtomicU32,
     apps: RwLock<HashMap<String, AppLabels>>,

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 const TOPIC: &str = "orders";
 const DEAD_LETTERS: &str = "dead-letters";
-const AWAY: &str = "no consumer is there";
+const UNAVAILABLE: &str = "no consumer is there";
 const FULL: &str = "a consumer is at its limit";
 
 #[test]
@@ -137,7 +137,7 @@ impl Topic {
     fn update(&self, node: usize, change: impl FnOnce(&mut (bool, usize))) {
         let mut apps = locked(&self.apps);
         change(&mut apps[node]);
-        self.model.ledger.excuse(AWAY, apps.iter().all(|(is_there, _)| !is_there));
+        self.model.ledger.excuse(UNAVAILABLE, apps.iter().all(|(is_there, _)| !is_there));
         self.model.ledger.excuse(FULL, apps.iter().any(|(_, count)| *count >= self.in_flight_max));
     }
 
@@ -197,7 +197,7 @@ impl Topic {
 
     fn expect(&self, what: &str, event: &Event, due: Duration) {
         let key = (!event.key.is_empty()).then(|| format!("{} is busy", event.key));
-        let excuses = [AWAY, FULL, STOPPING].map(str::to_owned).into_iter().chain(key);
+        let excuses = [UNAVAILABLE, FULL, STOPPING].map(str::to_owned).into_iter().chain(key);
         self.model.ledger.expect(what, due, excuses.collect());
     }
 
@@ -235,8 +235,8 @@ impl App {
             topic.update(self.host.node, |app| app.0 = is_there);
         };
         for left in (0..=model.pick(&[0, 0, 1, 2])).rev() {
-            let away = if model.chance(500) { model.time() } else { Duration::ZERO };
-            stop.run_until_cancelled(model.sleep_before_calm(away)).await;
+            let unavailable = if model.chance(500) { model.time() } else { Duration::ZERO };
+            stop.run_until_cancelled(model.sleep_before_calm(unavailable)).await;
             let leave = stop.child_token();
             let stay = async {
                 change(true);

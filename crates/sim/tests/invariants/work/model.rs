@@ -23,7 +23,7 @@ pub(super) struct Model {
     pub(super) judge: Arc<Process>,
     /// The key space without latency or faults. Who watches it sees each commit before any process does.
     pub(super) space: Space,
-    /// Cancelled at the horizon. From then on no process or app leaves by itself, and those that are away come back.
+    /// Cancelled at the horizon. From then on no process or app leaves by itself, and those that are unavailable come back.
     pub(super) calm: CancellationToken,
     pub(super) random: Mutex<Stream>,
 }

@@ -1,4 +1,4 @@
-//! Cron bindings on a simulated clock, with an app that is slow, away, or behind a limit or an open breaker.
+//! Cron bindings on a simulated clock, with an app that is slow, unavailable, or behind a limit or an open breaker.
 
 use super::Cron;
 use crate::{Event, Handler, Input, IsWanted};
@@ -8,7 +8,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::{BreakerSettings, Class, Policy, PolicyState};
 use outrigger_sim::SimWorld;
-use outrigger_work::{Away, Caller};
+use outrigger_work::{Caller, Unavailable};
 use std::{
     future::ready,
     sync::{Arc, Mutex},
@@ -23,7 +23,7 @@ struct App {
     start: Mono,
     calls: Mutex<Vec<u64>>,
     /// Until when it refuses connections, and whether a call has found that out.
-    away: watch::Sender<(u64, bool)>,
+    unavailable: watch::Sender<(u64, bool)>,
     /// Until when its concurrency limit is full.
     full_until: Mutex<u64>,
     policy: Policy,
@@ -39,8 +39,8 @@ impl App {
     fn on(space: Space, start: Mono) -> Arc<Self> {
         let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
         let state = PolicyState::new(&policy);
-        let (calls, away, full_until) = Default::default();
-        Arc::new(Self { space, start, calls, away, full_until, policy, state })
+        let (calls, unavailable, full_until) = Default::default();
+        Arc::new(Self { space, start, calls, unavailable, full_until, policy, state })
     }
 
     fn other(&self) -> Arc<Self> {
@@ -93,15 +93,15 @@ impl App {
         while caller.try_call(due, |()| Class::Failure, |_| ready(Ok(()))).await.is_ok() {}
     }
 
-    async fn attempt(&self, is_wanted: IsWanted<'_>) -> Result<(), Away> {
+    async fn attempt(&self, is_wanted: IsWanted<'_>) -> Result<(), Unavailable> {
         let full_until = *self.full_until.lock().unwrap();
         self.until(full_until).await;
         let is_refused = |(until, is_found): &mut (u64, bool)| {
             *is_found = self.now() < *until;
             *is_found
         };
-        if !is_wanted() || self.away.send_if_modified(is_refused) {
-            return Err(Away(String::new()));
+        if !is_wanted() || self.unavailable.send_if_modified(is_refused) {
+            return Err(Unavailable(String::new()));
         }
         self.calls.lock().unwrap().push(self.now());
         self.until(self.now() + 5).await;
@@ -129,17 +129,19 @@ impl Handler for App {
     }
 
     fn until_ready(&self) -> BoxFuture<'_, ()> {
-        let (until, is_found) = *self.away.borrow();
+        let (until, is_found) = *self.unavailable.borrow();
         Box::pin(async move {
             if is_found {
                 self.until(until).await;
-                self.away.send_replace((0, false));
+                self.unavailable.send_replace((0, false));
             }
         })
     }
 
     fn until_unready(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { drop(self.away.subscribe().wait_for(|(_, is_found)| *is_found).await) })
+        Box::pin(async {
+            drop(self.unavailable.subscribe().wait_for(|(_, is_found)| *is_found).await)
+        })
     }
 }
 
@@ -158,9 +160,9 @@ async fn one_of_several_instances_is_called() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tick_that_finds_its_app_away_goes_to_another_instance() {
+async fn a_tick_that_finds_its_app_unavailable_goes_to_another_instance() {
     let app = App::new();
-    app.away.send_replace((1_000, false));
+    app.unavailable.send_replace((1_000, false));
     let _first = app.start("@every 1m");
     app.until(65).await;
     let other = app.other();
@@ -169,9 +171,9 @@ async fn a_tick_that_finds_its_app_away_goes_to_another_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_call_stands_for_the_ticks_while_the_app_is_away() {
+async fn one_call_stands_for_the_ticks_while_the_app_is_unavailable() {
     let app = App::new();
-    app.away.send_replace((27, false));
+    app.unavailable.send_replace((27, false));
     let _running = app.start("@every 5s");
     assert_eq!(app.calls_until(36).await, [27, 30, 35]);
 }
@@ -198,11 +200,11 @@ async fn one_call_waits_for_a_limit_or_an_open_breaker_unless_it_is_too_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tick_behind_an_open_breaker_goes_to_another_instance_if_its_app_is_then_away() {
+async fn a_tick_behind_an_open_breaker_goes_to_another_instance_if_its_app_is_then_unavailable() {
     let app = App::new();
     let _first = app.start("@every 50s");
     app.trip().await;
-    app.away.send_replace((1_000, false));
+    app.unavailable.send_replace((1_000, false));
     app.until(10).await;
     let other = app.other();
     let _second = other.start("@every 50s");

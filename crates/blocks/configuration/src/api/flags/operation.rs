@@ -86,7 +86,7 @@ pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault 
 }
 
 /// Connects flag-controlled fallbacks to the flag store. A call never waits for a read: until the store has been read once,
-/// a flag counts as off. The flags of a store that can be away are loaded ahead of their first use.
+/// a flag counts as off. The flags of a store that can be unavailable are loaded ahead of their first use.
 pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
     let Some(store) = choice::in_use(components) else { return };
     let mut is_needed = false;
@@ -96,7 +96,7 @@ pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
         fallback.set_flag_source(move |flag| is_on(&flags, flag, &*clock));
         is_needed = true;
     }
-    if is_needed || store.flags.can_be_away() {
+    if is_needed || store.flags.can_be_unavailable() {
         store.flags.preload();
     }
 }

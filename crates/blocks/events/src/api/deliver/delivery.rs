@@ -37,7 +37,7 @@ use outrigger_server::{
     observation::{self, EdgeKind, Observation},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use outrigger_work::{Away, Caller, NoAnswer};
+use outrigger_work::{Caller, NoAnswer, Unavailable};
 use std::{
     borrow::Cow,
     sync::{Arc, Mutex, OnceLock, PoisonError},
@@ -246,7 +246,7 @@ impl Context {
                     let waited =
                         world.mono().since(*unreachable_since.get_or_init(|| world.mono()));
                     let gives_way = self.absence.as_ref().is_some_and(|it| it.gives_way(waited));
-                    gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Away(why))
+                    gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Unavailable(why))
                 })
             }
         };

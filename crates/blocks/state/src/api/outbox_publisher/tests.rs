@@ -24,7 +24,7 @@ struct Systems {
     world: Arc<dyn World>,
     store: Store,
     latency: Duration,
-    is_listing_away: AtomicBool,
+    is_listing_unavailable: AtomicBool,
     /// The broker refuses an event with this text.
     refused: Mutex<&'static str>,
     /// It fails for the events that begin with this text, with an error that does not say why.
@@ -74,7 +74,7 @@ impl ExternalStore for Link {
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>> {
         Box::pin(async move {
-            if !self.can_list || self.systems.is_listing_away.load(Ordering::Relaxed) {
+            if !self.can_list || self.systems.is_listing_unavailable.load(Ordering::Relaxed) {
                 let why = if self.can_list { "a shard is away" } else { crate::DENIED };
                 return Err(GetError::Store(StoreFault::Unavailable(why.to_owned())));
             }
@@ -133,7 +133,7 @@ impl Systems {
             world,
             store: Store::new(space, "s".to_owned()),
             latency: Duration::from_secs(latency_seconds),
-            is_listing_away: false.into(),
+            is_listing_unavailable: false.into(),
             refused: Mutex::new("nothing"),
             failing: Mutex::new("nothing"),
             committed: Mutex::default(),
@@ -447,18 +447,18 @@ async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_keeps_the_order_of_a_key_while_a_part_of_the_store_is_away() {
+async fn a_restart_keeps_the_order_of_a_key_while_a_part_of_the_store_is_unavailable() {
     let systems = Systems::new(0);
     let (first, link) = systems.start(true);
     systems.after(5).await;
     systems.commit(&first, ("k", "0"), false).await;
     link.is_dead.store(true, Ordering::Relaxed);
-    systems.is_listing_away.store(true, Ordering::Relaxed);
+    systems.is_listing_unavailable.store(true, Ordering::Relaxed);
     let (second, _) = systems.start(true);
     systems.commit(&second, ("k", "1"), true).await;
     assert_eq!(systems.after(40).await, [""; 0]);
     assert!(second.trouble().unwrap().1.contains("a shard is away"));
-    systems.is_listing_away.store(false, Ordering::Relaxed);
+    systems.is_listing_unavailable.store(false, Ordering::Relaxed);
     assert_eq!(systems.after(15).await, ["0", "1"]);
 }
 

@@ -12,7 +12,7 @@ pub(super) struct App {
     pub(super) scheduler: Arc<Scheduler>,
     pub(super) node: usize,
     pub(super) is_there: watch::Sender<bool>,
-    /// Whether it has a health check. Otherwise only a call shows that it is away.
+    /// Whether it has a health check. Otherwise only a call shows that it is unavailable.
     pub(super) is_probed: bool,
 }
 

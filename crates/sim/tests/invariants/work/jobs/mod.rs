@@ -21,7 +21,7 @@ use std::{
 use tokio::sync::watch;
 
 const APP: &str = "shop";
-const AWAY: &str = "the app is away";
+const UNAVAILABLE: &str = "the app is away";
 const FULL: &str = "the app is at its limit";
 /// How late a call may start that was due when its job expired.
 const EXPIRY_TOLERANCE: Duration = SECOND;
@@ -188,7 +188,7 @@ impl Scheduler {
         change(&mut apps[node]);
         let is_full =
             |(_, calls): &(bool, usize)| self.calls_max.is_some_and(|most| *calls >= most);
-        self.model.ledger.excuse(AWAY, apps.iter().all(|(is_there, _)| !is_there));
+        self.model.ledger.excuse(UNAVAILABLE, apps.iter().all(|(is_there, _)| !is_there));
         self.model.ledger.excuse(FULL, apps.iter().any(is_full));
     }
 
@@ -307,7 +307,7 @@ impl Scheduler {
 
     fn excuses(&self, call: Call) -> Vec<String> {
         let own = ["removed", "over"].map(|what| format!("job {} is {what}", call.0));
-        [&own[..], &[AWAY.to_owned(), FULL.to_owned(), format!("{} is missed", name(call))]]
+        [&own[..], &[UNAVAILABLE.to_owned(), FULL.to_owned(), format!("{} is missed", name(call))]]
             .concat()
     }
 

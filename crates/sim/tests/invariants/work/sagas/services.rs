@@ -1,4 +1,4 @@
-//! The services that sagas call: slow, failing and sometimes away, behind the real idempotency keys.
+//! The services that sagas call: slow, failing and sometimes unavailable, behind the real idempotency keys.
 
 use super::{
     super::{model::Model, plan::SECOND},

@@ -61,7 +61,7 @@ impl Shop {
         self.ask(Kind::Terminate, flow, false).await;
     }
 
-    /// Resumes a flow; often while its app is away.
+    /// Resumes a flow; often while its app is unavailable.
     pub(super) async fn resume(self: Arc<Self>, flow: usize) {
         let model = &self.model;
         if model.chance(500) {
@@ -90,7 +90,7 @@ impl Shop {
     /// Takes all workers of an app away for a time. Whatever waits for them by then must be listed as stuck.
     pub(super) async fn deploy(self: Arc<Self>, app: usize, lasts: Duration) {
         let ledger = &self.model.ledger;
-        self.away[app].send_modify(|away| *away += 1);
+        self.unavailable[app].send_modify(|unavailable| *unavailable += 1);
         self.model.sleep(lasts).await;
         let since = locked(&self.staff).absent_since(app);
         let since = since.filter(|since| *since + NOTICED_WITHIN < ledger.now());
@@ -110,7 +110,7 @@ impl Shop {
                 }
             }
         }
-        self.away[app].send_modify(|away| *away -= 1);
+        self.unavailable[app].send_modify(|unavailable| *unavailable -= 1);
     }
 
     /// Sends a request and checks its answer. Returns whether it succeeded.

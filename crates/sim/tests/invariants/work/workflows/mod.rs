@@ -90,7 +90,7 @@ struct Shop {
     has_old_workers: bool,
     servers: Servers<Vec<Workflows>>,
     /// For each app, how many clients keep its workers away.
-    away: [watch::Sender<usize>; 2],
+    unavailable: [watch::Sender<usize>; 2],
     staff: Mutex<Staff>,
     lives: Mutex<Vec<Life>>,
     requests: Mutex<Vec<Request>>,
@@ -138,7 +138,7 @@ impl Block for Shop {
             slow_turns: model.pick(&[0, 0, 30, 200]),
             has_old_workers,
             servers: Servers::new(model),
-            away: Default::default(),
+            unavailable: Default::default(),
             staff: Mutex::default(),
             lives: Mutex::new(vec![Life::default(); flows.len()]),
             requests: Mutex::default(),

@@ -91,7 +91,12 @@ impl Shop {
             if std::mem::replace(&mut is_late, model.chance(700)) {
                 model.sleep_before_calm(model.time()).await;
             }
-            drop(self.away[seat.app].subscribe().wait_for(|away| *away == 0).await);
+            drop(
+                self.unavailable[seat.app]
+                    .subscribe()
+                    .wait_for(|unavailable| *unavailable == 0)
+                    .await,
+            );
             let worker = Worker {
                 shop: Arc::clone(&self),
                 host: host.clone(),
@@ -195,11 +200,11 @@ impl Worker {
                 _ => pending().await,
             }
         };
-        let mut away = self.shop.away[self.seat.app].subscribe();
+        let mut unavailable = self.shop.unavailable[self.seat.app].subscribe();
         tokio::select! {
             biased;
             () = stayed => {}
-            _ = away.wait_for(|away| *away > 0) => {}
+            _ = unavailable.wait_for(|unavailable| *unavailable > 0) => {}
         }
         if !(model.plan.has_faults && model.chance(500)) {
             drop(self.in_flight.subscribe().wait_for(|count| *count == 0).await);

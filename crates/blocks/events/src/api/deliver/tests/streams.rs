@@ -118,8 +118,8 @@ async fn only_the_event_that_keeps_ending_its_stream_becomes_a_dead_letter() {
 async fn an_event_that_the_route_has_not_attempted_is_not_settled_by_a_stream() {
     let fixture = Fixture::new();
     let listeners = crate::api::deliver::listeners::Listeners::new(4);
-    struct Away;
-    impl crate::Consumer for Away {
+    struct Unavailable;
+    impl crate::Consumer for Unavailable {
         fn deliver(
             &self,
             _: Vec<crate::Delivery>,
@@ -129,7 +129,10 @@ async fn an_event_that_the_route_has_not_attempted_is_not_settled_by_a_stream() 
     }
     let world = fixture.target(None).world;
     let batch = vec![fixture.delivery(1, event("1", "x"))];
-    assert_eq!(listeners.judge(&*world, Some(Arc::new(Away)), batch).await, [Verdict::Release]);
+    assert_eq!(
+        listeners.judge(&*world, Some(Arc::new(Unavailable)), batch).await,
+        [Verdict::Release]
+    );
 }
 
 #[tokio::test]
