@@ -56,7 +56,7 @@ pub(crate) struct Committer {
     is_stale: bool,
     /// The batch that was sent and not confirmed. It is only ever resent unchanged, since the first copy may still
     /// arrive.
-    in_doubt: Option<Decided>,
+    unconfirmed: Option<Decided>,
     /// The revision at which this holder began.
     first_revision: u64,
     /// The last commit in the database.
@@ -103,7 +103,7 @@ impl Committer {
             epoch,
             sequencer,
             is_stale: false,
-            in_doubt: None,
+            unconfirmed: None,
             first_revision: last.revision,
             last,
             renewed,
@@ -200,7 +200,7 @@ impl Committer {
                 }
             }
         };
-        let were_sent = self.in_doubt.as_mut().and_then(|sent| sent.results.take()).is_some();
+        let were_sent = self.unconfirmed.as_mut().and_then(|sent| sent.results.take()).is_some();
         let full = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
         let error = match &failed {
             _ if were_sent => CommitError::Unknown,
@@ -210,7 +210,7 @@ impl Committer {
         vec![Err(error(failed.to_string())); commits.len()]
     }
 
-    /// Writes the batch that is in doubt, or else a new one of `commits`. `None` if the batch was that of an earlier round.
+    /// Writes the unconfirmed batch, or else a new one of `commits`. `None` if the batch was that of an earlier round.
     /// It may be cancelled at any point, which counts as a lost connection.
     async fn attempt(
         &mut self,
@@ -220,11 +220,11 @@ impl Committer {
             Some(client) => (client, self.last.revision),
             None => self.reconnect().await?,
         };
-        let decided = match self.in_doubt.take() {
+        let decided = match self.unconfirmed.take() {
             Some(decided) => decided,
             None => self.decide(&client, commits).await?,
         };
-        let Decided { batch, plans, results } = self.in_doubt.insert(decided);
+        let Decided { batch, plans, results } = self.unconfirmed.insert(decided);
         let now = self.shared.world.mono();
         if batch.last.revision != found
             || (plans.is_empty() && now.since(self.renewed) >= CLAIM_TTL / 3)
@@ -233,7 +233,7 @@ impl Committer {
             let has_long = self.shared.has_long.fetch_or(adds_long, Ordering::AcqRel) || adds_long;
             if let Err(error) = batch.write(&client, self.epoch, has_long).await {
                 self.is_stale = !is_transient(&error);
-                self.in_doubt.take_if(|_| !is_transient(&error));
+                self.unconfirmed.take_if(|_| !is_transient(&error));
                 return Err(error.into());
             }
             self.renewed = now;
@@ -241,7 +241,7 @@ impl Committer {
         let plans = std::mem::take(plans);
         let results = results.take();
         (self.client, self.last) = (Some(client), batch.last);
-        self.in_doubt = None;
+        self.unconfirmed = None;
         self.publish(&plans);
         Ok(results)
     }
@@ -302,7 +302,7 @@ impl Committer {
         }
     }
 
-    /// Reconnects, and returns the database's revision: that of the last commit, or that of the batch in doubt.
+    /// Reconnects, and returns the database's revision: that of the last commit, or that of the unconfirmed batch.
     async fn reconnect(&mut self) -> Result<(Client, u64), AttemptFailure> {
         let client = self.connection().await?;
         // As a write, this waits for a transaction still in progress, and until a synchronous standby has the state it
@@ -319,7 +319,7 @@ impl Committer {
             replication::report_loss(&client, found, self.last.revision).await;
         }
         let is_intact = found == self.last.revision
-            || self.in_doubt.as_ref().is_some_and(|sent| sent.batch.last.revision == found);
+            || self.unconfirmed.as_ref().is_some_and(|sent| sent.batch.last.revision == found);
         let revision =
             if is_intact { found } else { found.max(self.last.revision) + schema::REVISION_GAP };
         if !is_intact || timeline != head.get::<_, &str>(1) {
@@ -331,7 +331,7 @@ impl Committer {
             client.execute_typed(schema::SET_TIMELINE, &moved).await?;
         }
         if !is_intact {
-            (self.in_doubt, self.is_stale, self.last.revision) = (None, true, revision);
+            (self.unconfirmed, self.is_stale, self.last.revision) = (None, true, revision);
             self.shared.history().clear();
             // Any key may have changed back.
             self.shared.has_long.fetch_or(head.get(2), Ordering::AcqRel);

@@ -70,7 +70,7 @@ fn an_interrupted_pivot_gets_a_new_key_only_by_an_order_and_after_a_last_questio
     {
         is_stored.store(false, Ordering::SeqCst);
         start(&node, id, "")?;
-        eventually("the doubt", || {
+        eventually("the unknown outcome", || {
             node.get(&format!("/v1.0/workflows/dapr/{id}")).ok()?.text().find("INTERRUPTED")
         });
         eventually("the problem", || has_problem(&node, "saga-needs-operator"));

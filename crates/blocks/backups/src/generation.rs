@@ -56,8 +56,14 @@ impl Generation {
 
     /// Whether its last write has not ended well. That may still arrive, and replace a later file of the same name.
     #[must_use]
-    pub fn has_write_in_doubt(&self) -> bool {
+    pub fn has_write_of_unknown_outcome(&self) -> bool {
         self.is_writing.load(Relaxed)
+    }
+
+    /// Another name for [`Self::has_write_of_unknown_outcome`].
+    #[must_use]
+    pub fn has_write_in_doubt(&self) -> bool {
+        self.has_write_of_unknown_outcome()
     }
 
     /// Deletes it. The manifest sorts first, so what an interruption leaves is no backup.

@@ -201,7 +201,7 @@ impl Schedule {
                 error,
                 Error::Store(_) | Error::Backup(BackupError::Io { .. } | BackupError::Read(_))
             );
-            if !is_outage || generation.has_write_in_doubt() {
+            if !is_outage || generation.has_write_of_unknown_outcome() {
                 self.current.send_if_modified(|current| {
                     current.take_if(|it| Arc::ptr_eq(it, &generation)).is_some()
                 });

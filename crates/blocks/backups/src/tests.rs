@@ -54,12 +54,12 @@ async fn a_file_of_any_length_needs_its_key() {
             let data = Vec::from_iter((0..length).map(|it| (it % 251) as u8));
             let file = generation.create("rows").unwrap();
             file.write_at(&data, 0).unwrap();
-            assert!(generation.has_write_in_doubt());
+            assert!(generation.has_write_of_unknown_outcome());
             file.sync().unwrap();
             let file = read_with(&key).unwrap();
             let mut read = vec![0; file.length().unwrap() as usize];
             file.read_at(&mut read, 0).unwrap();
-            assert!(read == data && !generation.has_write_in_doubt(), "{length}");
+            assert!(read == data && !generation.has_write_of_unknown_outcome(), "{length}");
         }
         assert!(read_with(&Identity::generate()).unwrap_err().to_string().contains("another key"));
         assert!(generation.open("rows").unwrap_err().to_string().contains("--key-file"));

@@ -109,10 +109,10 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             .map(|it| (*it).clone())
             .collect();
         // Which of several requests a call belongs to matters only if these came from different apps.
-        let is_doubtful = |it: &Span| {
+        let is_ambiguous = |it: &Span| {
             it.is_parent_guessed && callers.get(&*it.app).is_some_and(|all| all.len() > 1)
         };
-        chain.truncate(chain.iter().position(is_doubtful).map_or(usize::MAX, |at| at + 1));
+        chain.truncate(chain.iter().position(is_ambiguous).map_or(usize::MAX, |at| at + 1));
         let returned = chain.windows(2).position(|pair| !waits_for(&pair[1], &pair[0]));
         chain.truncate(returned.map_or(usize::MAX, |at| at + 1));
         // A client outside reaches an app through that app's own runtime.

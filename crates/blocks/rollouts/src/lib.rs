@@ -9,8 +9,8 @@
 //! app stores a *report* of its own outcomes, and any of them advances the record by a conditional commit. There is no controller.
 //!
 //! The rule: each kind of work has its own sequential test. The new version is rolled back when one test shows that it does worse than
-//! the old version at the same time. It wins when every kind that keeps coming has had enough outcomes and none is in doubt. A doubt
-//! from a time in which it had all the work leads to a check, in which both versions work again.
+//! the old version at the same time. It wins when every kind that keeps coming has had enough outcomes and no test is inconclusive. An
+//! inconclusive one from a time in which it had all the work leads to a check, in which both versions work again.
 //!
 //! | file | what |
 //! |---|---|

@@ -23,7 +23,7 @@ const UNREADY_MAX: Duration = Duration::from_secs(60);
 
 /// The share of bad outcomes below which a version wins when there is no other to compare it with.
 const ALONE_BAD_MAX: f64 = 0.01;
-/// A step that is in doubt goes on for up to this many times its outcomes.
+/// A step that is inconclusive goes on for up to this many times its outcomes.
 const INCONCLUSIVE_FACTOR: u64 = 10;
 /// Baking waits for rare work for this many times the planned length of the rollout, and for the given time at least.
 const OVERTIME_FACTOR: u32 = 4;

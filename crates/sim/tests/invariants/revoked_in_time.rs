@@ -58,8 +58,8 @@ async fn check_clocks(member: Member, locks: Locks) {
     let mut clock_check = ClockCheck::new(CHECK_INTERVAL);
     loop {
         member.sleep_between(CHECK_INTERVAL, CHECK_INTERVAL).await;
-        if let Some(doubt) = clock_check.check(member.process.wall(), member.process.mono()) {
-            member.note(&format!("doubts itself: {doubt:?}"));
+        if let Some(suspicion) = clock_check.check(member.process.wall(), member.process.mono()) {
+            member.note(&format!("doubts itself: {suspicion:?}"));
             member.seen("a member that suspects itself");
             locks.sessions().suspect();
         }

@@ -44,7 +44,7 @@ async fn store_errors_reach_publishers() {
     let recorder = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
     recorder.count(1).await;
-    assert_eq!(recorder.texts(), ["a"], "the one in doubt had happened");
+    assert_eq!(recorder.texts(), ["a"], "the one of unknown outcome had happened");
 }
 
 #[tokio::test(start_paused = true)]

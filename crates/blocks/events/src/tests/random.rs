@@ -200,7 +200,11 @@ async fn settled(setup: &Setup, broker: &Broker, history: &Mutex<History>, publi
         handle.stop(LONG).await;
         let dead: Vec<String> = dead.texts();
         let unique: BTreeSet<&String> = dead.iter().collect();
-        assert_eq!(unique.len(), dead.len(), "the memory engine never leaves a commit in doubt");
+        assert_eq!(
+            unique.len(),
+            dead.len(),
+            "the memory engine never leaves the outcome of a commit unknown"
+        );
         for number in 0..published {
             let key = (group, number.to_string());
             let history = history.lock().unwrap();
