@@ -103,6 +103,31 @@ fn the_delayed_events_of_a_renamed_broker_are_still_published() -> Result<()> {
 }
 
 #[test]
+fn pending_writes_hold_back_a_store_that_gets_another_name_and_then_another_address() -> Result<()>
+{
+    let redis = Redis::start(&[])?;
+    let nowhere = format!("127.0.0.1:{}", ports::free());
+    let resources = |store: &str, address: &str| {
+        let settings = [("store", store), ("writes", "back"), ("flushInterval", "50ms")];
+        let cache = component("cache", "state.cached", "v1", &settings);
+        [redis_component(store, "state.redis", address, &[]), cache].join("\n---\n")
+    };
+    let node = Start::sidecar("shop").resource("all.yaml", &resources("a", &nowhere)).ready()?;
+    ensure!(node.post("/v1.0/state/cache", &json!([{"key": "k", "value": 1}]))?.status == 204);
+    node.home.write("resources/all.yaml", &resources("b", &nowhere))?;
+    until_logged(&node, "resources reloaded", 1);
+
+    node.home.write("resources/all.yaml", &resources("b", &redis.address()))?;
+    until_logged(&node, "pending writes wait in cache", 1);
+
+    node.home.write("resources/all.yaml", &resources("a", &nowhere))?;
+    until_logged(&node, "resources reloaded", 2);
+    node.home.write("resources/all.yaml", &resources("a", &redis.address()))?;
+    eventually("the flush", || redis.cli(&["KEYS", "*"]).ok()?.find("shop||k"));
+    Ok(())
+}
+
+#[test]
 fn pending_writes_keep_their_store_through_a_reload_and_a_restart() -> Result<()> {
     let mut redis = Redis::start(&[])?;
     let data = Folder::new("pending")?;

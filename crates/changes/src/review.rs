@@ -157,10 +157,34 @@ pub fn at_reload<'a>(
             }
         }
         facts.backlog = join_all(drains).await;
+        facts.backlog.extend(refused_writes(app, &before, &wanted, new).await);
         // Nothing passes locks on.
         abandoned.retain(|open| open.queue.content != Content::Locks);
         Ok((plan(&before, &wanted, &facts), abandoned))
     })
+}
+
+/// The pending writes that a cache would refuse although it keeps its queue. A write names its store as that was when the write
+/// was accepted. It follows a store that gets another name or another address, but not one that gets both, even in two steps.
+async fn refused_writes(
+    app: &App<'_>,
+    before: &Setup,
+    wanted: &Setup,
+    components: &Components,
+) -> Vec<Backlog> {
+    let mut redirected = Vec::new();
+    for new in wanted.records.values().flat_map(|record| &record.queues) {
+        let mut former = before.records.values().flat_map(|record| &record.queues);
+        if former.any(|old| old != new && new.serves(old)) {
+            redirected.push(&new.name);
+        }
+    }
+    if redirected.is_empty() {
+        return Vec::new();
+    }
+    let mut found = app.search(components, Timeouts::of(FIRST_SEARCH)).await.backlog;
+    found.retain(|it| redirected.contains(&&it.queue.name) && before.owner_of(&it.queue).is_some());
+    found
 }
 
 fn backlog_of(open: &OpenQueue, work: Work) -> Backlog {
