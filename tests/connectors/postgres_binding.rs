@@ -177,9 +177,11 @@ async fn a_statement_that_a_pooler_has_given_up_has_an_unknown_outcome() {
     let holder = open(&direct, "exec");
     invoke(&holder, "exec", "SELECT pg_advisory_lock(1)", "").await.unwrap();
     let (_pgbouncer, port) = server.pgbouncer().unwrap();
-    let binding = open(&format!("postgres://postgres@127.0.0.1:{port}/{database}"), "exec");
     let console = open(&format!("postgres://postgres@127.0.0.1:{port}/pgbouncer"), "exec");
     let run = async |sql: &str, params: &str| {
+        // Each has its own connection. A statement that follows an error is sent before the server has said that it is ready
+        // again. PgBouncer 1.18 then takes the connection to be idle, and never applies its timeout.
+        let binding = open(&format!("postgres://postgres@127.0.0.1:{port}/{database}"), "exec");
         let metadata =
             [("sql", sql), ("params", params)].map(|(name, value)| (name.into(), value.into()));
         let request =
