@@ -10,7 +10,7 @@ pub(crate) const ANNOTATION: &str = "outrigger.dev/last-good";
 /// All annotations of an object share 256 KiB, and `kubectl apply` needs room for a copy of its own.
 const BYTES_MAX: usize = 100 << 10;
 
-/// The last good [document](super::document) of `object`. An annotation that was copied from another object does not count.
+/// The last good [document](super::document()) of `object`. An annotation that was copied from another object does not count.
 pub(crate) fn read(object: &Value) -> Option<Value> {
     let stored =
         serde_json::from_str(object["metadata"]["annotations"][ANNOTATION].as_str()?).ok()?;

@@ -1,4 +1,4 @@
-//! Erases the [quotes](outrigger_server::quotes) in the audit trail: the keys, ids and queries of its requests.
+//! Erases the [quotes] in the audit trail: the keys, ids and queries of its requests.
 //!
 //! Who has done what, and when, stays. So do the names of stores, topics, flags and the like.
 

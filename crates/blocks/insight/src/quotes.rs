@@ -1,4 +1,4 @@
-//! Erases the [quotes](outrigger_server::quotes) in the counts: the causes of failures, the paths of calls and the names of jobs.
+//! Erases the [quotes] in the counts: the causes of failures, the paths of calls and the names of jobs.
 //!
 //! The numbers stay. Those of a path go to the operation `other` of its target, or to the name that an SLO has for the path.
 

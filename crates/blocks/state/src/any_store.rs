@@ -165,7 +165,7 @@ impl AnyStore {
         }
     }
 
-    /// See [`ExternalStore::is_partitioned`](crate::ExternalStore::is_partitioned).
+    /// See [`ExternalStore::is_partitioned`].
     pub(crate) fn is_partitioned(&self) -> bool {
         matches!(self, Self::External(store) if store.is_partitioned())
     }

@@ -22,7 +22,7 @@
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //! | `0x0611` | id of a request | [`Mark`]: the activity is to run although its run has ended |
 //! | `0x0620` | app, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
-//! | `0x0621` | app, time of the failure, instance | [`Failed`]: a recent failure; the row expires |
+//! | `0x0621` | app, time of the failure, instance | `Failed`: a recent failure; the row expires |
 //! | `0x0622` | app | [`IndexState`]: how far the search index is built |
 //! | `0x0623` | app, workflow name | [`Retagged`]: how far existing instances have the tags of the document |
 //!
