@@ -8,7 +8,7 @@ use outrigger_namespaces::{
     api::problems::shared_ids,
     catalog,
     pods::{self, app_namespace},
-    tables::{COMMON, Namespace},
+    tables::COMMON,
 };
 use outrigger_server::placement::Isolation;
 use outrigger_settings::node::DataLocation;
@@ -45,6 +45,7 @@ impl Node {
     pub(crate) async fn place_standby(&self, host: &outrigger_server::Host) -> Option<()> {
         use outrigger_engine_postgres::read_as_standby;
         use outrigger_keyspace::Record;
+        use outrigger_namespaces::tables::Namespace;
         use outrigger_server::scoping::{Scoping, Undecided};
 
         let is_waiting = |it: &Arc<Scoping>| it.applies() == Err(Undecided::StoreUnreached);
