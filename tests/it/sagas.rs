@@ -403,15 +403,21 @@ fn a_schedule_that_comes_back_makes_up_for_no_time_at_which_it_was_off() -> Resu
         |spec: &str| node.home.write("resources/order.yaml", &document("Saga", "order", spec));
     put(&format!(" {{{steps}}}"))?;
     eventually("the reload", || node.log().contains("resources reloaded").then_some(()));
+    let switched_off = jiff::Timestamp::now();
     let off = Stopwatch::start();
     eventually("some times", || (off.elapsed().as_secs() >= 9).then_some(()));
-    let count = app.bodies("/do/tick").len();
     // Not the time of the reload's log line: the schedule may have begun a while before that.
     let switched_on = jiff::Timestamp::now();
     put(&on)?;
-    let time = app.wait_for("/do/tick", count + 1).remove(count);
-    let time: jiff::Timestamp = time.as_str().unwrap_or_default().parse()?;
-    assert!(time.as_second() >= switched_on.as_second(), "{time}");
+    let times = eventually("two new times", || {
+        let ticks = app.bodies("/do/tick");
+        let times: Option<Vec<jiff::Timestamp>> =
+            ticks.iter().map(|time| time.as_str()?.parse().ok()).collect();
+        times.filter(|times| times.iter().filter(|time| **time > switched_on).count() >= 2)
+    });
+    // A start that was decided just before the removal is finished now. Its time is one at which the schedule was on.
+    let while_off = switched_off.as_second() + 1..switched_on.as_second();
+    assert!(!times.iter().any(|time| while_off.contains(&time.as_second())), "{times:?}");
     Ok(())
 }
 
