@@ -15,7 +15,7 @@ pub fn non_default_namespace(namespace: &str) -> Option<&str> {
     (namespace_or_default(namespace) != DEFAULT_NAMESPACE).then_some(namespace)
 }
 
-/// The id of an app with its namespace.
+/// The id of an app with its namespace. [`StorageName`](crate::StorageName) is its owned form.
 ///
 /// | form | in `live` | in the default namespace | used for |
 /// |---|---|---|---|

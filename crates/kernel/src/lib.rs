@@ -22,6 +22,7 @@ mod multiplexing;
 mod problem;
 mod retimed;
 pub mod sandbox;
+mod storage_name;
 mod time;
 #[cfg(feature = "tokio")]
 mod tokio_world;
@@ -33,7 +34,8 @@ pub use deadline::{Deadline, Elapsed, within};
 pub use multiplexing::{is_multiplexed, multiplexed};
 pub use problem::{Kind, Problem};
 pub use retimed::{Retimed, TimeSource};
-pub use time::{Mono, Wall};
+pub use storage_name::StorageName;
+pub use time::{Mono, Wall, whole_micros, whole_millis, whole_nanos};
 #[cfg(feature = "tokio")]
 pub use tokio_world::TokioWorld;
 pub use trace::TraceContext;

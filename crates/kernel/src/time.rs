@@ -56,3 +56,25 @@ impl Mono {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
+
+/// The whole milliseconds of `duration`, saturating.
+#[must_use]
+#[inline]
+pub fn whole_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The whole microseconds of `duration`, saturating.
+#[must_use]
+#[inline]
+pub fn whole_micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The nanoseconds of `duration`, saturating.
+#[must_use]
+#[inline]
+pub fn whole_nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+

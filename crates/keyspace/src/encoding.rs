@@ -11,6 +11,7 @@
 
 use crate::Stamp;
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 
 /// A stored key does not have the shape its table declares.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,6 +98,16 @@ impl KeyPart for String {
     }
     fn read(reader: &mut KeyReader<'_>) -> Result<Self, Corrupt> {
         Self::from_utf8(reader.take_escaped()?).map_err(|_| Corrupt("not UTF-8"))
+    }
+}
+
+/// Encoded as its text is.
+impl KeyPart for StorageName {
+    fn write(&self, out: &mut Vec<u8>) {
+        write_escaped(self.as_bytes(), out);
+    }
+    fn read(reader: &mut KeyReader<'_>) -> Result<Self, Corrupt> {
+        String::read(reader).map(Self::from_text)
     }
 }
 

@@ -140,6 +140,12 @@ impl HostState {
 
     /// The name under which the app's data is stored.
     #[must_use]
+    pub fn typed_storage_name(&self) -> outrigger_kernel::StorageName {
+        outrigger_kernel::StorageName::new(&self.namespace, &self.app_id)
+    }
+
+    /// The same as text.
+    #[must_use]
     pub fn storage_name(&self) -> String {
         storage_name(&self.namespace, &self.app_id)
     }

@@ -125,6 +125,12 @@ impl<'a> Assembly<'a> {
 
     /// The name under which the app's data is stored.
     #[must_use]
+    pub fn typed_storage_name(&self) -> outrigger_kernel::StorageName {
+        outrigger_kernel::StorageName::new(self.namespace, self.app_id)
+    }
+
+    /// The same as text.
+    #[must_use]
     pub fn storage_name(&self) -> String {
         AppName::new(self.namespace, self.app_id).storage_name()
     }
