@@ -10,11 +10,8 @@ use outrigger_keyspace::{
     KeyRange, ReadError, Value,
     sequencer::{Latest, Plan},
 };
-use std::{
-    collections::{BTreeMap, HashMap},
-    mem::take,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, HashMap}, mem::take};
 use tokio_postgres::{Client, Error, Row, types::Type};
 
 /// The cached part of the newest state. The sequencer cannot wait for the database: a cache miss is recorded, and the
@@ -58,7 +55,7 @@ impl LatestCache {
 
     /// Fetches the expiry times that were asked for in vain.
     pub(crate) async fn fetch_expiries(&mut self, client: &Client) -> Result<(), Error> {
-        let keys = take(self.missing.get_mut().unwrap_or_else(PoisonError::into_inner));
+        let keys = take(self.missing.get_mut());
         let entries = schema::entries(true);
         let sql = format!("SELECT key, expires_ms FROM {entries} WHERE key = ANY($1)");
         let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
@@ -102,7 +99,7 @@ impl Latest for LatestCache {
             (Some(value), _) => Ok(value.and_then(|value| value.expires_at)),
             (None, Some(at)) => Ok(*at),
             (None, None) => {
-                let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut missing = self.missing.lock();
                 missing.push(Bytes::copy_from_slice(key));
                 Err(not_fetched())
             }

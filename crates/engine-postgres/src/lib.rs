@@ -52,15 +52,8 @@ use outrigger_keyspace::{
 };
 use pool::Pool;
 use readers::View;
-use std::{
-    fmt,
-    path::Path,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, path::Path, sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_postgres::{Client, Error};
 
@@ -99,7 +92,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 }
 

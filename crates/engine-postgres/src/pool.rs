@@ -10,14 +10,8 @@ use crate::{
 };
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::ReadError;
-use std::{
-    pin::pin,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{pin::pin, sync::{Arc, Weak, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_postgres::{Client, Error, Row};
 
@@ -262,5 +256,5 @@ impl Drop for Lease {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

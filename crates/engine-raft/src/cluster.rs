@@ -13,7 +13,7 @@ use crate::{
 };
 use futures_util::FutureExt;
 use openraft::{Config, Raft, SnapshotPolicy};
-use outrigger_kernel::{BoxFuture, Mono, Wall, World};
+use outrigger_kernel::{BoxFuture, Mono, Wall, World, whole_micros};
 use outrigger_keyspace::{
     CommitError, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status,
     Transaction, Watch,
@@ -130,7 +130,7 @@ pub struct Cluster {
     pub(crate) silent_ticks: AtomicU32,
     /// Whether this node has been in contact with a majority since its start.
     pub(crate) had_contact: AtomicBool,
-    pub(crate) observations: std::sync::Mutex<Observations>,
+    pub(crate) observations: parking_lot::Mutex<Observations>,
     /// The highest index that a leader has called committed, and for how many ticks this node has been behind it.
     pub(crate) leader_commit: AtomicU64,
     pub(crate) lagging_ticks: AtomicU32,
@@ -177,9 +177,9 @@ impl Cluster {
         let network = Arc::new(Network {
             cluster,
             transport,
-            addresses: std::sync::Mutex::default(),
-            waiting: std::sync::Mutex::default(),
-            reassembly: std::sync::Mutex::default(),
+            addresses: parking_lot::Mutex::default(),
+            waiting: parking_lot::Mutex::default(),
+            reassembly: parking_lot::Mutex::default(),
             election_timeout: options.election_timeout,
             world: world.clone(),
         });
@@ -199,7 +199,7 @@ impl Cluster {
             route: watch::Sender::new(Route::Election),
             silent_ticks: AtomicU32::new(0),
             had_contact: AtomicBool::new(false),
-            observations: std::sync::Mutex::default(),
+            observations: parking_lot::Mutex::default(),
             leader_commit: AtomicU64::new(0),
             lagging_ticks: AtomicU32::new(0),
             lacks_room: AtomicBool::new(false),
@@ -283,7 +283,7 @@ impl Cluster {
             last_entry: last.map_or((0, 0), |id| (id.term, id.index)),
             revision: self.machine.last().revision,
             time: self.world.wall(),
-            sync_us: u64::try_from(sync_time.as_micros()).unwrap_or(u64::MAX),
+            sync_us: whole_micros(sync_time),
             free_bytes: self.machine.map.free_bytes(),
             is_full: self.is_full(),
             members: self.members(),

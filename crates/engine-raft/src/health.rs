@@ -13,12 +13,9 @@ use crate::{
     messages::{Health, Member, NodeStatus, Rejection, Reply, Request},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::Mono;
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, MutexGuard, PoisonError, atomic::Ordering},
-};
+use outrigger_kernel::{Mono, whole_millis};
+use parking_lot::MutexGuard;
+use std::{collections::BTreeMap, io, sync::{Arc, atomic::Ordering}};
 
 /// The length of a round in ticks. A probe may take one election timeout, which is less.
 const ROUND_TICKS: u32 = 5;
@@ -82,7 +79,7 @@ impl Fitness {
 
 impl Cluster {
     pub(crate) fn observations(&self) -> MutexGuard<'_, Observations> {
-        self.observations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.observations.lock()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -131,7 +128,7 @@ impl Cluster {
                 .map(|(node, peer)| (*node, peer.missed))
                 .collect(),
             linked: peers().filter(|(_, peer)| is_linked(peer)).map(|(node, _)| *node).collect(),
-            stall_ms: stall.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)),
+            stall_ms: stall.map(|wait| whole_millis(wait)),
         }
     }
 

@@ -15,13 +15,8 @@ use openraft::{
 };
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::replica::{LogPosition, ReplicaLog};
-use std::{
-    collections::VecDeque,
-    io, mem,
-    ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::VecDeque, io, mem, ops::{Bound, RangeBounds}, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// A request to a follower ends with the entry that exceeds this size.
@@ -134,7 +129,7 @@ impl Log {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// How long the current write has waited for the disk, and how long the last synced one did.

@@ -20,13 +20,8 @@ use outrigger_keyspace::{
     sequencer::{self, Latest, Plan, Sequencer},
     watch::Registry,
 };
-use std::{
-    io, mem,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{io, mem, sync::{Arc, atomic::{AtomicBool, Ordering}}};
 use tokio::sync::watch;
 
 /// Maximum number of expiry steps in one batch.
@@ -93,7 +88,7 @@ impl Machine {
     }
 
     fn state(&self) -> MutexGuard<'_, MachineState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn view(&self) -> Arc<dyn ReplicaView> {

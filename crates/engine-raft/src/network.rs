@@ -22,13 +22,8 @@ use openraft::{
     type_config::alias::{SnapshotOf, VoteOf},
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use std::{
-    collections::BTreeMap,
-    io,
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, io, pin::pin, sync::Arc, time::Duration};
 
 /// The request timeout in election timeouts.
 const TIMEOUTS: u32 = 5;
@@ -87,19 +82,19 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.addresses.lock()
     }
 
     pub(crate) fn reassembly(&self) -> MutexGuard<'_, Reassembly> {
-        self.reassembly.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reassembly.lock()
     }
 
     pub(crate) fn note_waiting(&self, node: u64) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(node, self.world.mono());
+        self.waiting.lock().insert(node, self.world.mono());
     }
 
     fn is_waiting(&self, node: u64) -> bool {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = self.waiting.lock();
         waiting
             .get(&node)
             .is_some_and(|at| self.world.mono().since(*at) < self.election_timeout / 4)

@@ -14,13 +14,8 @@ use crate::{Transport, messages::Rejection, pieces::MESSAGE_BYTES_MAX};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
-use std::{
-    collections::HashMap,
-    io::{self, IoSlice},
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, io::{self, IoSlice}, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, lookup_host},
@@ -111,7 +106,7 @@ impl Client {
     }
 
     fn idle(&self) -> MutexGuard<'_, HashMap<String, Vec<Connection>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     fn keep(&self, address: &str, connection: Connection) {

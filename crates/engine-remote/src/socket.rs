@@ -5,12 +5,8 @@
 
 use crate::wire;
 use bytes::{Bytes, BytesMut};
-use std::{
-    io::{self, Write},
-    net::Shutdown,
-    os::{fd::OwnedFd, unix::net},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{io::{self, Write}, net::Shutdown, os::{fd::OwnedFd, unix::net}};
 use tokio::{
     io::AsyncReadExt,
     net::{UnixStream, unix::pipe},
@@ -69,7 +65,7 @@ impl FrameReceiver {
 
 impl FrameSender {
     fn output(&self) -> MutexGuard<'_, Output> {
-        self.output.lock().unwrap_or_else(PoisonError::into_inner)
+        self.output.lock()
     }
 
     /// Adds a frame that goes out with the next [`FrameSender::flush`].

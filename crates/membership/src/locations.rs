@@ -12,13 +12,8 @@ use outrigger_engine_raft::tls::Resolve;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_settings::cluster::host_and_port;
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    net::{IpAddr, SocketAddr, UdpSocket},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, io, net::{IpAddr, SocketAddr, UdpSocket}, time::Duration};
 
 /// The time between two checks of all locations.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -88,7 +83,7 @@ impl Locations {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Says that this process runs the node `address`, which listens at `location`.

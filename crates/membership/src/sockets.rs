@@ -18,17 +18,8 @@ use outrigger_engine_remote::SocketPath;
 use outrigger_events::Connection;
 use outrigger_kernel::World;
 use outrigger_platform::{FULL_BACKLOG_REFUSES, SocketFolder, has_no_listener};
-use std::{
-    collections::BTreeSet,
-    fs::{self, Permissions},
-    io,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
-    path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, fs::{self, Permissions}, io, os::unix::fs::{DirBuilderExt, PermissionsExt}, path::{Path, PathBuf}, sync::atomic::{AtomicBool, Ordering}};
 use tokio::{
     net::{UnixDatagram, UnixListener, UnixStream},
     sync::Notify,
@@ -67,7 +58,7 @@ pub(crate) struct RefusedSockets {
 
 impl RefusedSockets {
     pub(crate) fn add(&self, process: &str) {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(process.to_owned());
+        self.processes.lock().insert(process.to_owned());
         self.notify.notify_one();
     }
 
@@ -76,7 +67,7 @@ impl RefusedSockets {
     }
 
     pub(crate) fn take(&self) -> BTreeSet<String> {
-        std::mem::take(&mut *self.processes.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.processes.lock())
     }
 }
 

@@ -6,10 +6,8 @@
 
 use crate::{Breaker, BreakerSettings, Forced, recent::LruMap};
 use outrigger_kernel::Mono;
-use std::{
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::fmt;
 
 /// Breakers by name, all with the same settings, bounded in number.
 ///
@@ -73,7 +71,7 @@ impl Breakers {
     pub fn force(&self, forced: Option<Forced>, now: Mono) {
         // Hold the registry's lock, so that no breaker is created meanwhile and missed.
         let known = self.known();
-        *self.forced.lock().unwrap_or_else(PoisonError::into_inner) = forced;
+        *self.forced.lock() = forced;
         for (_, breaker) in known.iter() {
             breaker.force(forced, now);
         }
@@ -82,7 +80,7 @@ impl Breakers {
     /// The operator's override, if there is one.
     #[must_use]
     pub fn forced(&self) -> Option<Forced> {
-        *self.forced.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.forced.lock()
     }
 
     /// The breaker called `name`, if it exists. Creates none.
@@ -114,7 +112,7 @@ impl Breakers {
     }
 
     fn known(&self) -> MutexGuard<'_, LruMap<Breaker>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -22,7 +22,7 @@
 //! percentile does not notice. The buckets are those of Gil Tene's HdrHistogram, with powers of two; the ring is that of
 //! Finagle's `WindowedPercentileHistogram`.
 
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, whole_nanos};
 use std::{
     array, fmt,
     sync::atomic::{AtomicU32, AtomicU64, Ordering},
@@ -76,7 +76,7 @@ impl Percentiles {
     #[must_use]
     pub fn new(window: Duration, slots: usize) -> Self {
         let slots = slots.clamp(2, SLOTS_MAX);
-        let window = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX).max(1_000_000);
+        let window = whole_nanos(window).max(1_000_000);
         let slot_ns = (window / slots as u64).max(1);
         let slots = (0..slots)
             .map(|_| Slot {
@@ -209,7 +209,7 @@ fn rank(p: f64, total: u64) -> u64 {
 }
 
 fn bucket(took: Duration) -> usize {
-    let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    let ns = whole_nanos(took);
     if ns < 1 << LOW_BITS {
         return 0;
     }
@@ -256,7 +256,7 @@ impl CachedDuration {
     /// A value that is recomputed at most once per `every`.
     #[must_use]
     pub fn new(every: Duration) -> Self {
-        let every_ns = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX);
+        let every_ns = whole_nanos(every);
         Self { every_ns, until: AtomicU64::new(0), value: AtomicU64::new(0) }
     }
 
@@ -279,7 +279,7 @@ impl CachedDuration {
 }
 
 fn as_ns(value: Duration) -> u64 {
-    u64::try_from(value.as_nanos()).unwrap_or(u64::MAX).max(1)
+    whole_nanos(value).max(1)
 }
 
 #[cfg(test)]

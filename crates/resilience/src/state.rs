@@ -10,11 +10,8 @@ use crate::{
     RateLimiter, Throttle, Watch, recent::LruMap,
 };
 use outrigger_kernel::Mono;
-use std::{
-    fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, sync::{Arc, OnceLock}, time::Duration};
 
 /// A policy's state for one target. Clones share it.
 ///
@@ -277,7 +274,7 @@ impl PolicyStates {
     /// The state of the policy called `name`, whose current settings are `policy`.
     #[must_use]
     pub fn get(&self, name: &str, policy: &Policy) -> PolicyState {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some((before, state)) = known.find(name) {
             if *before != *policy {
                 *state = state.carried_over(before, policy);
@@ -293,7 +290,7 @@ impl PolicyStates {
 
 impl fmt::Debug for PolicyStates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         write!(f, "PolicyStates({} of {})", known.len(), known.capacity())
     }
 }

@@ -19,11 +19,8 @@ use outrigger_calls::{AppChannel, CallError, Caller};
 use outrigger_coordination::nodes::{Exchange, Exchanges, Skew};
 use outrigger_kernel::{Deadline, Mono, World, logical::SKEW_ALLOWED};
 use outrigger_server::HostStatus;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
 
 /// Interval between probes of a host.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -110,7 +107,7 @@ impl Hosts {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, Host>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

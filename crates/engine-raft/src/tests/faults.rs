@@ -17,13 +17,8 @@ use outrigger_sim::{
     disk::{IoFault, Kind, SimDisk, Survivors},
     simulation::LinkQuality,
 };
-use std::{
-    collections::BTreeMap,
-    env,
-    panic::catch_unwind,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, env, panic::catch_unwind, sync::Arc, time::Duration};
 
 const FAULTS: usize = 14;
 
@@ -290,7 +285,7 @@ fn run(seed: u64) -> u64 {
     }
     run.settle();
     run.advance(1_000);
-    run.history.lock().unwrap().is_over = true;
+    run.history.lock().is_over = true;
     run.hosts.wait("the clients end", || Arc::strong_count(&run.history) == 1);
     // Let delayed messages arrive, then let every lease expire.
     run.advance(3_000);
@@ -298,7 +293,7 @@ fn run(seed: u64) -> u64 {
     run.advance(6_000);
     run.settle();
     run.advance(0);
-    run.history.lock().unwrap().verify(&rows(&run.hosts.node(0)));
+    run.history.lock().verify(&rows(&run.hosts.node(0)));
     run.hosts.simulation.hash()
 }
 

@@ -12,11 +12,8 @@ use outrigger_sim::{
     disk::{SimDisk, Survivors},
     simulation::{Node, Process, Simulation},
 };
-use std::{
-    io,
-    sync::{Arc, Mutex, MutexGuard, Weak},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{io, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::mpsc;
 
 #[derive(Clone)]
@@ -67,7 +64,7 @@ impl Hosts {
     }
 
     pub(super) fn all(&self) -> MutexGuard<'_, Vec<Host>> {
-        self.all.lock().unwrap()
+        self.all.lock()
     }
 
     pub(super) fn host(&self, at: usize) -> Host {
@@ -108,7 +105,7 @@ impl Hosts {
         let world = process.clone();
         let hosts = Arc::downgrade(&self.all);
         let blocking = Blocking(Arc::new(move |job| {
-            let longest = hosts.upgrade().unwrap().lock().unwrap()[at].disk_time;
+            let longest = hosts.upgrade().unwrap().lock()[at].disk_time;
             let wait = world.sleep(longest / 100 * (world.random() % 100) as u32);
             let hosts = hosts.clone();
             let clock = world.clone();
@@ -116,7 +113,7 @@ impl Hosts {
                 "disk",
                 Box::pin(async move {
                     wait.await;
-                    while hosts.upgrade().unwrap().lock().unwrap()[at].disk_hangs {
+                    while hosts.upgrade().unwrap().lock()[at].disk_hangs {
                         clock.sleep(Duration::from_millis(50)).await;
                     }
                     job()
@@ -199,7 +196,7 @@ impl Transport for Wire {
         let hosts = self.hosts.upgrade().unwrap();
         let now = self.from.mono();
         let from = self.from.node().name().parse::<usize>().unwrap();
-        let sent = hosts.lock().unwrap()[from].uplink.as_mut().map(|(rate, busy)| {
+        let sent = hosts.lock()[from].uplink.as_mut().map(|(rate, busy)| {
             *busy = now.max(*busy).plus(Duration::from_secs(request.len() as u64) / *rate);
             busy.since(now)
         });
@@ -215,7 +212,7 @@ impl Wire {
     fn deliver(&self, address: &str, request: Vec<u8>) -> BoxFuture<'static, io::Result<Vec<u8>>> {
         let at = address.parse::<usize>().unwrap();
         let hosts = self.hosts.clone();
-        let host = move || hosts.upgrade().unwrap().lock().unwrap()[at].clone();
+        let host = move || hosts.upgrade().unwrap().lock()[at].clone();
         let from = self.from.node();
         let (sender, mut receiver) = mpsc::channel(1);
         // A lost message causes no error: the reply just never arrives.

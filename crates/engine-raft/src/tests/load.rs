@@ -6,10 +6,8 @@ use outrigger_keyspace::{
     CommitError, Entry, KeySpace, Level, Transaction, Write,
     conformance::history::append::{self, Fate, Op},
 };
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 const LISTS: u64 = 4;
 
@@ -72,9 +70,9 @@ fn numbers(bytes: &[u8]) -> Vec<u64> {
 /// Issues reads, read-and-append transactions and blind writes until the history is closed.
 pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
     let below = |bound: u64| node.world.random() % bound;
-    while !history.lock().unwrap().is_over {
+    while !history.lock().is_over {
         node.world.sleep(Duration::from_millis(below(300))).await;
-        let invoked = history.lock().unwrap().tick();
+        let invoked = history.lock().tick();
         let key = below(LISTS);
         let (reads, writes) = [(true, false), (true, true), (false, true)][below(3) as usize];
         let mut transaction = Transaction::default();
@@ -92,7 +90,7 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
                 (snapshot.revision(), vec![list_key(key)]);
             ops.push(Op::Read { key, list: numbers(&list) });
         }
-        let place = history.lock().unwrap().transactions.len();
+        let place = history.lock().transactions.len();
         let value = Bytes::copy_from_slice(&(place as u64).to_le_bytes());
         if reads && writes {
             ops.push(Op::Append { key, element: place as u64 });
@@ -116,13 +114,13 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
         ]);
         // The outcome stays unknown if this process is killed.
         let open = append::Transaction { invoked, answered: u64::MAX, ops, outcome: Fate::Unknown };
-        history.lock().unwrap().transactions.push((open, writes));
+        history.lock().transactions.push((open, writes));
         let outcome = match if writes { node.commit(transaction).await.map(drop) } else { Ok(()) } {
             Ok(()) => Fate::Committed,
             Err(CommitError::Unknown(_)) => continue,
             Err(_) => Fate::Refused,
         };
-        let mut history = history.lock().unwrap();
+        let mut history = history.lock();
         let answered = history.tick();
         let (seen, _) = &mut history.transactions[place];
         (seen.answered, seen.outcome) = (answered, outcome);

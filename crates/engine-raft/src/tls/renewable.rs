@@ -18,10 +18,8 @@ use rustls::{
     sign::CertifiedKey,
     version::TLS13,
 };
-use std::{
-    fmt, io,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
-};
+use parking_lot::{RwLock, RwLockReadGuard};
+use std::{fmt, io, sync::Arc};
 
 /// The credentials of an [enrolled](super::enrolment) host. Each handshake uses the latest ones, and open connections stay open.
 pub struct Renewable(RwLock<Current>);
@@ -65,7 +63,7 @@ impl Renewable {
     /// As [`Self::new`]. Nothing has changed then.
     pub fn replace(&self, key: &[u8], issued: &Issued) -> io::Result<()> {
         let next = Current::new(key, issued).map_err(io::Error::other)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.0.write() = next;
         Ok(())
     }
 
@@ -95,7 +93,7 @@ impl Renewable {
     }
 
     fn current(&self) -> RwLockReadGuard<'_, Current> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 }
 

@@ -13,15 +13,8 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, World};
-use std::{
-    collections::{HashMap, VecDeque},
-    io,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{HashMap, VecDeque}, io, sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
 use tokio::{
     net::UnixStream,
     sync::{Semaphore, SetOnce, oneshot},
@@ -97,7 +90,7 @@ impl Connection {
     }
 
     fn callers(&self) -> MutexGuard<'_, Option<HashMap<u64, Caller>>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.callers.lock()
     }
 
     /// Assigns an id to a request of about `bytes`, sends it, and waits for the response. Dropping the future cancels a

@@ -15,7 +15,8 @@ use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, ReadError, Snapshot, Value,
     limits::{KEY_BYTES_MAX, PAGE_ENTRIES_MAX},
 };
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
 
 pub(crate) struct RemoteSnapshot {
     follower: Arc<Follower>,
@@ -83,7 +84,7 @@ impl RemoteSnapshot {
                     }
                     Route::Remote(connection) => {
                         let mut sent_to =
-                            self.sent_to.lock().unwrap_or_else(PoisonError::into_inner);
+                            self.sent_to.lock();
                         *sent_to = Some(connection.clone());
                         (connection, ReadAt::Fresh(self.level))
                     }
@@ -229,7 +230,7 @@ impl Snapshot for RemoteSnapshot {
 
 impl Drop for RemoteSnapshot {
     fn drop(&mut self) {
-        let sent_to = self.sent_to.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let sent_to = self.sent_to.get_mut().take();
         if let Some(connection) = sent_to {
             connection.send_later(&Request::Release { snapshot: self.number });
         }

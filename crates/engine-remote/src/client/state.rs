@@ -13,14 +13,8 @@ use outrigger_keyspace::{
     Committed, KeyRange,
     clock::{Reading, TrackedClock},
 };
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::watch;
 
 /// A revision that has been visible for this long is on disk, also that of a relaxed commit.
@@ -55,7 +49,7 @@ struct ActiveWatch {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl FollowerState {

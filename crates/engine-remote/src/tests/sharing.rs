@@ -10,14 +10,8 @@ use outrigger_keyspace::{
     Transaction, Write, memory::Memory,
 };
 use outrigger_sim::SimWorld;
-use std::{
-    os::unix::fs::PermissionsExt,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{os::unix::fs::PermissionsExt, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     sync::oneshot,
@@ -257,7 +251,7 @@ async fn a_failed_holder_releases_the_folder_to_the_next() {
         let inner = opener(folder.path(), world.clone());
         let failure = Mutex::new(Some(failure));
         let failing = move || {
-            let failure = failure.lock().unwrap().take().unwrap();
+            let failure = failure.lock().take().unwrap();
             inner().map(|opened| Opened {
                 failure: async { failure.await.unwrap() }.boxed(),
                 ..opened

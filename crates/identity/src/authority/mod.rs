@@ -22,7 +22,7 @@ use crate::{
     tls::{self, ChainCheck},
     token::stored,
 };
-use outrigger_kernel::{Deadline, Wall, namespace_or_default};
+use outrigger_kernel::{Deadline, Wall, namespace_or_default, whole_millis};
 use outrigger_keyspace::{Space, TransactError, Tx, Watch};
 use rustls::{
     ServerConfig,
@@ -373,7 +373,7 @@ impl Authority {
         let span = Span { from: now, lasts: ttl };
         let leaf =
             signing::requested(&self.unseal(row)?, (&identity, host), &request.key_request, span)?;
-        let lasts = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let lasts = whole_millis(ttl);
         if row.longest_leaf_ms < lasts {
             let row = RootRow { longest_leaf_ms: lasts, ..row.clone() };
             tx.put(&ROOTS, &(number,), &row, None);

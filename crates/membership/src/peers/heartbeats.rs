@@ -18,16 +18,8 @@ use outrigger_coordination::{
 use outrigger_kernel::{BoxFuture, World, logical::SharedClock};
 use outrigger_keyspace::Space;
 use outrigger_server::{RegisteredNode, metrics::NodesReport};
-use std::{
-    collections::HashMap,
-    io::ErrorKind,
-    os::unix::net::UnixDatagram as Sender,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, io::ErrorKind, os::unix::net::UnixDatagram as Sender, sync::{Arc, OnceLock, Weak, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio::{net::UnixDatagram, sync::Notify};
 use tokio_util::sync::CancellationToken;
 
@@ -107,7 +99,7 @@ impl Heartbeats {
         drop(membership);
         let instance = self.own.clone();
         let mut all = vec![RegisteredNode { instance, incarnation, apps, status: None, own: true }];
-        let others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = self.others.lock();
         for RegisteredProcess { instance, incarnation, apps, .. } in others.iter().cloned() {
             let found = statuses.iter().position(|status| status.id == instance.id);
             let status = found.map(|found| statuses.swap_remove(found));
@@ -139,7 +131,7 @@ impl Heartbeats {
 
     /// Updates the membership: this process with the incarnation `own`, and the `others`.
     pub(super) fn follow(&self, own: u64, others: &[RegisteredProcess]) {
-        *self.others.lock().unwrap_or_else(PoisonError::into_inner) = others.to_vec();
+        *self.others.lock() = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
         let mut membership = self.membership();
         membership.set_nodes(others.chain([(self.routes.own(), own)]), self.world.mono());
@@ -256,11 +248,11 @@ impl Heartbeats {
     }
 
     fn membership(&self) -> MutexGuard<'_, Membership> {
-        self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+        self.membership.lock()
     }
 
     fn suspicions(&self) -> MutexGuard<'_, HashMap<String, Arc<AtomicBool>>> {
-        self.suspicions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.suspicions.lock()
     }
 }
 

@@ -69,11 +69,8 @@ use outrigger_settings::node::StoreHost;
 use routes::Routes;
 use socket_server::SocketServer;
 use socket2::Socket;
-use std::{
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{path::{Path, PathBuf}, sync::{Arc, OnceLock, Weak}, time::Duration};
 use subscriptions::Subscriptions;
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -168,12 +165,12 @@ impl PeerProcesses {
         if let Err(error) = &opened {
             tracing::debug!(%error, "no sockets in the data folder: other runtimes are not found");
         }
-        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok();
+        *self.open.lock() = opened.ok();
     }
 
     /// Keeps `held` until the port for direct calls is opened. That is late, and a connection to the store could take it before.
     pub fn hold_direct_port(&self, held: Socket) {
-        *self.held_port.lock().unwrap_or_else(PoisonError::into_inner) = Some(held);
+        *self.held_port.lock() = Some(held);
     }
 
     /// Joins the data folder of another host, with the certificate of `pod` if this process is one. The sockets must be open.
@@ -292,7 +289,7 @@ impl PeerProcesses {
         engine: Arc<Shared>,
     ) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let open = self.open.lock().take();
             let Some(open) = open else { return };
             self.heartbeats.attach(process.apps.clone(), space.clone());
             self.subscriptions.set_store(space.clone());
@@ -325,10 +322,10 @@ impl PeerProcesses {
 
     fn members(&self, process: ThisProcess, space: Space, engine: Arc<Shared>) -> Members {
         let registry = Registry::new(space.clone());
-        *self.registry.lock().unwrap_or_else(PoisonError::into_inner) = Some(registry.clone());
+        *self.registry.lock() = Some(registry.clone());
         let direct = DirectCalls::new(
             self.direct_port.clone(),
-            self.held_port.lock().unwrap_or_else(PoisonError::into_inner).take(),
+            self.held_port.lock().take(),
             space.whole(),
             Arc::clone(&self.routes.refused),
             self.stop.clone(),
@@ -397,7 +394,7 @@ impl PeerProcesses {
 
     /// Takes this process out of the registry; the store is still open.
     pub async fn withdraw(&self) {
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let registry = self.registry.lock().take();
         let Some(registry) = registry else { return };
         let deadline = Deadline::after(&*self.world, WITHDRAW_TIMEOUT);
         match within(&*self.world, deadline, registry.withdraw(self.routes.own())).await {
@@ -411,7 +408,7 @@ impl PeerProcesses {
     pub async fn close(&self) {
         self.stop.cancel();
         self.routes.remove(self.own());
-        drop(self.open.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.open.lock().take());
         self.serving.close();
         self.serving.wait().await;
     }

@@ -18,15 +18,8 @@ use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_platform::has_no_listener;
-use std::{
-    collections::HashMap,
-    io,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, io, sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream},
     net::UnixStream,
@@ -244,7 +237,7 @@ impl Subscriptions {
     }
 
     fn served(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<UnixStream>>> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+        self.served.lock()
     }
 }
 

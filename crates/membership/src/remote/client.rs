@@ -28,16 +28,8 @@ use outrigger_engine_remote::{Refused, Shared, SocketPath};
 use outrigger_identity::HostCredential;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_settings::{cluster::host_and_port, node::StoreHost};
-use std::{
-    collections::HashMap,
-    io,
-    net::IpAddr,
-    os::unix::net::UnixDatagram,
-    path::{Path, PathBuf},
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, io, net::IpAddr, os::unix::net::UnixDatagram, path::{Path, PathBuf}, pin::Pin, sync::Arc, time::Duration};
 use tokio::{
     io::AsyncWriteExt,
     net::{UnixListener, UnixStream},
@@ -493,7 +485,7 @@ impl RemoteStore {
 
     /// Opens proxy sockets for the remote `process`, unless they exist.
     pub(crate) fn open_proxies(self: &Arc<Self>, process: &str) -> io::Result<()> {
-        let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut processes = self.processes.lock();
         if processes.contains_key(process) || self.stop.is_cancelled() {
             return Ok(());
         }
@@ -551,7 +543,7 @@ impl RemoteStore {
 
     /// Closes the proxy sockets of `process`.
     pub(crate) fn forget(&self, process: &str) {
-        let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut processes = self.processes.lock();
         if let Some(end) = processes.remove(process) {
             end.cancel();
             PeerSockets::new(&self.folder, process.to_owned()).close();

@@ -13,14 +13,8 @@ use outrigger_calls::{AppChannel, Body, CallError, ClientTls, PeerAddress, Timeo
 use outrigger_engine_raft::tls;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_settings::cluster::host_and_port;
-use std::{
-    collections::{BTreeSet, HashMap},
-    io,
-    net::SocketAddr,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeSet, HashMap}, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 /// The timeout of a response of the only host.
 const SOLE_HOST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,7 +76,7 @@ impl StoreHosts {
     }
 
     fn known(&self) -> MutexGuard<'_, HostCache> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {

@@ -9,13 +9,8 @@ use futures_util::{
 use http::{Method, Response};
 use outrigger_calls::{Body, body};
 use outrigger_kernel::{Deadline, World, within};
-use std::{
-    collections::HashMap,
-    io,
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, io, pin::pin, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// How often the other hosts are asked for a process while one is silent.
@@ -173,6 +168,6 @@ impl Locator {
     }
 
     fn routes(&self) -> MutexGuard<'_, HashMap<String, Route>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.routes.lock()
     }
 }

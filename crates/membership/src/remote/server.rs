@@ -38,14 +38,8 @@ use outrigger_keyspace::{Level, Space};
 use outrigger_namespaces::{CatalogFollower, Confined, process_name};
 use outrigger_server::Blocks;
 use serde_json::json;
-use std::{
-    collections::HashMap,
-    io,
-    os::unix::net::UnixDatagram,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, io, os::unix::net::UnixDatagram, path::{Path, PathBuf}, sync::Arc, time::Duration};
 use tokio::{
     io::AsyncReadExt,
     net::{UnixListener, UnixStream},
@@ -247,7 +241,7 @@ impl StoreServer {
             let engine = Confined::new(Arc::clone(&self.catalog), self.blocks, namespace);
             Server::new(Arc::new(engine), Arc::clone(&self.world))
         };
-        let mut servers = self.confined.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut servers = self.confined.lock();
         servers.entry(namespace.to_owned()).or_insert_with(new).serve(far);
         Ok(near)
     }
@@ -368,7 +362,7 @@ impl StoreServer {
     }
 
     fn attached(&self) -> MutexGuard<'_, HashMap<String, Attached>> {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
+        self.attached.lock()
     }
 }
 

@@ -4,7 +4,7 @@
 //! without read-modify-write: two simultaneous outcomes may count as one, which barely affects an average and makes
 //! every call cheaper.
 
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, whole_nanos};
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     time::Duration,
@@ -170,7 +170,7 @@ impl IntervalStats {
 
     /// Bucket 0 ends at 8 us, the last one begins beyond a minute.
     fn bucket(latency: Duration) -> usize {
-        let units = (u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX) >> 11).max(2);
+        let units = (whole_nanos(latency) >> 11).max(2);
         let power = 63 - units.leading_zeros();
         let upper_half = (units >> (power - 1)) & 1;
         (((power - 1) * 2) as usize + upper_half as usize).min(BUCKETS - 1)

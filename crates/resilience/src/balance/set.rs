@@ -13,15 +13,8 @@ use super::{
 use crate::rng::{Rng, mixed};
 use arc_swap::ArcSwap;
 use outrigger_kernel::Mono;
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, fmt, sync::{Arc, atomic::{AtomicU64, Ordering::Relaxed}}, time::Duration};
 
 /// A load balancer. Clones share their state.
 ///
@@ -126,7 +119,7 @@ impl<T> Balancer<T> {
 
     /// Replaces the set. Endpoints with a known name keep their state; of two with the same name the first is used.
     pub fn update(&self, endpoints: impl IntoIterator<Item = Endpoint<T>>, now: Mono) {
-        let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.0.changing.lock();
         let old = self.0.set.load_full();
         // No slow start for the first set: no other endpoint could carry the load meanwhile.
         let slow_start_since = (!old.members.is_empty()).then_some(now);
@@ -154,7 +147,7 @@ impl<T> Balancer<T> {
 
     /// Replaces the settings; the endpoints and their statistics stay.
     pub fn configure(&self, settings: BalanceSettings) {
-        let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.0.changing.lock();
         let old = self.0.set.load_full();
         let members = old.members.iter().map(Member::duplicate).collect();
         self.0.set.store(Arc::new(EndpointSet::new(settings, members, Arc::clone(&old.shared))));
@@ -290,7 +283,7 @@ impl<T> EndpointSet<T> {
 
     fn eject(&self, index: usize, cause: Cause, now: Mono) -> Option<Cause> {
         let settings = self.settings.outliers.as_ref()?;
-        let _one_at_a_time = self.shared.ejecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.shared.ejecting.lock();
         let state = &self.members[index].state;
         if now.0 < state.ejected_until.load(Relaxed) {
             return None;
@@ -317,7 +310,7 @@ impl<T> EndpointSet<T> {
     /// Clears the ejection marker once no endpoint is ejected, so that picks skip the check for panic mode.
     fn clear_ejection_marker(&self) {
         // The lock keeps a concurrent ejection from being cleared too.
-        let _one_at_a_time = self.shared.ejecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.shared.ejecting.lock();
         if self.members.iter().all(|member| member.state.ejected_until.load(Relaxed) == 0) {
             self.shared.ejected_until.store(0, Relaxed);
         }

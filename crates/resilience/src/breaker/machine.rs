@@ -9,17 +9,9 @@ use super::{
     window::{LastCalls, LastTime, Mark, Sums},
 };
 use crate::rng::{mixed, unit};
-use outrigger_kernel::Mono;
-use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{
-            AtomicU64,
-            Ordering::{Acquire, Relaxed, Release},
-        },
-    },
-    time::Duration,
-};
+use outrigger_kernel::{Mono, whole_nanos};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::atomic::{AtomicU64, Ordering::{Acquire, Relaxed, Release}}, time::Duration};
 
 /// The generation and start time of an admitted call, passed back with its outcome.
 #[derive(Clone, Copy, Debug)]
@@ -367,7 +359,7 @@ impl Core {
 
     fn state(&self) -> MutexGuard<'_, BreakerState> {
         // A panic in a custom trip condition leaves the state consistent, so a poisoned lock is safe to use.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// How many calls in a thousand are admitted at `now`, while ramping.
@@ -426,5 +418,5 @@ fn slow_ns(slow_after: Duration) -> u64 {
     if slow_after.is_zero() {
         return u64::MAX;
     }
-    u64::try_from(slow_after.as_nanos()).unwrap_or(u64::MAX)
+    whole_nanos(slow_after)
 }

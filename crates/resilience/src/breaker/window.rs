@@ -7,15 +7,9 @@
 //!   ten times per span. An outcome that races with a rotation may land in the neighbouring bucket, or be lost: one of
 //!   many, and never twice.
 
-use outrigger_kernel::Mono;
-use std::{
-    collections::VecDeque,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use outrigger_kernel::{Mono, whole_nanos};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, sync::atomic::{AtomicU64, Ordering::Relaxed}, time::Duration};
 
 /// The maximum size of [`LastCalls`].
 pub(crate) const CALLS_MAX: u32 = 100_000;
@@ -102,7 +96,7 @@ pub(crate) struct LastTime {
 
 impl LastTime {
     pub(crate) fn new(span: Duration) -> Self {
-        let span_ns = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+        let span_ns = whole_nanos(span);
         Self {
             width_ns: (span_ns / BUCKETS as u64).max(1),
             ends: AtomicU64::new(0),
@@ -158,7 +152,7 @@ impl LastTime {
     /// Makes the bucket of `now` the current one and clears the expired buckets.
     #[cold]
     fn rotate(&self, now: Mono) {
-        let _rotating = self.rotating.lock().unwrap_or_else(PoisonError::into_inner);
+        let _rotating = self.rotating.lock();
         let ends = self.ends.load(Relaxed);
         if now.0 < ends {
             return;

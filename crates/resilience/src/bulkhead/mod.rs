@@ -39,18 +39,8 @@ pub use permit::{BulkheadPermit, BulkheadPermitRef, Waiter};
 use queue::Queue;
 pub use settings::{BulkheadSettings, Concurrency};
 use shared::{BulkheadCore, WAITING, in_use, low};
-use std::{
-    fmt,
-    future::poll_fn,
-    sync::{
-        Arc, Mutex,
-        atomic::{
-            AtomicU64,
-            Ordering::{AcqRel, Relaxed},
-        },
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, future::poll_fn, sync::{Arc, atomic::{AtomicU64, Ordering::{AcqRel, Relaxed}}}, time::Duration};
 
 /// A call that asks for a permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,16 +3,8 @@
 use super::{BulkheadSettings, PermitRequest, queue::Queue};
 use crate::{AdaptiveLimit, Ended, shed::Shedder};
 use outrigger_kernel::Mono;
-use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{
-            AtomicU64,
-            Ordering::{AcqRel, Acquire, Relaxed},
-        },
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::atomic::{AtomicU64, Ordering::{AcqRel, Acquire, Relaxed}}, time::Duration};
 
 pub(super) struct BulkheadCore {
     /// Waiting (upper half) and admitted (lower half). Only the holder of the queue's lock changes the upper half.
@@ -123,7 +115,7 @@ impl BulkheadCore {
     pub(super) fn queue(&self, now: Mono) -> MutexGuard<'_, Queue> {
         self.latest_time.fetch_max(now.0, Relaxed);
         // A waker that panics does so after the lock is released; nothing else in here does.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Feeds a finished call into the adaptive limit.

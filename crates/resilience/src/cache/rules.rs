@@ -2,7 +2,7 @@
 
 use super::{CacheSettings, Directives, RequestHead, ResponseHead, Uncacheable};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_millis};
 use std::time::Duration;
 
 /// An apparent age below this counts as zero: dates are truncated to seconds, and the response was in transit.
@@ -185,7 +185,7 @@ pub(super) fn time(headers: &HeaderMap, name: &HeaderName) -> Option<Wall> {
     let text = headers.get(name)?.to_str().ok()?;
     let time = httpdate::parse_http_date(text).ok()?;
     let since = time.duration_since(std::time::UNIX_EPOCH).ok()?;
-    Some(Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
+    Some(Wall(whole_millis(since)))
 }
 
 pub(super) fn has_validator(headers: &HeaderMap) -> bool {

@@ -118,7 +118,7 @@ fn observe(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bo
             world.sleep(300 * MS).await;
         }
         let phase = state.breaker().map(|breaker| breaker.status(world.mono()).phase);
-        let reports = std::mem::take(&mut *recorder.0.lock().unwrap());
+        let reports = std::mem::take(&mut *recorder.0.lock());
         Observed { results, starts: starts.into_inner(), ends, reports, phase }
     })
 }

@@ -8,11 +8,8 @@ use crate::{
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
 use proptest::prelude::*;
-use std::{
-    cell::{Cell, RefCell},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{cell::{Cell, RefCell}, sync::Arc, time::Duration};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -79,11 +76,11 @@ pub(super) struct RecordingWatch(pub(super) Mutex<Vec<(bool, Part)>>);
 
 impl Watch for RecordingWatch {
     fn applied(&self, part: Part) {
-        self.0.lock().unwrap().push((false, part));
+        self.0.lock().push((false, part));
     }
 
     fn activated(&self, part: Part) {
-        self.0.lock().unwrap().push((true, part));
+        self.0.lock().push((true, part));
     }
 }
 
@@ -112,7 +109,7 @@ async fn each_part_reports_to_the_observer() {
     assert_eq!(outcome.await, Ok(503));
     let refused = answers(&*world, &policy, &state, &[200]).await;
     assert!(matches!(refused, (Err(GaveUp::Open(_)), 0)), "{refused:?}");
-    let reports = std::mem::take(&mut *recorder.0.lock().unwrap());
+    let reports = std::mem::take(&mut *recorder.0.lock());
     let breaker = Part::Breaker;
     let first = [
         (false, Part::Timeout),

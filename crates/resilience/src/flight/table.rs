@@ -3,12 +3,8 @@
 use super::SingleFlightSettings;
 use hashbrown::HashTable;
 use outrigger_kernel::{BoxFuture, Mono, World};
-use std::{
-    collections::BTreeMap,
-    hash::{BuildHasher, Hash, RandomState},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-    task::Waker,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, hash::{BuildHasher, Hash, RandomState}, sync::{Arc, OnceLock}, task::Waker};
 
 /// The number of shards, so that different keys rarely contend for a lock.
 const SHARDS: usize = 32;
@@ -85,7 +81,7 @@ impl<K, V> Table<K, V> {
 
 pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Only creating a load and cloning a result can panic under these locks, and both happen before any change.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl<K, V> Default for Shard<K, V> {

@@ -190,11 +190,11 @@ fn waiters_beyond_the_limit_are_rejected() {
 #[test]
 fn progress_wakes_the_driver_and_completion_wakes_each_waiter_once() {
     let flights = flights();
-    let progress: Arc<std::sync::Mutex<(u32, Option<Waker>)>> = Arc::default();
+    let progress: Arc<parking_lot::Mutex<(u32, Option<Waker>)>> = Arc::default();
     let inner = Arc::clone(&progress);
     let load = move || {
         std::future::poll_fn(move |context| {
-            let mut progress = inner.lock().unwrap();
+            let mut progress = inner.lock();
             progress.1 = Some(context.waker().clone());
             if progress.0 >= 10 { Poll::Ready(7) } else { Poll::Pending }
         })
@@ -210,7 +210,7 @@ fn progress_wakes_the_driver_and_completion_wakes_each_waiter_once() {
     assert_eq!(poll_all(), 0);
     for step in 1..=10 {
         let waker = {
-            let mut progress = progress.lock().unwrap();
+            let mut progress = progress.lock();
             progress.0 = step;
             progress.1.take().unwrap()
         };

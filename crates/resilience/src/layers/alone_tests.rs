@@ -8,11 +8,8 @@ use crate::{
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
 use proptest::prelude::*;
-use std::{
-    sync::{Arc, Mutex},
-    task::{Context, Poll},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, task::{Context, Poll}, time::Duration};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -34,7 +31,7 @@ impl Scripted {
     }
 
     fn calls(&self) -> Vec<Mono> {
-        self.called.lock().unwrap().clone()
+        self.called.lock().clone()
     }
 }
 
@@ -48,7 +45,7 @@ impl Service<()> for Scripted {
     }
 
     fn call(&mut self, (): ()) -> Self::Future {
-        let mut called = self.called.lock().unwrap();
+        let mut called = self.called.lock();
         let (ms, status) = self.script[called.len().min(self.script.len() - 1)];
         called.push(self.world.mono());
         let world = Arc::clone(&self.world);

@@ -10,10 +10,8 @@ use crate::{
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use outrigger_kernel::{BoxFuture, World};
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    task::{Context, Poll},
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, task::{Context, Poll}};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -172,7 +170,7 @@ where
                 Fetched::Cached(_) | Fetched::StaleOnError(_) => send(inner, request).await,
                 Fetched::Failed(error) => Err(error),
                 Fetched::NotShared => {
-                    let unshared = unshared.lock().unwrap_or_else(PoisonError::into_inner).take();
+                    let unshared = unshared.lock().take();
                     match unshared {
                         Some(response) => Ok(response),
                         None => send(inner, request).await,
@@ -326,7 +324,7 @@ impl<D: Clone, E> Shared<D, E> {
             return Fetched::Cached(stored);
         }
         if let Some(unshared) = unshared {
-            *unshared.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+            *unshared.lock() = Some(response);
         }
         Fetched::NotShared
     }

@@ -33,17 +33,9 @@
 //! Envoy's minimum RTT, but by a quarter instead of all of it; the guard against a wrong base stands where failsafe-go
 //! and Uber's Cinnamon correlate throughput with concurrency.
 
-use outrigger_kernel::Mono;
-use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{
-            AtomicU32, AtomicU64,
-            Ordering::{AcqRel, Relaxed},
-        },
-    },
-    time::Duration,
-};
+use outrigger_kernel::{Mono, whole_micros, whole_nanos};
+use parking_lot::Mutex;
+use std::{sync::atomic::{AtomicU32, AtomicU64, Ordering::{AcqRel, Relaxed}}, time::Duration};
 
 const CEILING_MAX: u32 = 1_000_000;
 /// Shortest and longest window.
@@ -170,7 +162,7 @@ impl AdaptiveLimit {
 
     /// Records a call with latency `took`, one of `in_flight` concurrent calls. Returns the new limit if it changes.
     pub fn observe(&self, took: Duration, ended: Ended, in_flight: u32, now: Mono) -> Option<u32> {
-        let began = now.0.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        let began = now.0.saturating_sub(whole_nanos(took));
         if ended == Ended::Unknown || began < self.changed.load(Relaxed) {
             return None;
         }
@@ -179,7 +171,7 @@ impl AdaptiveLimit {
         }
         let usual = self.service_us.load(Relaxed);
         let max_us = if usual == 0 { CALL >> 21 } else { usual.saturating_mul(10).min(CALL >> 21) };
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(max_us);
+        let took_us = whole_micros(took).min(max_us);
         let before = self.calls.fetch_add(CALL | took_us, AcqRel);
         if in_flight > self.peak.load(Relaxed) {
             self.peak.fetch_max(in_flight, Relaxed);
@@ -195,7 +187,7 @@ impl AdaptiveLimit {
 
     #[cold]
     fn close(&self, now: Mono, counter_full: bool) -> Option<u32> {
-        let mut search = self.search.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut search = self.search.lock();
         let ends = self.ends.load(Relaxed);
         if now.0 < ends && !counter_full {
             return None;

@@ -7,10 +7,8 @@
 
 use super::{Decision, Quota, gcra};
 use outrigger_kernel::Mono;
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::time::Duration;
 
 /// A token bucket.
 ///
@@ -95,6 +93,6 @@ impl TokenBucket {
     }
 
     fn bucket(&self) -> MutexGuard<'_, Bucket> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -17,13 +17,8 @@
 use super::{Algorithm, Decision, Quota, gcra, window::Counters};
 use crate::shard::hash;
 use outrigger_kernel::Mono;
-use std::{
-    fmt,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-};
+use parking_lot::Mutex;
+use std::{fmt, sync::atomic::{AtomicU64, Ordering::Relaxed}};
 
 /// The maximum capacity of a limiter, in keys.
 pub const KEYS_MAX: usize = 16 * 1024 * 1024;
@@ -140,7 +135,7 @@ impl KeyedRateLimiter {
         };
         // The bits below the shard's, scaled to the number of sets.
         let set = (u128::from(key << 4) * self.sets as u128) >> 64;
-        let mut sets = shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sets = shard.lock();
         let Some(set) = sets.get_mut(usize::try_from(set).unwrap_or_default()) else {
             return work(self.algorithm, self.quota, &mut debt);
         };

@@ -25,18 +25,10 @@ mod window;
 pub use bucket::TokenBucket;
 pub use header::{RateLimitField, RateLimitPolicyField};
 pub use keyed::{KEYS_MAX, KeyedRateLimiter};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, whole_nanos};
 pub use shared::{Grant, LedgerDamaged, OnLoss, SHARERS_MAX, ShareHolder, ShareLedger, ShareTerms};
-use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{
-            AtomicU64,
-            Ordering::{AcqRel, Relaxed},
-        },
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::atomic::{AtomicU64, Ordering::{AcqRel, Relaxed}}, time::Duration};
 
 const STEP_MIN_NS: u64 = 1_000;
 const YEAR_NS: u64 = 365 * 24 * 3_600 * 1_000_000_000;
@@ -63,7 +55,7 @@ impl Quota {
     #[must_use]
     pub fn new(calls: u32, per: Duration) -> Self {
         let calls = calls.max(1);
-        let per_ns = u64::try_from(per.as_nanos()).unwrap_or(u64::MAX).clamp(STEP_MIN_NS, YEAR_NS);
+        let per_ns = whole_nanos(per).clamp(STEP_MIN_NS, YEAR_NS);
         let step_ns = (per_ns / u64::from(calls)).max(STEP_MIN_NS);
         Self { calls, per_ns, burst: 1, step_ns }.with_burst(calls)
     }
@@ -240,7 +232,6 @@ impl RateLimiter {
             }
             LimiterState::Counters(counters) => counters
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .decide(self.quota, cost, now),
         }
     }
@@ -255,7 +246,7 @@ impl RateLimiter {
                 });
             }
             LimiterState::Counters(counters) => {
-                counters.lock().unwrap_or_else(PoisonError::into_inner).refund(cost);
+                counters.lock().refund(cost);
             }
         }
     }

@@ -24,14 +24,9 @@
 //! The mechanism limits rates only. A hard quota (money, licences) needs counted tokens, each spent once.
 
 use super::{Decision, Quota, TokenBucket};
-use outrigger_kernel::{Mono, Wall};
-use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use outrigger_kernel::{Mono, Wall, whole_nanos};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::atomic::{AtomicU64, Ordering::Relaxed}, time::Duration};
 
 /// The maximum number of nodes that share one limit.
 pub const SHARERS_MAX: usize = 1_024;
@@ -351,8 +346,8 @@ impl ShareHolder {
             return Some(self.terms.rate_milli);
         };
         held.renew_at = now.plus(lease / 4);
-        let counted_ns = u64::try_from(now.since(from).as_nanos()).unwrap_or(u64::MAX);
-        if counted_ns >= u64::try_from((lease / 4).as_nanos()).unwrap_or(u64::MAX) {
+        let counted_ns = whole_nanos(now.since(from));
+        if counted_ns >= whole_nanos((lease / 4)) {
             let requested = self.requested.swap(0, Relaxed);
             held.counted_from = Some(now);
             let milli = u128::from(requested) * 1_000_000_000_000 / u128::from(counted_ns.max(1));
@@ -395,6 +390,6 @@ impl ShareHolder {
     }
 
     fn held(&self) -> MutexGuard<'_, HeldShare> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }

@@ -28,13 +28,8 @@ mod criticality;
 
 pub use criticality::{Criticality, Rank};
 use outrigger_kernel::Mono;
-use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed}, time::Duration};
 
 const WINDOW: Duration = Duration::from_millis(100);
 const RETRY_AFTER_MAX: u32 = 60;
@@ -122,7 +117,7 @@ impl Shedder {
 
     #[cold]
     fn end_window(&self, now: Mono) {
-        let mut control = self.control.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut control = self.control.lock();
         let ends = self.ends.load(Relaxed);
         if now.0 < ends {
             return;

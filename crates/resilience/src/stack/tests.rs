@@ -10,11 +10,8 @@ use crate::{
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
 use proptest::prelude::*;
-use std::{
-    cell::{Cell, RefCell},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{cell::{Cell, RefCell}, sync::Arc, time::Duration};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -63,7 +60,7 @@ async fn scripted(
     let made = Mutex::new(Vec::new());
     let stack = Stack::new(&**world, policy, state);
     let called = stack.call(context, &(), http, |attempt, ()| {
-        made.lock().unwrap().push(attempt);
+        made.lock().push(attempt);
         let (takes, answer) = script[(attempt.number as usize - 1).min(script.len() - 1)];
         let sleep = world.sleep(takes);
         async move {
@@ -406,7 +403,7 @@ async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
                 let script = [(10 * MS, if name == "first" { 503 } else { 200 }), (20 * MS, 200)];
                 let takes = if name == "second" { [(30 * MS, 200); 2] } else { script };
                 let (called, _) = scripted(&world, (&policy, &state), get(&*world), &takes).await;
-                done.lock().unwrap().push((name, called.result));
+                done.lock().push((name, called.result));
             }),
         );
     }
@@ -414,7 +411,7 @@ async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
     let full = |result: &Result<u16, GaveUp>| {
         matches!(result, Err(GaveUp::NotAdmitted { reason: reason::BULKHEAD_FULL, .. }))
     };
-    let done = std::mem::take(&mut *done.lock().unwrap());
+    let done = std::mem::take(&mut *done.lock());
     let find = |name| done.iter().find(|(known, _)| *known == name).unwrap().1;
     assert_eq!((find("first"), find("second")), (Ok(200), Ok(200)));
     assert!(full(&find("third")), "{done:?}");
