@@ -4,8 +4,7 @@
 //! takes the time from one that knows it, and decides nothing until then.
 
 use crate::{
-    Cluster,
-    leadership::Route,
+    core::{Core, Route},
     messages::{ANY, Envelope, Rejection, Reply, Request},
     records::{decode, encode},
 };
@@ -40,96 +39,94 @@ pub fn answer_with_clock(request: &[u8], wall: Wall) -> Option<Vec<u8>> {
     asks.then(|| encode(&Reply::Clock { wall, cluster: None }))
 }
 
-impl Cluster {
-    pub(crate) fn clock_reply(&self) -> Reply {
-        Reply::Clock { wall: self.world.wall(), cluster: self.machine.known_time() }
-    }
+pub(crate) fn reply(core: &Core) -> Reply {
+    Reply::Clock { wall: core.world.wall(), cluster: core.machine.known_time() }
+}
 
-    pub(crate) async fn keep_time(self: Arc<Self>) -> io::Result<()> {
-        let time = &self.machine.time;
-        let mut tied_since = None;
-        loop {
-            if let Some(reading) = self.leaders_time().await {
-                time.follow(reading);
-            } else if let Some(median) = self.median().await {
-                let now = self.world.mono();
-                // If the tie lasts, the earlier clock counts, by which nothing stored expires too soon.
-                if time.is_known()
-                    || median.uncertainty() <= AGREEMENT
-                    || now.since(*tied_since.get_or_insert(now)) >= TIE_TIMEOUT
-                {
-                    time.steer(median, self.world.uptime(), GRACE_PERIOD);
-                } else if tied_since == Some(now) {
-                    tracing::warn!(
-                        "the clocks of the running nodes differ by {:.1?}; waiting for another node",
-                        median.uncertainty()
-                    );
-                }
-            }
-            self.world.sleep(if time.is_known() { INTERVAL } else { INTERVAL_AT_START }).await;
-        }
-    }
-
-    async fn leaders_time(&self) -> Option<Reading> {
-        let Route::To { node, .. } = self.route() else { return None };
-        let address = self.network.addresses().get(&node).cloned()?;
-        self.clocks_at(&address).await?.cluster
-    }
-
-    /// Reads the wall clocks. Meanwhile it adopts the time of another node, if this one has none.
-    async fn median(&self) -> Option<Reading> {
-        let time = &self.machine.time;
-        let members = self.members();
-        let is_formed = members.iter().filter(|it| it.is_voter).count() >= WITNESSES_MIN;
-        // While a cluster forms, the nodes that are about to vote count too.
-        let mut witnesses = BTreeSet::from_iter(
-            members.iter().filter(|it| it.is_voter || !is_formed).map(|it| &*it.address),
-        );
-        if !is_formed {
-            witnesses.extend(self.options.seeds.iter().map(String::as_str));
-        }
-        let mut walls = Vec::new();
-        for clocks in
-            join_all(witnesses.iter().map(|it| self.clocks_at(it))).await.into_iter().flatten()
-        {
-            walls.push(clocks.wall);
-            if let Some(reading) = clocks.cluster
-                && !time.is_known()
+pub(crate) async fn keep_time(core: Arc<Core>) -> io::Result<()> {
+    let time = &core.machine.time;
+    let mut tied_since = None;
+    loop {
+        if let Some(reading) = leaders_time(&core).await {
+            time.follow(reading);
+        } else if let Some(median) = median_wall(&core).await {
+            let now = core.world.mono();
+            // If the tie lasts, the earlier clock counts, by which nothing stored expires too soon.
+            if time.is_known()
+                || median.uncertainty() <= AGREEMENT
+                || now.since(*tied_since.get_or_insert(now)) >= TIE_TIMEOUT
             {
-                time.follow(reading);
+                time.steer(median, core.world.uptime(), GRACE_PERIOD);
+            } else if tied_since == Some(now) {
+                tracing::warn!(
+                    "the clocks of the running nodes differ by {:.1?}; waiting for another node",
+                    median.uncertainty()
+                );
             }
         }
-        if members.is_empty() {
-            return None;
-        }
-        let median =
-            Reading::median(&walls, if is_formed { witnesses.len() } else { walls.len() })?;
-        if time.is_known() || median.uncertainty() <= AGREEMENT {
-            return Some(median);
-        }
-        // At a start, a clock that is behind the last commit loses a tie.
-        let floor = self.machine.last().time.minus(AGREEMENT);
-        walls.retain(|wall| wall.latest(self.world.uptime()) >= floor);
-        Reading::median(&walls, walls.len()).or(Some(median))
+        core.world.sleep(if time.is_known() { INTERVAL } else { INTERVAL_AT_START }).await;
     }
+}
 
-    async fn clocks_at(&self, address: &str) -> Option<Clocks> {
-        if address == self.options.address {
-            return Some(Clocks { wall: Reading::of(&*self.world), cluster: None });
-        }
-        let asked = self.world.uptime();
-        let reading = |time| Reading::between(asked, time, self.world.uptime());
-        let mut reply = self.network.call(address, ANY, 1, Request::Clock).await;
-        if matches!(reply.as_ref().err().and_then(Rejection::of), Some(Rejection::NewerRequest(_)))
+async fn leaders_time(core: &Core) -> Option<Reading> {
+    let Route::To { node, .. } = core.route() else { return None };
+    let address = core.network.addresses().get(&node).cloned()?;
+    clocks_at(core, &address).await?.cluster
+}
+
+/// Reads the wall clocks. Meanwhile it adopts the time of another node, if this one has none.
+async fn median_wall(core: &Core) -> Option<Reading> {
+    let time = &core.machine.time;
+    let members = core.members();
+    let is_formed = members.iter().filter(|member| member.is_voter).count() >= WITNESSES_MIN;
+    // While a cluster forms, the nodes that are about to vote count too.
+    let mut witnesses = BTreeSet::from_iter(
+        members
+            .iter()
+            .filter(|member| member.is_voter || !is_formed)
+            .map(|member| &*member.address),
+    );
+    if !is_formed {
+        witnesses.extend(core.options.seeds.iter().map(String::as_str));
+    }
+    let mut walls = Vec::new();
+    let answers = join_all(witnesses.iter().map(|address| clocks_at(core, address))).await;
+    for clocks in answers.into_iter().flatten() {
+        walls.push(clocks.wall);
+        if let Some(reading) = clocks.cluster
+            && !time.is_known()
         {
-            reply = self.network.call(address, ANY, 1, Request::Status).await;
+            time.follow(reading);
         }
-        match reply.ok()? {
-            Reply::Clock { wall, cluster } => {
-                Some(Clocks { wall: reading(wall), cluster: cluster.map(reading) })
-            }
-            Reply::Status { status } => Some(Clocks { wall: reading(status?.time), cluster: None }),
-            _ => None,
+    }
+    if members.is_empty() {
+        return None;
+    }
+    let median = Reading::median(&walls, if is_formed { witnesses.len() } else { walls.len() })?;
+    if time.is_known() || median.uncertainty() <= AGREEMENT {
+        return Some(median);
+    }
+    // At a start, a clock that is behind the last commit loses a tie.
+    let floor = core.machine.last().time.minus(AGREEMENT);
+    walls.retain(|wall| wall.latest(core.world.uptime()) >= floor);
+    Reading::median(&walls, walls.len()).or(Some(median))
+}
+
+async fn clocks_at(core: &Core, address: &str) -> Option<Clocks> {
+    if address == core.options.address {
+        return Some(Clocks { wall: Reading::of(&*core.world), cluster: None });
+    }
+    let asked_at = core.world.uptime();
+    let reading = |time| Reading::between(asked_at, time, core.world.uptime());
+    let mut reply = core.network.call(address, ANY, 1, Request::Clock).await;
+    if matches!(reply.as_ref().err().and_then(Rejection::of), Some(Rejection::NewerRequest(_))) {
+        reply = core.network.call(address, ANY, 1, Request::Status).await;
+    }
+    match reply.ok()? {
+        Reply::Clock { wall, cluster } => {
+            Some(Clocks { wall: reading(wall), cluster: cluster.map(reading) })
         }
+        Reply::Status { status } => Some(Clocks { wall: reading(status?.time), cluster: None }),
+        _ => None,
     }
 }

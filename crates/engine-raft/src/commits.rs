@@ -2,10 +2,12 @@
 //! changes.
 
 use crate::{
-    Cluster,
-    cluster::REQUEST_TIMEOUT,
-    leadership::Route,
+    core::{Core, QUEUE, Route},
+    health::will_give_way_for_room,
+    leadership::Leadership,
     messages::{Proposal, Reply, Request, Verdict},
+    network::REQUEST_TIMEOUT,
+    observer::Observer,
     planted::{self, Bug},
     records::Batch,
 };
@@ -16,7 +18,7 @@ use openraft::{
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{CommitError, CommitId, Committed, Transaction, sequencer};
-use std::{io, iter, sync::Arc};
+use std::{io, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 
 /// A batch ends at this many commits, or with the commit that exceeds this many bytes.
@@ -26,19 +28,46 @@ const BATCH_BYTES_MAX: usize = 1024 * 1024;
 type VerdictSender = oneshot::Sender<Verdict>;
 pub(crate) type Queued = (Proposal, VerdictSender);
 
-impl Cluster {
-    pub(crate) async fn commit_anywhere(
+pub(crate) struct Committer {
+    core: Arc<Core>,
+    observer: Arc<Observer>,
+    leadership: Arc<Leadership>,
+    /// The queues of commits that this node sequences, and of commits that it forwards to the leader.
+    proposed: mpsc::Sender<Queued>,
+    forwarded: mpsc::Sender<Queued>,
+}
+
+/// The receiving ends of a committer's queues, for [`Committer::propose`] and [`Committer::forward`].
+pub(crate) struct CommitQueues {
+    pub(crate) to_propose: mpsc::Receiver<Queued>,
+    pub(crate) to_forward: mpsc::Receiver<Queued>,
+}
+
+impl Committer {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        observer: Arc<Observer>,
+        leadership: Arc<Leadership>,
+    ) -> (Arc<Self>, CommitQueues) {
+        let (proposed, to_propose) = mpsc::channel(QUEUE);
+        let (forwarded, to_forward) = mpsc::channel(QUEUE);
+        let committer = Self { core, observer, leadership, proposed, forwarded };
+        (Arc::new(committer), CommitQueues { to_propose, to_forward })
+    }
+
+    /// Commits through whichever node leads.
+    pub(crate) async fn commit(
         &self,
         mut transaction: Transaction,
     ) -> Result<Committed, CommitError> {
         sequencer::size(&transaction)?;
-        transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
-        let until = Deadline::after(&*self.world, REQUEST_TIMEOUT);
+        transaction.id.get_or_insert_with(|| CommitId::random(&*self.core.world));
+        let until = Deadline::after(&*self.core.world, REQUEST_TIMEOUT);
         // Set by the first attempt that may have committed the transaction.
         let mut uncertain_after = None;
         loop {
-            let after = uncertain_after.unwrap_or_else(|| self.machine.last().revision);
-            let route = self.route();
+            let after = uncertain_after.unwrap_or_else(|| self.core.machine.last().revision);
+            let route = self.core.route();
             let proposal = Proposal { transaction: transaction.clone(), after };
             let queue =
                 if matches!(route, Route::To { .. }) { &self.forwarded } else { &self.proposed };
@@ -46,9 +75,14 @@ impl Cluster {
                 (Verdict::Accepted { committed }, _) => {
                     // Wait until the commit is applied here, so that a local read sees it. It is committed even if this
                     // times out.
-                    let soon = Deadline::after(&*self.world, self.options.election_timeout * 4);
-                    let _ =
-                        within(&*self.world, soon, self.machine.reach(committed.revision)).await;
+                    let soon =
+                        Deadline::after(&*self.core.world, self.core.options.election_timeout * 4);
+                    let _ = within(
+                        &*self.core.world,
+                        soon,
+                        self.core.machine.reach(committed.revision),
+                    )
+                    .await;
                     return Ok(committed);
                 }
                 // An earlier attempt that is still in flight may yet succeed.
@@ -62,20 +96,20 @@ impl Cluster {
                     ));
                 }
                 (Verdict::NoMajority, None) => {
-                    return Err(CommitError::Unavailable(self.no_majority()));
+                    return Err(CommitError::Unavailable(self.observer.no_majority().to_string()));
                 }
                 (Verdict::Uncertain, _) => uncertain_after = Some(after),
                 (Verdict::Retry | Verdict::Forgotten | Verdict::NoMajority, _) => {}
             }
             if planted::is(Bug::ResendUnderNewId) {
-                transaction.id = Some(CommitId::random(&*self.world));
+                transaction.id = Some(CommitId::random(&*self.core.world));
             }
             let to_error = if uncertain_after.is_some() {
                 CommitError::Unknown
             } else {
                 CommitError::Unavailable
             };
-            self.pause(route, until).await.map_err(to_error)?;
+            self.core.pause(route, until).await.map_err(|why| to_error(why.to_string()))?;
         }
     }
 
@@ -95,28 +129,24 @@ impl Cluster {
         mut queue: mpsc::Receiver<Queued>,
     ) -> io::Result<()> {
         while let Some((proposals, senders)) = next_batch(&mut queue).await {
-            let route = self.route();
+            let route = self.core.route();
             let Route::To { node, term } = route else {
                 send_verdicts(senders, Err(route.refusal()));
                 continue;
             };
-            let reply = self
-                .on_route(
-                    route,
-                    self.network.peer(node).call(Request::Commit { from: self.id, proposals }),
-                )
-                .await;
-            reply.iter().for_each(|reply| self.note_forwarded(term, reply.is_ok()));
-            send_verdicts(
-                senders,
-                match reply {
-                    Some(Ok(Reply::Verdicts { verdicts })) => Ok(verdicts),
-                    Some(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
-                        Err(Verdict::Retry)
-                    }
-                    _ => Err(Verdict::Uncertain),
-                },
-            );
+            let request = Request::Commit { from: self.core.id, proposals };
+            let reply = self.core.on_route(route, self.core.network.peer(node).call(request)).await;
+            if let Some(reply) = &reply {
+                self.observer.note_forwarded(term, reply.is_ok());
+            }
+            let verdicts = match reply {
+                Some(Ok(Reply::Verdicts { verdicts })) => Ok(verdicts),
+                Some(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
+                    Err(Verdict::Retry)
+                }
+                _ => Err(Verdict::Uncertain),
+            };
+            send_verdicts(senders, verdicts);
         }
         Ok(())
     }
@@ -127,41 +157,48 @@ impl Cluster {
         mut queue: mpsc::Receiver<Queued>,
     ) -> io::Result<()> {
         // The term in which the whole log is known to be applied.
-        let mut settled = None;
+        let mut settled_term = None;
         while let Some((proposals, senders)) = next_batch(&mut queue).await {
-            let _proposing = self.proposing.lock().await;
-            let route = self.route();
+            let _proposing = self.leadership.proposing.lock().await;
+            let route = self.core.route();
             let Route::Here { term } = route else {
                 send_verdicts(senders, Err(route.refusal()));
                 continue;
             };
-            if self.machine.known_time().is_none() {
+            if self.core.machine.known_time().is_none() {
                 send_verdicts(senders, Err(Verdict::Retry));
                 continue;
             }
-            if settled != Some(term) {
-                let barrier = self.on_route(route, self.raft.write_blank()).await;
+            // A batch must be decided on the state that all earlier entries lead to. Once a blank entry is applied, they are.
+            if settled_term != Some(term) {
+                let barrier = self.core.on_route(route, self.core.raft.write_blank()).await;
                 if !matches!(barrier, Some(Ok(written)) if written.log_id.leader_id.term == term) {
                     send_verdicts(senders, Err(Verdict::Retry));
                     continue;
                 }
-                self.machine.lead()?;
+                self.core.machine.lead()?;
             }
-            let (batch, mut verdicts) = self.machine.decide(term, proposals)?;
+            let (batch, mut verdicts) = self.core.machine.decide(term, proposals)?;
             let lacks_room = |verdict: &Verdict| {
                 matches!(verdict, Verdict::Refused { error: CommitError::Full(_) })
             };
-            if verdicts.iter().any(lacks_room) && self.will_give_way_for_room() {
-                verdicts.iter_mut().filter(|it| lacks_room(it)).for_each(|it| *it = Verdict::Retry);
+            if verdicts.iter().any(lacks_room) && will_give_way_for_room(&self.core, &self.observer)
+            {
+                for verdict in &mut verdicts {
+                    if lacks_room(verdict) {
+                        *verdict = Verdict::Retry;
+                    }
+                }
             }
             let outcome = match batch {
                 Some(batch) => self
+                    .core
                     .on_route(route, self.replicate(term, batch))
                     .await
                     .unwrap_or(Err(Verdict::Uncertain)),
-                None => self.confirm(term).await,
+                None => self.core.confirm(term).await,
             };
-            settled = outcome.is_ok().then_some(term);
+            settled_term = outcome.is_ok().then_some(term);
             send_verdicts(senders, outcome.map(|()| verdicts));
         }
         Ok(())
@@ -170,7 +207,8 @@ impl Cluster {
     /// Appends `batch` in `term`, and waits until it is applied.
     async fn replicate(&self, term: u64, batch: Batch) -> Result<(), Verdict> {
         let (responder, applied) = ProgressResponder::complete_only();
-        self.raft
+        self.core
+            .raft
             .write(batch)
             .with_leader(term)
             .responder(responder)
@@ -203,15 +241,20 @@ async fn submit(queue: &mpsc::Sender<Queued>, proposal: Proposal) -> Verdict {
 async fn next_batch(
     queue: &mut mpsc::Receiver<Queued>,
 ) -> Option<(Vec<Proposal>, Vec<VerdictSender>)> {
-    let mut first = Some(queue.recv().await?);
+    let mut proposals = Vec::new();
+    let mut senders = Vec::new();
     let mut bytes = 0;
-    let batch = iter::from_fn(|| {
-        let queued =
-            first.take().or_else(|| (bytes < BATCH_BYTES_MAX).then(|| queue.try_recv().ok())?)?;
-        bytes += sequencer::size(&queued.0.transaction).unwrap_or(0);
-        Some(queued)
-    });
-    Some(batch.take(BATCH_COMMITS_MAX).unzip())
+    let mut next = Some(queue.recv().await?);
+    while let Some((proposal, sender)) = next {
+        bytes += sequencer::size(&proposal.transaction).unwrap_or(0);
+        proposals.push(proposal);
+        senders.push(sender);
+        if proposals.len() >= BATCH_COMMITS_MAX || bytes >= BATCH_BYTES_MAX {
+            break;
+        }
+        next = queue.try_recv().ok();
+    }
+    Some((proposals, senders))
 }
 
 /// Sends each caller its own verdict, or on error the same verdict to all.

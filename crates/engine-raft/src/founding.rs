@@ -23,7 +23,8 @@ use std::{io, mem};
 /// If its first record cannot be read.
 pub fn is_new(replica: &Replica) -> io::Result<bool> {
     let Some(base) = replica.records.first() else { return Ok(true) };
-    Ok(Contents::replay(vec![base.clone()])?.1.id.is_none())
+    let (_, applied) = Contents::replay(vec![base.clone()])?;
+    Ok(applied.id.is_none())
 }
 
 /// Initialises a [new](is_new) storage, with or without data, as the only voter of a new cluster.

@@ -2,13 +2,21 @@
 //! also leave by age, so that the memory of a quiet node does not grow for hours.
 
 use crate::{
-    Cluster,
+    core::Core,
     log::Log,
     records::{Batch, Entry},
 };
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Commits, ReadError};
-use std::{collections::VecDeque, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 /// It covers the reboot of a machine.
 const AGE_MAX: Duration = Duration::from_secs(600);
@@ -37,8 +45,9 @@ impl Log {
             return None;
         }
         let state = self.state();
-        let all = state.contents.entries.iter().filter_map(Entry::batch);
-        let batches = Vec::from_iter(all.filter(|it| revisions.contains(&it.after)).cloned());
+        let logged = state.contents.entries.iter().filter_map(Entry::batch);
+        let batches =
+            Vec::from_iter(logged.filter(|batch| revisions.contains(&batch.after)).cloned());
         if batches.first().map_or(revisions.end, |first| first.after) != revisions.start {
             return None;
         }
@@ -52,30 +61,51 @@ impl Log {
     /// The index of the last batch that begins before `revision`.
     fn index_before(&self, revision: u64) -> Option<u64> {
         let state = self.state();
-        let batches =
-            state.contents.entries.iter().filter_map(|it| Some((it.batch()?.after, it.id.index)));
+        let batches = state
+            .contents
+            .entries
+            .iter()
+            .filter_map(|entry| Some((entry.batch()?.after, entry.id.index)));
         batches.take_while(|(after, _)| *after < revision).last().map(|(_, index)| index)
     }
 }
 
-impl Cluster {
+/// Decides which applied entries stay in memory, and which a backup may get.
+pub(crate) struct History {
+    core: Arc<Core>,
+    /// The revision after which the next backup at this node begins; the maximum if there was none.
+    backed_up: AtomicU64,
+    /// The commits up to this revision have data that was erased, so no backup gets them.
+    erased: AtomicU64,
+}
+
+impl History {
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        Self { core, backed_up: AtomicU64::new(u64::MAX), erased: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn erase_up_to(&self, revision: u64) {
+        self.erased.store(revision, Relaxed);
+    }
+
     pub(crate) fn erased_revision(&self) -> u64 {
         self.erased.load(Relaxed)
     }
 
-    pub(crate) fn keep_history_after(&self, revision: u64) {
+    pub(crate) fn keep_after(&self, revision: u64) {
         self.backed_up.store(revision, Relaxed);
     }
 
     /// Drops old entries from memory; returns `true` if there were none to drop. A node that needs them gets a
     /// snapshot.
     pub(crate) async fn purge(&self, old_revision: u64) -> bool {
-        let log = &self.machine.log;
-        let kept = self.options.log_bytes_kept;
+        let log = &self.core.machine.log;
+        let kept = self.core.options.log_bytes_kept;
         let unwanted = log.index_before(old_revision.min(self.backed_up.load(Relaxed)));
         let Some(mut last) = log.excess(kept).max(unwanted) else { return true };
         let slowest = self
-            .responsive(&self.metrics(), INSTALL_TIMEOUTS)
+            .core
+            .responsive(&self.core.metrics(), INSTALL_TIMEOUTS)
             .into_iter()
             .map(|(_, matched)| matched.unwrap_or(0))
             .min();
@@ -83,8 +113,8 @@ impl Cluster {
             last = slowest.max(log.excess(kept * CATCH_UP_LOG_FACTOR).unwrap_or(0));
         }
         // openraft purges only what it knows to be in a snapshot. Both fail only when it has stopped.
-        drop(self.raft.trigger().snapshot().await);
-        drop(self.raft.trigger().purge_log(last).await);
+        drop(self.core.raft.trigger().snapshot().await);
+        drop(self.core.raft.trigger().purge_log(last).await);
         false
     }
 }

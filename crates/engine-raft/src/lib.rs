@@ -17,27 +17,37 @@
 //! - a key expires by a log entry, never by a node's own clock: a revision means the same state on every node;
 //! - no clock is trusted for safety.
 //!
+//! Each part of a node has its own state, and uses only parts that come later in this table.
+//!
 //! | module | |
 //! |---|---|
-//! | `cluster` | a node as its users see it, and its start |
-//! | `commits`, `reads` | the way of a commit, and of a linearizable read |
-//! | `leadership`, `members` | who leads; joining, promotion and removal |
-//! | `health` | which nodes reach each other and have sound disks; a leader that cannot serve gives way |
 //! | `readiness` | whether the cluster can count on a node that has started |
+//! | `cluster` | a node as its users see it; it joins the parts and starts their tasks |
+//! | `server` | answering other nodes |
+//! | `maintenance`, `history` | checkpoints and expiry; which entries stay in memory, for slow nodes and for backups |
+//! | `reads`, `commits` | the way of a linearizable read, and of a commit |
+//! | `members` | joining, promotion and removal |
+//! | `health` | a leader that cannot serve gives way |
+//! | `leadership` | who leads, and handing over |
+//! | `fitness`, `membership` | which node would lead best; which change of the members is due |
+//! | `observer` | which nodes reach each other and have sound disks |
 //! | `clock` | the cluster's time |
-//! | `history` | which entries stay in memory, for slow nodes and for backups |
-//! | `machine`, `log` | the applied state with the sequencer; the Raft log |
-//! | `maintenance`, `snapshot` | checkpoints and expiry; the whole state for a node that is far behind |
+//! | `core` | the Raft instance and the route to the leader, which all parts above share |
 //! | `founding` | a new cluster from one node's data |
-//! | `records`, `messages` | what is stored, and what is sent |
-//! | `network`, `server`, `tls` | asking other nodes, answering them, and the connections |
-//! | `pieces` | large requests on slow links |
-//! | `runtime` | openraft's clocks and tasks from a `World` |
+//! | `raft_network`, `snapshot` | openraft's requests; the whole state for a node that is far behind |
+//! | `machine`, `log` | the applied state with the sequencer; the Raft log |
+//! | `tls`, `network`, `pieces` | the connections; asking other nodes; large requests on slow links |
+//! | `messages`, `records` | what is sent, and what is stored |
+//! | `options`, `unavailable` | the settings of a node; why it cannot serve |
+//! | `runtime`, `blocking` | openraft's clocks and tasks from a `World`; threads for disk work |
 #![forbid(unsafe_code)]
 
+mod blocking;
 mod clock;
 mod cluster;
 mod commits;
+mod core;
+mod fitness;
 mod founding;
 mod health;
 mod history;
@@ -46,10 +56,14 @@ mod log;
 mod machine;
 mod maintenance;
 mod members;
+mod membership;
 mod messages;
 mod network;
+mod observer;
+mod options;
 mod pieces;
 mod planted;
+mod raft_network;
 mod readiness;
 mod reads;
 mod records;
@@ -57,14 +71,17 @@ mod runtime;
 mod server;
 mod snapshot;
 pub mod tls;
+mod unavailable;
 
 #[cfg(test)]
 mod tests;
 
+pub use blocking::Blocking;
 pub use clock::answer_with_clock;
-pub use cluster::{Blocking, Cluster, Options};
+pub use cluster::Cluster;
 pub use founding::{found, is_new, join, recover};
 pub use messages::{Command, Health, Member, NodeStatus};
 pub use network::{Transport, command, status};
+pub use options::Options;
 pub use readiness::NotReady;
 pub use server::answer_without_cluster;

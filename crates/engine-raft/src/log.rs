@@ -3,7 +3,7 @@
 //! Records are queued in the order in which memory changes. One blocking job at a time writes all that is queued and syncs once.
 
 use crate::{
-    cluster::Blocking,
+    Blocking,
     planted::{self, Bug},
     records::{Applied, Entry, EntryId, Record, Types, Vote, decode, encode},
 };
@@ -16,7 +16,13 @@ use openraft::{
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::replica::{LogPosition, ReplicaLog};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::VecDeque, io, mem, ops::{Bound, RangeBounds}, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    io, mem,
+    ops::{Bound, RangeBounds},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::oneshot;
 
 /// A request to a follower ends with the entry that exceeds this size.
@@ -101,6 +107,14 @@ pub(crate) struct State {
     disk: Option<Box<dyn ReplicaLog>>,
 }
 
+/// How long writes of the log wait for the disk.
+pub(crate) struct DiskWaits {
+    /// The write that is under way, so far.
+    pub(crate) current: Duration,
+    /// The last one that was synced.
+    pub(crate) last: Duration,
+}
+
 #[derive(Clone)]
 pub(crate) struct Log {
     state: Arc<Mutex<State>>,
@@ -132,11 +146,10 @@ impl Log {
         self.state.lock()
     }
 
-    /// How long the current write has waited for the disk, and how long the last synced one did.
-    pub(crate) fn waits(&self) -> (Duration, Duration) {
+    pub(crate) fn waits(&self) -> DiskWaits {
         let state = self.state();
-        let wait = state.writing_since.map(|since| self.world.mono().since(since));
-        (wait.unwrap_or_default(), state.last_wait)
+        let current = state.writing_since.map(|since| self.world.mono().since(since));
+        DiskWaits { current: current.unwrap_or_default(), last: state.last_wait }
     }
 
     /// Queues the records that a checkpoint at `applied` needs; the future returns their position once they are synced.
@@ -211,7 +224,9 @@ impl Log {
                 let positions: io::Result<Vec<_>> =
                     records.iter().map(|record| disk.append(&encode(record))).collect();
                 // After a failed write the next sync fails too.
-                waiting.extend(synced.map(|synced| (synced, positions)));
+                if let Some(synced) = synced {
+                    waiting.push((synced, positions));
+                }
             }
             let began = self.world.mono();
             let outcome = if waiting.is_empty() { Ok(()) } else { disk.sync() };
@@ -223,13 +238,17 @@ impl Log {
                 }));
             }
             state = self.state();
-            state.sync_time = took.map_or(state.sync_time, |took| (state.sync_time * 7 + took) / 8);
             let now = self.world.mono();
-            if let Some(since) = state.writing_since.replace(now).filter(|_| took.is_some()) {
-                state.last_wait = now.since(since);
+            let writing_since = state.writing_since.replace(now);
+            if let Some(took) = took {
+                state.sync_time = (state.sync_time * 7 + took) / 8;
+                if let Some(since) = writing_since {
+                    state.last_wait = now.since(since);
+                }
             }
         }
-        (state.disk, state.writing_since) = (Some(disk), None);
+        state.disk = Some(disk);
+        state.writing_since = None;
     }
 }
 

@@ -4,12 +4,11 @@
 //! that batch is lost.
 
 use crate::{
-    cluster::Blocking,
+    Blocking,
     log::Log,
-    messages::{Proposal, Verdict},
+    messages::{Proposal, SnapshotHead, Verdict},
     planted::{self, Bug},
     records::{Applied, Batch, Entry, Payload, encode},
-    snapshot::SnapshotHead,
 };
 use bytes::Bytes;
 use outrigger_kernel::{Mono, Wall, World};
@@ -21,7 +20,13 @@ use outrigger_keyspace::{
     watch::Registry,
 };
 use parking_lot::{Mutex, MutexGuard};
-use std::{io, mem, sync::{Arc, atomic::{AtomicBool, Ordering}}};
+use std::{
+    io, mem,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 use tokio::sync::watch;
 
 /// Maximum number of expiry steps in one batch.
@@ -46,7 +51,7 @@ pub(crate) struct Machine {
     /// The time that the nodes agree on; see `clock.rs`.
     pub(crate) time: TrackedClock,
     /// Whether the options have named a clock, which is then trusted instead.
-    has_given_clock: bool,
+    has_custom_clock: bool,
     clock: SteadyClock,
     pub(crate) world: Arc<dyn World>,
 }
@@ -66,13 +71,13 @@ impl Machine {
         head: SnapshotHead,
         blocking: Blocking,
         world: Arc<dyn World>,
-        given_clock: Option<Arc<dyn World>>,
+        custom_clock: Option<Arc<dyn World>>,
     ) -> Self {
-        let has_given_clock = given_clock.is_some();
-        let world = given_clock.unwrap_or(world);
+        let has_custom_clock = custom_clock.is_some();
+        let world = custom_clock.unwrap_or(world);
         Self {
             time: TrackedClock::default(),
-            has_given_clock,
+            has_custom_clock,
             clock: SteadyClock::from(head.last.time),
             state: Mutex::new(MachineState::new(head, world.mono())),
             view: watch::Sender::new(map.view()),
@@ -104,7 +109,7 @@ impl Machine {
     }
 
     pub(crate) fn known_time(&self) -> Option<Wall> {
-        let time = if self.has_given_clock {
+        let time = if self.has_custom_clock {
             self.world.wall()
         } else {
             self.time.now(self.world.uptime())?
@@ -166,7 +171,9 @@ impl Machine {
             match state.sequencer.sequence(mono, transaction, &draft) {
                 Ok(plan) => {
                     let committed = plan.committed;
-                    draft.plans.extend((!plan.is_empty()).then_some(plan));
+                    if !plan.is_empty() {
+                        draft.plans.push(plan);
+                    }
                     Verdict::Accepted { committed }
                 }
                 Err(error) => Verdict::Refused { error },
@@ -177,7 +184,8 @@ impl Machine {
             after: view.revision(),
             plans: encode(&draft.plans).into_boxed_slice().into(),
         });
-        (state.in_flight, state.term) = (draft.plans, term);
+        state.in_flight = draft.plans;
+        state.term = term;
         Ok((batch, verdicts))
     }
 
@@ -202,7 +210,8 @@ impl Machine {
         match payload {
             Payload::Blank => {}
             Payload::Members { members } => {
-                (state.applied.members_id, state.applied.members) = (Some(id), members)
+                state.applied.members_id = Some(id);
+                state.applied.members = members;
             }
             Payload::Batch { batch } => {
                 plans = state.plans_of(&batch, id.term, &*self.view(), self.world.mono())?;

@@ -1,12 +1,14 @@
 //! Periodic work of a node: checkpoints and compaction, bounding the log in memory, and expiry while nothing is written.
 
-use crate::{Cluster, history::Ages, leadership::Route};
-use outrigger_keyspace::replica::Erasure;
-use std::{
-    io,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
+use crate::{
+    commits::Committer,
+    core::{Core, Route},
+    history::{Ages, History},
 };
+use outrigger_kernel::Mono;
+use outrigger_keyspace::replica::Erasure;
+use parking_lot::Mutex;
+use std::{io, sync::Arc, time::Duration};
 
 /// After this many ticks without an applied change, the changes in memory are checkpointed.
 const IDLE_TICKS: u32 = 100;
@@ -17,41 +19,47 @@ const ERASURE_TICKS: u32 = 3;
 /// Retry delay of a checkpoint that found the disk full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl Cluster {
-    /// Begins to remove from this node's files what was deleted or overwritten up to `revision`, which the node has applied.
-    pub fn begin_erasure(&self, revision: u64) {
-        self.erased.store(revision, Ordering::Relaxed);
-        self.machine.map.begin_erasure(revision);
+pub(crate) struct Maintenance {
+    core: Arc<Core>,
+    history: Arc<History>,
+    committer: Arc<Committer>,
+    last_checkpoint: Mutex<Mono>,
+}
+
+impl Maintenance {
+    pub(crate) fn new(core: Arc<Core>, history: Arc<History>, committer: Arc<Committer>) -> Self {
+        let last_checkpoint = Mutex::new(core.world.mono());
+        Self { core, history, committer, last_checkpoint }
     }
 
-    /// How far that erasure is.
-    #[must_use]
-    pub fn erasure(&self) -> Erasure {
-        self.machine.map.erasure()
+    /// The time since the last checkpoint, or since the start.
+    pub(crate) fn checkpoint_age(&self) -> Duration {
+        self.core.world.mono().since(*self.last_checkpoint.lock())
     }
 
     pub(crate) async fn maintain_disk(self: Arc<Self>) -> io::Result<()> {
-        let machine = &self.machine;
+        let machine = &self.core.machine;
         let mut needs_compaction = true;
         let mut idle_ticks = 0;
         let mut age_ticks = 0;
-        let mut seen = 0;
+        let mut previous_bytes = 0;
         loop {
-            self.world.sleep(self.tick()).await;
+            self.core.world.sleep(self.core.tick()).await;
             let _guard = machine.disk_work.lock().await;
             machine.look_up_expiries().await?;
             let bytes = machine.map.recent_bytes();
-            idle_ticks = if bytes == seen && bytes > 0 { idle_ticks + 1 } else { 0 };
+            idle_ticks = if bytes == previous_bytes && bytes > 0 { idle_ticks + 1 } else { 0 };
             age_ticks = if bytes > 0 { age_ticks + 1 } else { 0 };
-            seen = bytes;
+            previous_bytes = bytes;
             let is_quiet = idle_ticks >= IDLE_TICKS || age_ticks >= AGE_TICKS_MAX;
             let logged = machine.log.state().recent_bytes;
             let erasure = machine.map.erasure();
             let frees_log = erasure == Erasure::InLog && age_ticks >= ERASURE_TICKS;
-            if bytes.max(logged) >= self.options.checkpoint_bytes || is_quiet || frees_log {
+            if bytes.max(logged) >= self.core.options.checkpoint_bytes || is_quiet || frees_log {
                 self.write_checkpoint(is_quiet).await?;
-                self.last_checkpoint.send_replace(self.world.mono());
-                (needs_compaction, age_ticks) = (true, 0);
+                *self.last_checkpoint.lock() = self.core.world.mono();
+                needs_compaction = true;
+                age_ticks = 0;
             } else if needs_compaction || erasure == Erasure::InIndex {
                 let map = Arc::clone(&machine.map);
                 needs_compaction = machine.blocking.run(move || map.compact()).await?;
@@ -63,7 +71,7 @@ impl Cluster {
     }
 
     async fn write_checkpoint(&self, is_idle: bool) -> io::Result<()> {
-        let machine = &self.machine;
+        let machine = &self.core.machine;
         let (base, ids) = machine.with_head(|head| {
             machine.map.seal();
             (machine.log.write_base(head.applied), head.ids)
@@ -75,7 +83,7 @@ impl Cluster {
             match machine.blocking.run(move || map.checkpoint(from, ids, is_idle)).await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     tracing::warn!("there is no room to write the index; free some space");
-                    self.world.sleep(DISK_FULL_RETRY_DELAY).await;
+                    self.core.world.sleep(DISK_FULL_RETRY_DELAY).await;
                 }
                 written => return written,
             }
@@ -83,19 +91,19 @@ impl Cluster {
     }
 
     pub(crate) async fn maintain_log(self: Arc<Self>) -> io::Result<()> {
-        let machine = &self.machine;
+        let machine = &self.core.machine;
         let mut purged_at = None;
         let mut ages = Ages::default();
         for tick in 0_u64.. {
-            self.world.sleep(self.tick()).await;
+            self.core.world.sleep(self.core.tick()).await;
             let Some(applied) = machine.applied().id else { continue };
             machine.log.note_committed(applied);
             if tick % 10 == 0 && purged_at != Some(applied) {
-                let old = ages.old_revision(self.world.mono(), machine.last().revision);
-                purged_at = self.purge(old).await.then_some(applied);
+                let old = ages.old_revision(self.core.world.mono(), machine.last().revision);
+                purged_at = self.history.purge(old).await.then_some(applied);
             }
-            if matches!(self.route(), Route::Here { .. }) && machine.is_due(machine.now()) {
-                self.expire().await;
+            if matches!(self.core.route(), Route::Here { .. }) && machine.is_due(machine.now()) {
+                self.committer.expire().await;
             }
         }
         Ok(())

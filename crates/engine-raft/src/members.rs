@@ -1,120 +1,67 @@
 //! The members of a cluster: a node joins as a learner, and the leader makes it a voter once it has caught up.
 
 use crate::{
-    Cluster,
-    leadership::Route,
+    core::{Core, Route},
+    leadership::Leadership,
+    membership::{Change, Membership, VOTERS_MAX},
     messages::{ANY, Command, Reply, Request},
-    planted::{self, Bug},
+    observer::Observer,
     runtime::in_world,
 };
-use openraft::ChangeMembers;
 use std::{
-    collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
+use tokio::sync::Mutex;
 
 /// Maximum number of members, voters and learners together.
 const MEMBERS_MAX: usize = 9;
-/// Maximum number of voters.
-const VOTERS_MAX: usize = 5;
-/// A learner has caught up when it lacks at most this many entries.
-const LAG_MAX: u64 = 100;
 /// How many election timeouts a command may take.
 const COMMAND_TIMEOUTS: u32 = 10;
 
-type Change = ChangeMembers<u64, String>;
-
-/// The members as the leader sees them.
-struct Membership {
-    addresses: BTreeMap<u64, String>,
-    /// The voters; during a change, the new set.
-    voters: BTreeSet<u64>,
-    is_changing: bool,
-    /// The members that respond and have caught up.
-    ready: BTreeSet<u64>,
+/// What a node that does not lead does with a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Forwarding {
+    /// It passes the command on to the leader.
+    Allowed,
+    /// It refuses the command, which another node has passed on already.
+    Forbidden,
 }
 
-impl Membership {
-    fn ready_learners(&self) -> impl Iterator<Item = u64> {
-        self.ready.difference(&self.voters).copied()
-    }
-
-    /// The change to `count` voters, if there are fewer and enough learners are ready.
-    fn grow_to(&self, count: usize) -> Option<Change> {
-        let voters: BTreeSet<u64> =
-            self.voters.iter().copied().chain(self.ready_learners()).take(count).collect();
-        (self.voters.len() < count && voters.len() == count)
-            .then_some(Change::ReplaceAllVoters(voters))
-    }
-
-    /// The change that removes `node`; if that is a voter, in favour of `successor`.
-    fn remove(&self, node: u64, successor: Option<u64>) -> io::Result<Change> {
-        if !self.voters.contains(&node) {
-            return Ok(Change::RemoveNodes([node].into()));
-        }
-        let voters: BTreeSet<u64> =
-            self.voters.iter().copied().filter(|voter| *voter != node).chain(successor).collect();
-        if voters.intersection(&self.ready).count() * 2 <= voters.len() {
-            return Err(io::Error::other("the voters that would remain have no majority"));
-        }
-        Ok(Change::ReplaceAllVoters(voters))
-    }
-
-    /// The next change that the leader makes automatically.
-    fn next_change(&self) -> Option<Change> {
-        if self.is_changing {
-            // Finish the change that an earlier leader began.
-            return Some(Change::ReplaceAllVoters(self.voters.clone()));
-        }
-        for node in &self.ready {
-            // A node that lost its disk comes back as a new one, at its old address.
-            let mut gone = self.addresses.iter().filter(|(other, _)| !self.ready.contains(other));
-            if let Some((old, _)) =
-                gone.find(|(_, address)| self.addresses.get(node) == Some(address))
-            {
-                return self.remove(*old, Some(*node)).ok();
-            }
-        }
-        // Two voters are less available than one, and four no more than three.
-        self.grow_to(if self.voters.len() <= 3 { 3 } else { VOTERS_MAX })
-    }
+/// Changes the list of members.
+pub(crate) struct Roster {
+    core: Arc<Core>,
+    observer: Arc<Observer>,
+    leadership: Arc<Leadership>,
+    /// See [`crate::Cluster::want_voters`]; 0 until then.
+    voters_wanted: AtomicUsize,
+    /// Held while the members are being changed.
+    changing: Mutex<()>,
 }
 
-impl Cluster {
-    fn membership(&self) -> Membership {
-        let metrics = self.metrics();
-        let members = &metrics.membership_config;
-        let last = metrics.last_log_index.unwrap_or(0);
-        let sets = members.get_joint_config();
-        let addresses: BTreeMap<_, _> =
-            members.nodes().map(|(node, address)| (*node, address.clone())).collect();
-        // A node that died just now still counts as responsive, but lacks the entry that added its successor.
-        let needed = last.saturating_sub(LAG_MAX).max(members.log_id().map_or(0, |id| id.index));
-        let mut responsive = self.responsive(&metrics, 1);
-        responsive.retain(|(_, matched)| {
-            matched.is_some_and(|index| index >= needed) || planted::is(Bug::PromoteEmptyLearner)
-        });
-        let ready = responsive.into_iter().map(|(node, _)| node).chain([self.id]);
-        Membership {
-            ready: ready.filter(|node| addresses.contains_key(node)).collect(),
-            voters: sets.last().cloned().unwrap_or_default(),
-            is_changing: sets.len() > 1,
-            addresses,
+impl Roster {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        observer: Arc<Observer>,
+        leadership: Arc<Leadership>,
+    ) -> Self {
+        Self {
+            core,
+            observer,
+            leadership,
+            voters_wanted: AtomicUsize::new(0),
+            changing: Mutex::default(),
         }
     }
 
-    /// On the leader: the other voters that respond and have caught up.
-    pub(crate) fn ready_voters(&self) -> Vec<u64> {
-        let Membership { ready, voters, .. } = self.membership();
-        ready.intersection(&voters).copied().filter(|node| *node != self.id).collect()
-    }
-
-    /// Whether this node leads, and the node at `address` responds to it and has caught up.
-    pub async fn leads(&self, address: &str) -> bool {
+    /// See [`crate::Cluster::leads`].
+    pub(crate) async fn leads(&self, address: &str) -> bool {
         let Membership { ready, addresses, .. } =
-            in_world(self.world.clone(), async { self.membership() }).await;
-        matches!(self.route(), Route::Here { .. })
+            in_world(self.core.world.clone(), async { Membership::of(&self.core) }).await;
+        matches!(self.core.route(), Route::Here { .. })
             && ready.iter().any(|node| addresses[node] == address)
     }
 
@@ -124,12 +71,15 @@ impl Cluster {
         choose: impl FnOnce(&Membership) -> io::Result<Option<Change>>,
     ) -> io::Result<()> {
         let _guard = self.changing.lock().await;
-        let Some(change) = choose(&self.membership())? else { return Ok(()) };
-        let changed = self.on_route(self.route(), self.raft.change_membership(change, false)).await;
+        let Some(change) = choose(&Membership::of(&self.core))? else { return Ok(()) };
+        let changed = self
+            .core
+            .on_route(self.core.route(), self.core.raft.change_membership(change, false))
+            .await;
         changed
             .ok_or_else(|| io::Error::other("the leader changed meanwhile"))?
             .map_err(io::Error::other)?;
-        let Membership { addresses, voters, .. } = self.membership();
+        let Membership { addresses, voters, .. } = Membership::of(&self.core);
         tracing::info!(
             nodes = addresses.len(),
             voters = voters.len(),
@@ -141,25 +91,26 @@ impl Cluster {
     pub(crate) async fn execute_command(
         &self,
         command: Command,
-        may_forward: bool,
+        forwarding: Forwarding,
     ) -> io::Result<()> {
         let refused = |reason: &str| io::Error::other(reason.to_owned());
-        match self.route() {
+        match self.core.route() {
             Route::Here { .. } => {}
-            Route::To { node, .. } if may_forward => {
+            Route::To { node, .. } if forwarding == Forwarding::Allowed => {
                 let request = Request::Command { command };
                 return self
+                    .core
                     .network
                     .peer(node)
                     .call_within(COMMAND_TIMEOUTS, request)
                     .await
                     .map(drop);
             }
-            Route::NoMajority => return Err(refused(&self.no_majority())),
+            Route::NoMajority => return Err(io::Error::other(self.observer.no_majority())),
             _ => return Err(refused("the cluster is electing a leader; try again")),
         }
         match command {
-            Command::HandOver => self.hand_over(None).await,
+            Command::HandOver => self.leadership.hand_over(None).await,
             Command::Promote => {
                 let lacking = || {
                     refused("five voters need three voters and two learners that have caught up")
@@ -176,17 +127,24 @@ impl Cluster {
                 .await
             }
             Command::Join { node, address } => {
-                let reached =
-                    self.network.call(&address, node, COMMAND_TIMEOUTS / 2, Request::Status).await;
+                let reached = self
+                    .core
+                    .network
+                    .call(&address, node, COMMAND_TIMEOUTS / 2, Request::Status)
+                    .await;
                 let reply = reached.map_err(|error| {
                     refused(&format!("the leader does not reach it at {address}: {error}"))
                 })?;
-                let is_new = self.metrics().membership_config.get_node(&node) != Some(&address);
+                let is_new =
+                    self.core.metrics().membership_config.get_node(&node) != Some(&address);
                 if is_new && self.has_forgotten(node, &reply) {
                     return Err(refused("its data folder is an outdated copy of a member's"));
                 }
                 // A copy of a member's folder has that member's id.
-                if is_new && node != self.id && self.membership().ready.contains(&node) {
+                if is_new
+                    && node != self.core.id
+                    && Membership::of(&self.core).ready.contains(&node)
+                {
                     return Err(refused(
                         "a node with the same id is running; a new node needs an empty data folder",
                     ));
@@ -208,37 +166,39 @@ impl Cluster {
     /// help to elect a leader without them.
     fn has_forgotten(&self, node: u64, reply: &Reply) -> bool {
         let Reply::Status { status: Some(status) } = reply else { return false };
-        let matched = self.metrics().replication.and_then(|all| *all.get(&node)?);
-        matched.is_some_and(|matched| status.last_entry.1 < matched.index)
+        let matched = self.core.metrics().replication.and_then(|progress| *progress.get(&node)?);
+        let (_, last_index) = status.last_entry;
+        matched.is_some_and(|matched| last_index < matched.index)
     }
 
     /// The address with which this node is listed, as far as that is committed.
     fn listed_at(&self) -> Option<String> {
-        self.machine
+        self.core
+            .machine
             .applied()
             .members
             .addresses
             .into_iter()
-            .find_map(|(node, address)| (node == self.id).then_some(address))
+            .find_map(|(node, address)| (node == self.core.id).then_some(address))
     }
 
-    /// Requests to be listed as a member with this node's address.
-    ///
-    /// # Errors
-    /// The error of the last node that was tried, if none accepts the request.
-    pub async fn announce(&self) -> io::Result<()> {
-        let members = self.metrics().membership_config;
-        let own = &self.options.address;
-        let known: Vec<_> = [own]
+    /// See [`crate::Cluster::announce`].
+    pub(crate) async fn announce(&self) -> io::Result<()> {
+        let members = self.core.metrics().membership_config;
+        let own_address = &self.core.options.address;
+        let candidates: Vec<_> = [own_address]
             .into_iter()
             .chain(members.nodes().map(|(_, address)| address))
-            .chain(&self.options.seeds)
-            .filter(|address| *address == own || members.get_node(&self.id) != Some(address))
+            .chain(&self.core.options.seeds)
+            .filter(|address| {
+                *address == own_address || members.get_node(&self.core.id) != Some(address)
+            })
             .collect();
         let mut outcome = Ok(());
-        for address in known {
-            let command = Command::Join { node: self.id, address: own.clone() };
+        for address in candidates {
+            let command = Command::Join { node: self.core.id, address: own_address.clone() };
             outcome = self
+                .core
                 .network
                 .call(address, ANY, COMMAND_TIMEOUTS, Request::Command { command })
                 .await
@@ -250,40 +210,47 @@ impl Cluster {
         outcome
     }
 
-    /// Says how many voters the cluster is meant to have. With five, this node asks for [`Command::Promote`] as soon as there
-    /// are enough members. No voter is ever removed for it.
-    pub fn want_voters(&self, count: usize) {
+    /// See [`crate::Cluster::want_voters`].
+    pub(crate) fn want_voters(&self, count: usize) {
         self.voters_wanted.store(count, Ordering::Relaxed);
     }
 
+    pub(crate) fn voters_wanted(&self) -> usize {
+        self.voters_wanted.load(Ordering::Relaxed)
+    }
+
     fn wants_promotion(&self) -> bool {
-        if self.voters_wanted.load(Ordering::Relaxed) < VOTERS_MAX {
+        if self.voters_wanted() < VOTERS_MAX {
             return false;
         }
-        let members = self.members();
-        members.len() >= VOTERS_MAX && members.iter().filter(|it| it.is_voter).count() < VOTERS_MAX
+        let members = self.core.members();
+        members.len() >= VOTERS_MAX
+            && members.iter().filter(|member| member.is_voter).count() < VOTERS_MAX
     }
 
     /// Registers this node as a member and, on the leader, promotes and replaces other members.
-    pub(crate) async fn maintain_members(self: Arc<Self>) -> io::Result<()> {
+    pub(crate) async fn maintain(self: Arc<Self>) -> io::Result<()> {
         // A node that was removed does not request to join again, nor after a restart. One that is still joining has the data
         // before the entry that adds it is committed, and that entry may be lost.
-        let is_removed = self.has_data() && self.members().iter().all(|it| it.node != self.id);
+        let is_removed = self.core.has_data()
+            && self.core.members().iter().all(|member| member.node != self.core.id);
         let mut was_listed = false;
         loop {
-            was_listed = was_listed || self.listed_at().as_ref() == Some(&self.options.address);
+            was_listed =
+                was_listed || self.listed_at().as_ref() == Some(&self.core.options.address);
             let mut outcome = if was_listed || is_removed { Ok(()) } else { self.announce().await };
-            if let Route::Here { .. } = self.route() {
+            if let Route::Here { .. } = self.core.route() {
                 outcome = self.change(|membership| Ok(membership.next_change())).await;
             }
             // Any node asks, because a cluster grows before its leader is restarted with the new setting.
             if outcome.is_ok() && self.wants_promotion() {
-                outcome = Box::pin(self.execute_command(Command::Promote, true)).await;
+                outcome =
+                    Box::pin(self.execute_command(Command::Promote, Forwarding::Allowed)).await;
             }
             if let Err(error) = outcome {
                 tracing::debug!(%error, "the members of the cluster were not changed");
             }
-            self.world.sleep(self.tick() * 2).await;
+            self.core.world.sleep(self.core.tick() * 2).await;
         }
     }
 }

@@ -1,14 +1,12 @@
 //! RPC requests and replies between nodes. Every request names the cluster and the node that it is meant for, since an
 //! address may pass to another node.
 
-use crate::{
-    records::{Entry, EntryId, Vote},
-    snapshot::SnapshotHead,
-};
+use crate::records::{Applied, Entry, EntryId, Vote};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{
     CommitError, Committed, Entry as Row, Transaction,
+    replica::CommitIds,
     wire::{Malformed, Reader, Wire, layout},
 };
 
@@ -104,6 +102,14 @@ pub(crate) enum Request {
         piece: Piece,
     },
     Clock,
+}
+
+/// The applied state without its rows.
+#[derive(Clone)]
+pub(crate) struct SnapshotHead {
+    pub(crate) applied: Applied,
+    pub(crate) last: Committed,
+    pub(crate) ids: CommitIds,
 }
 
 /// A part of an encoded [`Envelope`] of `total` bytes.

@@ -1,35 +1,19 @@
 //! RPC client to other nodes: for openraft, for commits and reads, and for an operator's commands.
 
 use crate::{
-    cluster::REQUEST_TIMEOUT,
-    messages::{ANY, Command, Envelope, NodeStatus, Rejection, Reply, Request},
-    pieces::{Reassembly, WHOLE_BYTES_MAX},
-    records::{Types, decode, encode},
-    snapshot::{self, SnapshotData},
+    messages::{ANY, Command, Envelope, NodeStatus, Piece, Rejection, Reply, Request},
+    pieces::{self, PIECES_PER_TIMEOUT, Reassembly, WHOLE_BYTES_MAX},
+    records::{decode, encode},
 };
-use futures_util::{
-    Stream, StreamExt,
-    stream::{self, BoxStream},
-};
-use openraft::{
-    RaftNetworkFactory, RaftNetworkV2,
-    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::{RPCOption, stream_append_sequential},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
-    },
-    type_config::alias::{SnapshotOf, VoteOf},
-};
+use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use parking_lot::{Mutex, MutexGuard};
 use std::{collections::BTreeMap, io, pin::pin, sync::Arc, time::Duration};
 
+/// Timeout of a commit or a read, over all attempts.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The request timeout in election timeouts.
 const TIMEOUTS: u32 = 5;
-
-/// How long an update of the commit index waits for the next entry, to share its request.
-const COMMIT_INDEX_DELAY: Duration = Duration::from_millis(1);
 
 /// Carries requests to [`crate::Cluster::answer`] of other nodes.
 pub trait Transport: Send + Sync + 'static {
@@ -72,15 +56,32 @@ pub(crate) struct Network {
     pub(crate) cluster: u64,
     pub(crate) transport: Arc<dyn Transport>,
     /// Looked up for every request, since a node may move.
-    pub(crate) addresses: Mutex<BTreeMap<u64, String>>,
+    addresses: Mutex<BTreeMap<u64, String>>,
     /// When each node last forwarded a commit or a read, after which it waits for the commit index to advance.
-    pub(crate) waiting: Mutex<BTreeMap<u64, Mono>>,
-    pub(crate) reassembly: Mutex<Reassembly>,
-    pub(crate) election_timeout: Duration,
+    waiting: Mutex<BTreeMap<u64, Mono>>,
+    reassembly: Mutex<Reassembly>,
+    election_timeout: Duration,
     pub(crate) world: Arc<dyn World>,
 }
 
 impl Network {
+    pub(crate) fn new(
+        cluster: u64,
+        transport: Arc<dyn Transport>,
+        election_timeout: Duration,
+        world: Arc<dyn World>,
+    ) -> Self {
+        Self {
+            cluster,
+            transport,
+            addresses: Mutex::default(),
+            waiting: Mutex::default(),
+            reassembly: Mutex::default(),
+            election_timeout,
+            world,
+        }
+    }
+
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
         self.addresses.lock()
     }
@@ -93,7 +94,7 @@ impl Network {
         self.waiting.lock().insert(node, self.world.mono());
     }
 
-    fn is_waiting(&self, node: u64) -> bool {
+    pub(crate) fn is_waiting(&self, node: u64) -> bool {
         let waiting = self.waiting.lock();
         waiting
             .get(&node)
@@ -117,12 +118,52 @@ impl Network {
         let timeout = Timeout { length: self.election_timeout * timeouts, follows_log };
         let request = encode(&Envelope { cluster: self.cluster, node, request });
         if request.len() > WHOLE_BYTES_MAX {
-            return Box::pin(self.send_in_pieces((address, node), timeout, request.into())).await;
+            return Box::pin(self.send_in_pieces(address, node, timeout, request.into())).await;
         }
         self.send(address, timeout, request).await
     }
 
-    pub(crate) async fn send(
+    /// Sends the encoded `request` in pieces. The timeout applies to each.
+    async fn send_in_pieces(
+        &self,
+        address: &str,
+        node: u64,
+        timeout: Timeout,
+        request: Bytes,
+    ) -> io::Result<Reply> {
+        let id = self.world.random();
+        let total = request.len();
+        let send = async |offset: usize, end: usize| {
+            let piece = Piece { id, total, offset, bytes: request.slice(offset..end) };
+            let envelope =
+                Envelope { cluster: self.cluster, node, request: Request::Piece { piece } };
+            let began = self.world.mono();
+            let reply = self.send(address, timeout.for_handling(end), encode(&envelope)).await;
+            reply.map(|reply| (reply, self.world.mono().since(began)))
+        };
+        // The receiver acts on a request only after its last piece, so until then the request counts as not sent.
+        let unsent = |error| io::Error::new(io::ErrorKind::NotConnected, error);
+        // An empty piece measures the round trip.
+        let round_trip = match send(0, 0).await {
+            Ok((_, took)) => took.min(self.election_timeout / 4),
+            Err(error) if matches!(Rejection::of(&error), Some(Rejection::NewerRequest(_))) => {
+                return self.send(address, timeout.for_handling(total), request.into()).await;
+            }
+            Err(error) => return Err(unsent(error)),
+        };
+        let aim = round_trip + self.election_timeout / PIECES_PER_TIMEOUT;
+        let mut offset = 0;
+        let mut size = WHOLE_BYTES_MAX;
+        while offset + size < total {
+            let (_, took) = send(offset, offset + size).await.map_err(unsent)?;
+            offset += size;
+            size = pieces::next_size(size, took, aim);
+        }
+        let (reply, _) = send(offset, total).await?;
+        Ok(reply)
+    }
+
+    async fn send(
         &self,
         address: &str,
         Timeout { length, follows_log }: Timeout,
@@ -146,16 +187,23 @@ impl Network {
 
 /// How long a reply is waited for.
 #[derive(Clone, Copy)]
-pub(crate) struct Timeout {
-    pub(crate) length: Duration,
+struct Timeout {
+    length: Duration,
     /// Whether the reply waits for the entry in flight. Then the time begins again for as long as pieces arrive here.
-    pub(crate) follows_log: bool,
+    follows_log: bool,
+}
+
+impl Timeout {
+    /// Adds the time to decode and store a request: one second for 10 MB.
+    fn for_handling(self, bytes: usize) -> Self {
+        Self { length: self.length + Duration::from_micros(bytes as u64 / 10), ..self }
+    }
 }
 
 /// Another node.
 pub(crate) struct Peer {
     pub(crate) network: Arc<Network>,
-    node: u64,
+    pub(crate) node: u64,
 }
 
 impl Peer {
@@ -168,136 +216,5 @@ impl Peer {
         self.network
             .call(&address.ok_or(io::ErrorKind::NotConnected)?, self.node, timeouts, request)
             .await
-    }
-
-    async fn request_vote(
-        &self,
-        rpc: VoteRequest<Types>,
-        is_pre_vote: bool,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let vote = rpc.vote.into();
-        let last = rpc.last_log_id.map(Into::into);
-        match self
-            .call(Request::Vote { vote, last, is_transfer: rpc.leadership_transfer, is_pre_vote })
-            .await
-        {
-            Ok(Reply::Vote { vote, last, is_granted }) => Ok(VoteResponse {
-                vote: vote.into(),
-                vote_granted: is_granted,
-                last_log_id: last.map(Into::into),
-            }),
-            other => Err(failed(other)),
-        }
-    }
-}
-
-/// The error that makes openraft retry after a backoff.
-fn failed(reply: io::Result<Reply>) -> RPCError<Types> {
-    Unreachable::new(&reply.err().unwrap_or_else(|| io::ErrorKind::InvalidData.into())).into()
-}
-
-impl RaftNetworkFactory<Types> for Arc<Network> {
-    type Network = Peer;
-
-    async fn new_client(&mut self, node: u64, address: &String) -> Peer {
-        self.addresses().entry(node).or_insert_with(|| address.clone());
-        self.peer(node)
-    }
-}
-
-impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = SnapshotData;
-
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let request = Request::Append {
-            vote: rpc.vote.into(),
-            previous: rpc.prev_log_id.map(Into::into),
-            entries: rpc.entries.into_iter().map(Into::into).collect(),
-            committed: rpc.leader_commit.map(Into::into),
-        };
-        match self.call(request).await {
-            Ok(Reply::Done) => Ok(AppendEntriesResponse::Success),
-            Ok(Reply::Conflict) => Ok(AppendEntriesResponse::Conflict),
-            Ok(Reply::Vote { vote, .. }) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
-            other => Err(failed(other)),
-        }
-    }
-
-    /// Skips a request without entries when another follows immediately. Under load that halves the requests to a
-    /// follower.
-    fn stream_append<'s, S>(
-        &'s mut self,
-        requests: S,
-        option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    >
-    where
-        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
-    {
-        let state = (requests.fuse(), self.network.peer(self.node));
-        let merged = stream::unfold(state, |(mut requests, peer)| async move {
-            let mut request = requests.next().await?;
-            let world = &*peer.network.world;
-            if request.entries.is_empty()
-                && !peer.network.is_waiting(peer.node)
-                && let Ok(Some(next)) =
-                    within(world, Deadline::after(world, COMMIT_INDEX_DELAY), requests.next()).await
-            {
-                request = next;
-            }
-            Some((request, (requests, peer)))
-        });
-        stream_append_sequential(self, merged.boxed(), option)
-    }
-
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<Types>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(rpc, false).await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<Types>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(rpc, true).await
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: VoteOf<Types>,
-        snapshot: SnapshotOf<Types, SnapshotData>,
-        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        _: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        tokio::select! {
-            biased;
-            closed = cancel => Err(closed.into()),
-            sent = snapshot::send(self, vote.into(), snapshot.snapshot) => {
-                sent.map(|vote| SnapshotResponse::new(vote.into())).map_err(|error| Unreachable::new(&error).into())
-            }
-        }
-    }
-
-    async fn transfer_leader(
-        &mut self,
-        rpc: TransferLeaderRequest<Types>,
-        _: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let vote = (*rpc.from_leader()).into();
-        let last = rpc.last_log_id().copied().map(Into::into);
-        match self.call(Request::Transfer { vote, to: *rpc.to_node_id(), last }).await {
-            Ok(Reply::Done) => Ok(Ok(())),
-            other => Err(failed(other)),
-        }
     }
 }

@@ -6,7 +6,6 @@ use crate::{
     Cluster,
     messages::{Member, NodeStatus},
 };
-use std::sync::atomic::Ordering;
 
 /// Why a node is not ready.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,25 +41,25 @@ impl Cluster {
     /// The first condition that is not met.
     pub fn check_ready(&self) -> Result<(), NotReady> {
         self.check_role()?;
-        let own = self.node_status();
-        if !self.can_serve() || own.leader.is_none() {
+        let own_status = self.node_status();
+        if !self.can_serve() || own_status.leader.is_none() {
             return Err(NotReady::NoLeader);
         }
-        if !own.health.knows_links {
+        if !own_status.health.knows_links {
             return Err(NotReady::Starting);
         }
         let mut others = self.member_statuses();
-        others.retain(|(member, _)| member.is_voter && member.node != self.id);
+        others.retain(|(member, _)| member.is_voter && member.node != self.core.id);
         let reports: Vec<&NodeStatus> =
             others.iter().filter_map(|(_, status)| status.as_ref()).collect();
-        if reports.iter().any(|other| other.revision > own.revision) {
+        if reports.iter().any(|other| other.revision > own_status.revision) {
             return Err(NotReady::Behind);
         }
         for (Member { node, address, .. }, status) in &others {
             let lacks_link = match status {
-                Some(status) => !status.health.linked.contains(&self.id),
+                Some(status) => !status.health.linked.contains(&self.core.id),
                 None => {
-                    own.leader == Some(*node)
+                    own_status.leader == Some(*node)
                         || reports.iter().any(|other| other.health.linked.contains(node))
                 }
             };
@@ -73,18 +72,19 @@ impl Cluster {
 
     /// Checks that this node is a voter or a spare, by the committed list of members.
     fn check_role(&self) -> Result<(), NotReady> {
-        let members = self.machine.applied().members;
-        let own = &self.options.address;
-        if !members.addresses.contains(&(self.id, own.clone())) {
+        let members = self.core.machine.applied().members;
+        let own_address = &self.core.options.address;
+        if !members.addresses.contains(&(self.core.id, own_address.clone())) {
             return Err(NotReady::NoMember);
         }
         let [voters] = &members.voters[..] else { return Err(NotReady::VotersMissing) };
         // After the loss of its disk, the vote still belongs to the node that it was.
-        let has_predecessor =
-            members.addresses.iter().any(|(node, address)| *node != self.id && address == own);
-        let is_needed =
-            has_predecessor || voters.len() < self.voters_wanted.load(Ordering::Relaxed);
-        if is_needed && !voters.contains(&self.id) {
+        let has_predecessor = members
+            .addresses
+            .iter()
+            .any(|(node, address)| *node != self.core.id && address == own_address);
+        let is_needed = has_predecessor || voters.len() < self.roster.voters_wanted();
+        if is_needed && !voters.contains(&self.core.id) {
             return Err(NotReady::VotersMissing);
         }
         Ok(())

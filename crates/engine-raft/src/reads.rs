@@ -2,41 +2,62 @@
 //! its own node has applied what the leader had. All reads that wait share one such round.
 
 use crate::{
-    Cluster,
-    cluster::{QUEUE, REQUEST_TIMEOUT},
-    leadership::Route,
+    commits::Committer,
+    core::{Core, QUEUE, Route},
     messages::{Reply, Request, Verdict},
-    planted::{self, Bug},
+    network::REQUEST_TIMEOUT,
+    observer::Observer,
+    unavailable::Unavailable,
 };
-use openraft::ReadPolicy;
 use outrigger_kernel::{Deadline, within};
 use std::{io, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 
-impl Cluster {
+/// A read that waits for the verdict of the next round.
+pub(crate) type WaitingRead = oneshot::Sender<Verdict>;
+
+pub(crate) struct ReadIndex {
+    core: Arc<Core>,
+    observer: Arc<Observer>,
+    committer: Arc<Committer>,
+    queue: mpsc::Sender<WaitingRead>,
+}
+
+impl ReadIndex {
+    /// Also returns the queue for [`Self::serve`].
+    pub(crate) fn new(
+        core: Arc<Core>,
+        observer: Arc<Observer>,
+        committer: Arc<Committer>,
+    ) -> (Arc<Self>, mpsc::Receiver<WaitingRead>) {
+        let (queue, waiting) = mpsc::channel(QUEUE);
+        (Arc::new(Self { core, observer, committer, queue }), waiting)
+    }
+
     /// Waits until this node has applied every commit that was acknowledged before the call; the error says why it
     /// cannot.
-    pub(crate) async fn linearize(&self) -> Result<(), String> {
-        let until = Deadline::after(&*self.world, REQUEST_TIMEOUT);
+    pub(crate) async fn linearize(&self) -> Result<(), Unavailable> {
+        let until = Deadline::after(&*self.core.world, REQUEST_TIMEOUT);
         loop {
-            let route = self.route();
+            let route = self.core.route();
             match self.next_round().await {
                 Verdict::Accepted { committed } => {
-                    let reached = self.on_route(route, self.machine.reach(committed.revision));
-                    if within(&*self.world, until, reached).await == Ok(Some(())) {
+                    let reached =
+                        self.core.on_route(route, self.core.machine.reach(committed.revision));
+                    if within(&*self.core.world, until, reached).await == Ok(Some(())) {
                         return Ok(());
                     }
                 }
-                Verdict::NoMajority => return Err(self.no_majority()),
+                Verdict::NoMajority => return Err(self.observer.no_majority().into()),
                 _ => {}
             }
-            self.pause(route, until).await?;
+            self.core.pause(route, until).await?;
         }
     }
 
     /// Runs a read index round for the readers of another node.
     pub(crate) async fn read_forwarded(&self) -> Verdict {
-        match self.route() {
+        match self.core.route() {
             Route::Here { .. } => self.next_round().await,
             route => route.refusal(),
         }
@@ -44,13 +65,13 @@ impl Cluster {
 
     async fn next_round(&self) -> Verdict {
         let (sender, receiver) = oneshot::channel();
-        drop(self.reads.send(sender).await);
+        drop(self.queue.send(sender).await);
         receiver.await.unwrap_or(Verdict::Retry)
     }
 
-    pub(crate) async fn serve_reads(
+    pub(crate) async fn serve(
         self: Arc<Self>,
-        mut queue: mpsc::Receiver<oneshot::Sender<Verdict>>,
+        mut queue: mpsc::Receiver<WaitingRead>,
     ) -> io::Result<()> {
         let mut waiting = Vec::new();
         while queue.recv_many(&mut waiting, QUEUE).await > 0 {
@@ -61,27 +82,22 @@ impl Cluster {
     }
 
     async fn round(&self) -> Verdict {
-        match self.route() {
+        match self.core.route() {
             Route::Here { term } => {
-                let Some(now) = self.machine.known_time() else { return Verdict::Retry };
+                let Some(now) = self.core.machine.known_time() else { return Verdict::Retry };
                 // A batch confirms leadership too.
-                if self.machine.is_due(now) {
-                    let verdict = self.expire().await;
-                    return if self.machine.is_due(now) { Verdict::Retry } else { verdict };
+                if self.core.machine.is_due(now) {
+                    let verdict = self.committer.expire().await;
+                    return if self.core.machine.is_due(now) { Verdict::Retry } else { verdict };
                 }
-                let confirmed = self.confirm(term).await;
-                confirmed
-                    .err()
-                    .unwrap_or_else(|| Verdict::Accepted { committed: self.machine.last() })
+                match self.core.confirm(term).await {
+                    Ok(()) => Verdict::Accepted { committed: self.core.machine.last() },
+                    Err(verdict) => verdict,
+                }
             }
             route @ Route::To { node, .. } => {
-                match self
-                    .on_route(
-                        route,
-                        self.network.peer(node).call(Request::ReadIndex { from: self.id }),
-                    )
-                    .await
-                {
+                let request = Request::ReadIndex { from: self.core.id };
+                match self.core.on_route(route, self.core.network.peer(node).call(request)).await {
                     Some(Ok(Reply::Verdicts { mut verdicts })) => {
                         verdicts.pop().unwrap_or(Verdict::Retry)
                     }
@@ -89,20 +105,6 @@ impl Cluster {
                 }
             }
             route => route.refusal(),
-        }
-    }
-
-    /// Confirms with a majority that this node leads in `term`, and waits until all committed entries are applied.
-    pub(crate) async fn confirm(&self, term: u64) -> Result<(), Verdict> {
-        if planted::is(Bug::SkipReadIndex) {
-            return Ok(());
-        }
-        match self
-            .on_route(Route::Here { term }, self.raft.ensure_linearizable(ReadPolicy::ReadIndex))
-            .await
-        {
-            Some(Ok(read)) if read.committed_leader_id().term == term => Ok(()),
-            _ => Err(Verdict::Retry),
         }
     }
 }

@@ -1,17 +1,30 @@
 //! RPC server: handles the requests of other nodes.
 
 use crate::{
-    Cluster,
+    clock,
+    commits::Committer,
+    core::Core,
+    leadership::Leadership,
+    members::{Forwarding, Roster},
     messages::{ANY, Envelope, OTHER_CLUSTER, Reply, Request},
+    observer::Observer,
+    reads::ReadIndex,
     records::{Entry, Types, decode, encode},
     runtime::in_world,
-    snapshot::SnapshotData,
+    snapshot::{Receiver, SnapshotData},
 };
 use openraft::{
     Snapshot,
     raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
 };
-use std::{io, sync::atomic::Ordering};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+use tokio::sync::Mutex;
 
 /// Once a write of the log has waited for this many election timeouts, the requests that wait with it have been given up.
 const HUNG_TIMEOUTS: u32 = 5;
@@ -31,9 +44,21 @@ pub fn answer_without_cluster(request: &[u8], has_data: bool) -> Vec<u8> {
     })
 }
 
-impl Cluster {
-    /// Handles a request that a [`crate::Transport`] has delivered, and returns the response.
-    pub async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
+/// Passes each request to the part of the node that it is for.
+pub(crate) struct Server {
+    pub(crate) core: Arc<Core>,
+    pub(crate) observer: Arc<Observer>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) committer: Arc<Committer>,
+    pub(crate) read_index: Arc<ReadIndex>,
+    pub(crate) roster: Arc<Roster>,
+    /// Whether the last entries or rows from the leader were refused for lack of room.
+    pub(crate) lacks_room: AtomicBool,
+    pub(crate) receiver: Mutex<Receiver>,
+}
+
+impl Server {
+    pub(crate) async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
         let reply = self.handle(request).await;
         encode(&reply.unwrap_or_else(|error| Reply::Refused { reason: error.to_string() }))
     }
@@ -41,22 +66,24 @@ impl Cluster {
     async fn handle(&self, request: Vec<u8>) -> io::Result<Reply> {
         let mut envelope = self.decode_own(&request)?;
         if let Request::Piece { piece } = &envelope.request {
-            let whole = self.network.reassembly().add(piece, self.world.mono())?;
+            let whole = self.core.network.reassembly().add(piece, self.core.world.mono())?;
             let Some(whole) = whole else { return Ok(Reply::Done) };
             envelope = self.decode_own(&whole)?;
         }
         let Envelope { node, request, .. } = envelope;
         self.check_disk(&request).await?;
-        in_world(self.world.clone(), self.reply(request, node == ANY)).await
+        // A node that forwards a command addresses it to the leader, so no command is forwarded twice.
+        let forwarding = if node == ANY { Forwarding::Allowed } else { Forwarding::Forbidden };
+        in_world(self.core.world.clone(), self.reply(request, forwarding)).await
     }
 
     /// Decodes a request, and refuses one that is meant for another node.
     fn decode_own(&self, request: &[u8]) -> io::Result<Envelope> {
         let envelope: Envelope = decode(request)?;
-        if ![ANY, self.network.cluster].contains(&envelope.cluster) {
+        if ![ANY, self.core.network.cluster].contains(&envelope.cluster) {
             return Err(io::Error::other(OTHER_CLUSTER));
         }
-        if ![ANY, self.id].contains(&envelope.node) {
+        if ![ANY, self.core.id].contains(&envelope.node) {
             return Err(io::Error::other("another node has that address"));
         }
         Ok(envelope)
@@ -67,29 +94,30 @@ impl Cluster {
     async fn check_disk(&self, request: &Request) -> io::Result<()> {
         match request {
             Request::Append { .. } | Request::Vote { .. }
-                if self.machine.log.waits().0 > self.options.election_timeout * HUNG_TIMEOUTS =>
+                if self.core.machine.log.waits().current
+                    > self.core.options.election_timeout * HUNG_TIMEOUTS =>
             {
                 Err(io::Error::other("the disk of that node hangs"))
             }
             // Heartbeats are refused with the data: a majority that answers them must be able to commit.
             Request::Append { entries, .. } if entries.is_empty() => {
-                self.refuse_if(self.lacks_room.load(Ordering::Relaxed) && self.is_full())
+                self.refuse_if(self.lacks_room.load(Ordering::Relaxed) && self.core.is_full())
             }
             Request::Append { entries, .. } => self.refuse_if(self.lacks_log_room(entries).await?),
-            Request::Rows { .. } | Request::Install { .. } => self.refuse_if(self.is_full()),
+            Request::Rows { .. } | Request::Install { .. } => self.refuse_if(self.core.is_full()),
             _ => Ok(()),
         }
     }
 
     async fn lacks_log_room(&self, entries: &[Entry]) -> io::Result<bool> {
-        let map = self.machine.map.clone();
+        let map = self.core.machine.map.clone();
         let bytes = entries.iter().map(Entry::bytes).sum();
-        if map.lacks_room(bytes, true, self.world.mono()).is_none() {
+        if map.lacks_room(bytes, true, self.core.world.mono()).is_none() {
             return Ok(false);
         }
         // The reserve is for elections and changes of the members.
         let may_use_reserve = entries.iter().all(|entry| entry.batch().is_none());
-        self.machine.blocking.run(move || Ok(map.lacks_log_room(bytes, may_use_reserve))).await
+        self.core.machine.blocking.run(move || Ok(map.lacks_log_room(bytes, may_use_reserve))).await
     }
 
     fn refuse_if(&self, lacks_room: bool) -> io::Result<()> {
@@ -100,11 +128,10 @@ impl Cluster {
     }
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {
-        let index = request.leader_commit.map_or(0, |id| id.index);
-        Ok(match self.raft.append_entries(request).await.map_err(io::Error::other)? {
+        let commit_index = request.leader_commit.map_or(0, |id| id.index);
+        Ok(match self.core.raft.append_entries(request).await.map_err(io::Error::other)? {
             AppendEntriesResponse::Success => {
-                self.note_contact();
-                self.leader_commit.fetch_max(index, Ordering::Relaxed);
+                self.leadership.note_append(commit_index);
                 Reply::Done
             }
             AppendEntriesResponse::Conflict => Reply::Conflict,
@@ -117,7 +144,7 @@ impl Cluster {
         })
     }
 
-    async fn reply(&self, request: Request, may_forward: bool) -> io::Result<Reply> {
+    async fn reply(&self, request: Request, forwarding: Forwarding) -> io::Result<Reply> {
         Ok(match request {
             Request::Append { vote, previous, entries, committed } => {
                 let request = AppendEntriesRequest {
@@ -133,9 +160,9 @@ impl Cluster {
                 let last_log_id = last.map(Into::into);
                 let request = VoteRequest { vote, last_log_id, leadership_transfer: is_transfer };
                 let response = if is_pre_vote {
-                    self.raft.pre_vote(request).await
+                    self.core.raft.pre_vote(request).await
                 } else {
-                    self.raft.vote(request).await
+                    self.core.raft.vote(request).await
                 };
                 let response = response.map_err(io::Error::other)?;
                 let last = response.last_log_id.map(Into::into);
@@ -143,35 +170,35 @@ impl Cluster {
             }
             Request::Transfer { vote, to, last } => {
                 let request = TransferLeaderRequest::new(vote.into(), to, last.map(Into::into));
-                let handled = self.raft.handle_transfer_leader(request).await;
+                let handled = self.core.raft.handle_transfer_leader(request).await;
                 handled.map_err(io::Error::other)?.map_err(io::Error::other)?;
                 Reply::Done
             }
             Request::Rows { snapshot, page, rows } => {
-                self.receiver.lock().await.add(&self.machine, snapshot, page, rows).await?;
+                self.receiver.lock().await.add(&self.core.machine, snapshot, page, rows).await?;
                 Reply::Done
             }
             Request::Install { snapshot, pages, vote, head } => {
                 let map = self.receiver.lock().await.take(snapshot, pages)?;
                 let meta = head.applied.clone().into();
                 let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(head, map) };
-                let response = self.raft.install_full_snapshot(vote.into(), snapshot).await;
+                let response = self.core.raft.install_full_snapshot(vote.into(), snapshot).await;
                 let vote = response.map_err(io::Error::other)?.vote.into();
                 Reply::Vote { vote, last: None, is_granted: false }
             }
             Request::Commit { from, proposals } => {
-                self.network.note_waiting(from);
-                Reply::Verdicts { verdicts: self.commit_forwarded(proposals).await }
+                self.core.network.note_waiting(from);
+                Reply::Verdicts { verdicts: self.committer.commit_forwarded(proposals).await }
             }
             Request::ReadIndex { from } => {
-                self.network.note_waiting(from);
-                Reply::Verdicts { verdicts: vec![self.read_forwarded().await] }
+                self.core.network.note_waiting(from);
+                Reply::Verdicts { verdicts: vec![self.read_index.read_forwarded().await] }
             }
             Request::Piece { .. } => return Err(io::ErrorKind::InvalidData.into()),
-            Request::Clock => self.clock_reply(),
-            Request::Status => Reply::Status { status: Some(self.node_status()) },
+            Request::Clock => clock::reply(&self.core),
+            Request::Status => Reply::Status { status: Some(self.observer.node_status()) },
             Request::Command { command } => {
-                Box::pin(self.execute_command(command, may_forward)).await?;
+                Box::pin(self.roster.execute_command(command, forwarding)).await?;
                 Reply::Done
             }
         })

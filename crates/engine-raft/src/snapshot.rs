@@ -7,7 +7,7 @@ use crate::{
     Blocking, Options,
     log::{Contents, Log},
     machine::Machine,
-    messages::{Reply, Request},
+    messages::{Reply, Request, SnapshotHead},
     network::Peer,
     planted::{self, Bug},
     records::{Applied, Types, Vote},
@@ -20,8 +20,8 @@ use openraft::{
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{
-    Committed, Direction, Entry, KeyRange,
-    replica::{CommitIds, Replacement, Replica, ReplicaView},
+    Direction, Entry, KeyRange,
+    replica::{Replacement, Replica, ReplicaView},
 };
 use std::{io, sync::Arc, time::Duration};
 
@@ -29,14 +29,6 @@ use std::{io, sync::Arc, time::Duration};
 const ROWS_MAX: usize = if cfg!(test) { 50 } else { usize::MAX };
 /// The timeout of each request, in election timeouts. Long, since the receiver may have to wait for a compaction.
 const TIMEOUTS: u32 = 50;
-
-/// The applied state without its rows.
-#[derive(Clone)]
-pub(crate) struct SnapshotHead {
-    pub(crate) applied: Applied,
-    pub(crate) last: Committed,
-    pub(crate) ids: CommitIds,
-}
 
 pub(crate) enum SnapshotData {
     /// A placeholder that makes openraft purge the log.
@@ -61,7 +53,10 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Res
     while let Some(range) = rest {
         let page =
             view.scan(&range, ROWS_MAX, Direction::Forward).await.map_err(io::Error::other)?;
-        rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
+        rest = match page.entries.last() {
+            Some(last) if page.more => Some(range.after(&last.key)),
+            _ => None,
+        };
         peer.call_within(TIMEOUTS, Request::Rows { snapshot, page: pages, rows: page.entries })
             .await?;
         pages += 1;
@@ -72,9 +67,18 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Res
     }
 }
 
-/// The snapshot being received: its id, the number of pages so far, and their rows.
+/// Collects the pages of one snapshot at a time.
 #[derive(Default)]
-pub(crate) struct Receiver(Option<(u64, u64, Box<dyn Replacement>)>);
+pub(crate) struct Receiver {
+    partial: Option<PartialSnapshot>,
+}
+
+struct PartialSnapshot {
+    id: u64,
+    /// The number of pages so far, and their rows.
+    pages: u64,
+    map: Box<dyn Replacement>,
+}
 
 impl Receiver {
     pub(crate) async fn add(
@@ -87,16 +91,16 @@ impl Receiver {
         let mut map =
             if page == 0 { machine.map.clone().replacement() } else { self.take(snapshot, page)? };
         let map = machine.blocking.run(move || map.add(&rows).map(|()| map)).await?;
-        self.0 = Some((snapshot, page + 1, map));
+        self.partial = Some(PartialSnapshot { id: snapshot, pages: page + 1, map });
         Ok(())
     }
 
     /// Takes the rows, if exactly `pages` pages of this snapshot have arrived.
     pub(crate) fn take(&mut self, snapshot: u64, pages: u64) -> io::Result<Box<dyn Replacement>> {
-        let received = self.0.take_if(|(id, count, _)| (*id, *count) == (snapshot, pages));
-        received
-            .map(|(_, _, map)| map)
-            .ok_or_else(|| io::Error::other("pages of the snapshot are missing"))
+        match self.partial.take_if(|partial| partial.id == snapshot && partial.pages == pages) {
+            Some(complete) => Ok(complete.map),
+            None => Err(io::Error::other("pages of the snapshot are missing")),
+        }
     }
 }
 

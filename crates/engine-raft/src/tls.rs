@@ -13,9 +13,15 @@ pub use renewable::Renewable;
 use crate::{Transport, messages::Rejection, pieces::MESSAGE_BYTES_MAX};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, io::{self, IoSlice}, net::SocketAddr, sync::Arc, time::Duration};
+use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
+use std::{
+    collections::HashMap,
+    io::{self, IoSlice},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, lookup_host},

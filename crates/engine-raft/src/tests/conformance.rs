@@ -28,7 +28,7 @@ async fn start(
     let mut replica = replica::open(folder.path(), &**world, &sizes).unwrap();
     match founder {
         None => found(&mut replica, &options.address, &**world).map(drop).unwrap(),
-        Some(founder) => join(&mut replica, founder.network.cluster).unwrap(),
+        Some(founder) => join(&mut replica, founder.core.network.cluster).unwrap(),
     }
     let (client, server) = tls::configs("secret").unwrap();
     let client = Arc::new(tls::Client::new(client, world.clone()));
@@ -38,18 +38,20 @@ async fn start(
     let acceptor = TlsAcceptor::from(Arc::new(server));
     let serving = node.clone();
     let accepting = async move {
-        while let Some(Ok((stream, _))) = serving.stop.run_until_cancelled(listener.accept()).await
+        while let Some(Ok((stream, _))) =
+            serving.core.stop.run_until_cancelled(listener.accept()).await
         {
             stream.set_nodelay(true).unwrap();
             let handshake = acceptor.accept(stream);
             let node = serving.clone();
             let connection = async move {
                 let Ok(stream) = handshake.await else { return };
-                node.stop
+                node.core
+                    .stop
                     .run_until_cancelled(tls::serve(stream, |request| node.answer(request)))
                     .await;
             };
-            drop(serving.world.spawn("connection", Box::pin(connection)));
+            drop(serving.core.world.spawn("connection", Box::pin(connection)));
         }
     };
     drop(world.spawn("listener", Box::pin(accepting)));
@@ -60,16 +62,21 @@ async fn start(
 async fn three_voters(clock: Arc<dyn World>, world: Arc<dyn World>) -> Vec<Started> {
     let mut nodes = vec![start(None, &clock, &world).await];
     let leader = nodes[0].0.clone();
-    leader.raft.trigger().elect(false).await.unwrap();
-    leader.linearize().await.unwrap();
+    leader.core.raft.trigger().elect(false).await.unwrap();
+    leader.read_index.linearize().await.unwrap();
     for _ in 0..2 {
         let (node, folder) = start(Some(&leader), &clock, &world).await;
-        leader.raft.add_learner(node.id, node.options.address.clone(), false).await.unwrap();
+        leader
+            .core
+            .raft
+            .add_learner(node.core.id, node.core.options.address.clone(), false)
+            .await
+            .unwrap();
         nodes.push((node, folder));
     }
-    let voters: Vec<u64> = nodes.iter().map(|(node, _)| node.id).collect();
+    let voters: Vec<u64> = nodes.iter().map(|(node, _)| node.core.id).collect();
     while !nodes.iter().all(|(node, _)| node.has_data())
-        || leader.raft.change_membership(voters.clone(), false).await.is_err()
+        || leader.core.raft.change_membership(voters.clone(), false).await.is_err()
     {
         world.sleep(Duration::from_millis(2)).await;
     }
@@ -84,7 +91,7 @@ fn suite(at: usize) -> Suite {
         let running = running.clone();
         crate::runtime::in_world(world.clone(), async move {
             let mut running = running.lock().await;
-            running.iter().for_each(|(node, _)| node.stop.cancel());
+            running.iter().for_each(|(node, _)| node.core.stop.cancel());
             join_all(running.iter().map(|(node, _)| node.close())).await;
             *running = three_voters(clock, world).await;
             running[at].0.clone() as Arc<dyn KeySpace>
@@ -119,7 +126,7 @@ async fn both_sides_must_know_the_secret() {
     let world: Arc<dyn World> = SimWorld::new(1);
     let (node, _folder) = start(None, &world, &world).await;
     let call = async |config| {
-        status(&tls::Client::new(config, world.clone()), &node.options.address).await
+        status(&tls::Client::new(config, world.clone()), &node.core.options.address).await
     };
     let mut right = tls::configs("secret").unwrap().0;
     let wrong = tls::configs("other").unwrap().0;
@@ -127,5 +134,5 @@ async fn both_sides_must_know_the_secret() {
     // A client that trusts the node, but cannot authenticate itself.
     right.client_auth_cert_resolver = wrong.client_auth_cert_resolver;
     assert!(call(right).await.is_err());
-    assert_eq!(call(tls::configs("secret").unwrap().0).await.unwrap().unwrap().node, node.id);
+    assert_eq!(call(tls::configs("secret").unwrap().0).await.unwrap().unwrap().node, node.core.id);
 }

@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, env, panic::catch_unwind, sync::Arc, time::Dura
 const FAULTS: usize = 14;
 
 pub(super) fn rows(node: &Cluster) -> Vec<Entry> {
-    let view = node.machine.view();
+    let view = node.core.machine.view();
     let all = KeyRange::all();
     view.scan(&all, usize::MAX, Direction::Forward).now_or_never().unwrap().unwrap().entries
 }
@@ -46,11 +46,12 @@ impl Run {
             return;
         }
         let node = self.hosts.start(at);
-        let term = node.machine.log.state().contents.vote.map_or(0, |vote| vote.term);
+        let term = node.core.machine.log.state().contents.vote.map_or(0, |vote| vote.term);
         assert!(term >= self.voted[at], "a vote was forgotten");
         for _ in 0..2 {
             drop(
-                node.world
+                node.core
+                    .world
                     .spawn("client", Box::pin(load::client(node.clone(), self.history.clone()))),
             );
         }
@@ -59,7 +60,7 @@ impl Run {
     fn crash(&mut self, at: usize) {
         let Some(node) = self.hosts.host(at).node else { return };
         // A node without data has never been a voter, and joins anew.
-        let voted = if node.has_data() { node.metrics().vote.leader_id.term } else { 0 };
+        let voted = if node.has_data() { node.core.metrics().vote.leader_id.term } else { 0 };
         (self.voted[at], self.has_disk_fault[at]) = (voted, false);
         let seed = self.random.draw();
         self.hosts.crash(
@@ -85,14 +86,14 @@ impl Run {
             for empty in nodes.iter().filter(|node| !node.has_data()) {
                 let mut members = nodes.iter().flat_map(|node| node.members());
                 assert!(
-                    !members.any(|member| member.node == empty.id && member.is_voter),
+                    !members.any(|member| member.node == empty.core.id && member.is_voter),
                     "a voter has no data"
                 );
             }
         }
         for at in 0..self.count {
             let Some(node) = self.hosts.host(at).node else { continue };
-            if node.stop.is_cancelled() {
+            if node.core.stop.is_cancelled() {
                 assert!(
                     self.has_disk_fault[at],
                     "a node with a sound disk failed: {:?}",
@@ -100,7 +101,7 @@ impl Run {
                 );
                 self.crash(at);
             } else if node.has_data() {
-                let revision = node.machine.last().revision;
+                let revision = node.core.machine.last().revision;
                 let rows = rows(&node);
                 assert!(
                     *self.states.entry(revision).or_insert_with(|| rows.clone()) == rows,
@@ -134,17 +135,17 @@ impl Run {
     fn catch_up(&self, at: usize) {
         let node = self.hosts.node(at);
         self.hosts.run(at, async move {
-            while node.linearize().await.is_err() {
-                node.world.sleep(node.tick()).await;
+            while node.read_index.linearize().await.is_err() {
+                node.core.world.sleep(node.core.tick()).await;
             }
         });
     }
 
     fn command(&self, at: usize, request: Command) {
         let Some(node) = self.hosts.host(at).node else { return };
-        let transport = node.network.transport.clone();
+        let transport = node.core.network.transport.clone();
         let asking = async move { drop(command(&*transport, &at.to_string(), request).await) };
-        drop(node.world.spawn("operator", Box::pin(asking)));
+        drop(node.core.world.spawn("operator", Box::pin(asking)));
     }
 
     /// Makes a follower lose entries that it has acknowledged. Raft survives that only while the other nodes are
@@ -168,7 +169,7 @@ impl Run {
     fn crash_voter(&mut self, at: usize) {
         self.hosts.leader().into_iter().for_each(|leader| self.crash(leader));
         let Some(node) = self.hosts.host(at).node else { return };
-        let term = || node.metrics().vote.leader_id.term;
+        let term = || node.core.metrics().vote.leader_id.term;
         let before = term();
         self.hosts.simulation.run_until(Duration::from_secs(1), || term() > before);
         self.crash(at);

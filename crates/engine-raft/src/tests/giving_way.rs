@@ -24,7 +24,7 @@ impl Hosts {
     }
 
     pub(super) fn term(&self) -> u64 {
-        self.nodes().iter().map(|node| node.metrics().current_term).max().unwrap()
+        self.nodes().iter().map(|node| node.core.metrics().current_term).max().unwrap()
     }
 
     fn sever(&self, one: usize, other: usize) {
@@ -45,7 +45,7 @@ impl Hosts {
                 assert!(node.can_serve(), "{:?}", node.node_status());
                 let (_, millis) = self.timed(|| {
                     self.put(*at, "a").unwrap();
-                    self.run(*at, async move { node.linearize().await }).unwrap();
+                    self.run(*at, async move { node.read_index.linearize().await }).unwrap();
                 });
                 assert!(millis < 300, "{millis} ms at node {at}");
             }
@@ -86,7 +86,7 @@ fn a_leader_that_accepts_no_connections_gives_way() {
     assert!(put.is_ok() && millis < 4_000, "{put:?} after {millis} ms");
     hosts.assert_served(&[1, 2]);
     hosts.assert_refuses(0);
-    let id = hosts.node(0).id;
+    let id = hosts.node(0).core.id;
     assert!(hosts.node(1).node_status().health.cannot_reach(id));
 
     let term = hosts.term();
@@ -202,7 +202,7 @@ fn a_follower_without_room_keeps_running_and_catches_up_later() {
         }
         hosts.assert_served(&[0, 1]);
         hosts.assert_refuses(2);
-        assert!(!hosts.node(2).stop.is_cancelled());
+        assert!(!hosts.node(2).core.stop.is_cancelled());
     }
     hosts.host(2).disk.set_capacity(1 << 40);
     hosts.assert_served(&[0, 1, 2]);

@@ -2,8 +2,9 @@
 
 use super::storage;
 use crate::{
-    Blocking, Cluster, Options, Transport, found, is_new, join,
-    leadership::Route,
+    Blocking, Cluster, Options, Transport,
+    core::Route,
+    found, is_new, join,
     messages::{Envelope, Reply, Request},
     records::{decode, encode},
 };
@@ -13,7 +14,11 @@ use outrigger_sim::{
     simulation::{Node, Process, Simulation},
 };
 use parking_lot::{Mutex, MutexGuard};
-use std::{io, sync::{Arc, Weak}, time::Duration};
+use std::{
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::mpsc;
 
 #[derive(Clone)]
@@ -81,7 +86,7 @@ impl Hosts {
 
     /// The host whose node leads in the latest term.
     pub(super) fn leader(&self) -> Option<usize> {
-        let term = |(at, host): (usize, &Host)| match host.node.as_ref()?.route() {
+        let term = |(at, host): (usize, &Host)| match host.node.as_ref()?.core.route() {
             Route::Here { term } => Some((term, at)),
             _ => None,
         };
@@ -121,7 +126,7 @@ impl Hosts {
             ));
         }));
         let node = self.run(at, Cluster::open(replica, options, wire, blocking, process)).unwrap();
-        self.cluster.get_or_insert(node.network.cluster);
+        self.cluster.get_or_insert(node.core.network.cluster);
         self.all()[at].node = Some(node.clone());
         node
     }
@@ -170,14 +175,14 @@ impl Hosts {
     pub(super) fn is_formed(&self, voters: usize) -> bool {
         let nodes = self.nodes();
         nodes.iter().all(|node| {
-            let members = node.machine.applied().members;
+            let members = node.core.machine.applied().members;
             let is_listed = |node: &Arc<Cluster>| {
-                members.addresses.contains(&(node.id, node.options.address.clone()))
+                members.addresses.contains(&(node.core.id, node.core.options.address.clone()))
             };
             matches!(&members.voters[..], [set] if set.len() == voters)
                 && members.addresses.len() == nodes.len()
                 && nodes.iter().all(is_listed)
-                && matches!(node.route(), Route::Here { .. } | Route::To { .. })
+                && matches!(node.core.route(), Route::Here { .. } | Route::To { .. })
         })
     }
 }

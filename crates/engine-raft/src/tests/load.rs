@@ -69,9 +69,9 @@ fn numbers(bytes: &[u8]) -> Vec<u64> {
 
 /// Issues reads, read-and-append transactions and blind writes until the history is closed.
 pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
-    let below = |bound: u64| node.world.random() % bound;
+    let below = |bound: u64| node.core.world.random() % bound;
     while !history.lock().is_over {
-        node.world.sleep(Duration::from_millis(below(300))).await;
+        node.core.world.sleep(Duration::from_millis(below(300))).await;
         let invoked = history.lock().tick();
         let key = below(LISTS);
         let (reads, writes) = [(true, false), (true, true), (false, true)][below(3) as usize];

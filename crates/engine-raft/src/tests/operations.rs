@@ -38,7 +38,7 @@ impl Hosts {
     }
 
     pub(super) fn command(&self, at: usize, what: Command) -> io::Result<()> {
-        let transport = self.node(at).network.transport.clone();
+        let transport = self.node(at).core.network.transport.clone();
         self.run(at, async move { command(&*transport, &at.to_string(), what).await })
     }
 
@@ -90,13 +90,13 @@ fn a_second_node_stays_a_learner_and_a_spare_replaces_a_dead_voter() {
         assert!(hosts.is_formed(voters), "with node {at}");
     }
     assert!(hosts.command(1, Command::Promote).unwrap_err().to_string().contains("two learners"));
-    let dead = hosts.node(1).id;
+    let dead = hosts.node(1).core.id;
     hosts.crash(1, Survivors::Nothing);
     hosts.command(2, Command::Remove { node: dead }).unwrap();
     hosts.wait("the spare is a voter", || hosts.is_formed(3));
     hosts.crash(2, Survivors::Nothing);
     hosts.simulation.run_for(Duration::from_secs(1));
-    let refused = hosts.command(0, Command::Remove { node: hosts.node(3).id });
+    let refused = hosts.command(0, Command::Remove { node: hosts.node(3).core.id });
     assert!(refused.unwrap_err().to_string().contains("no majority"));
 }
 
@@ -113,10 +113,10 @@ fn a_node_that_asks_another_cluster_stays_with_that_one() {
     let records = storage(&disk, &*world).unwrap().records;
     assert_eq!(Contents::replay(records).unwrap().0.cluster, 8);
     hosts.crash(0, Survivors::Nothing);
-    let founded = hosts.start(0).network.cluster;
+    let founded = hosts.start(0).core.network.cluster;
     hosts.put(0, "a").unwrap();
     hosts.crash(0, Survivors::Nothing);
-    assert_eq!(hosts.start(0).network.cluster, founded);
+    assert_eq!(hosts.start(0).core.network.cluster, founded);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_removed_node_says_so_and_stays_out() {
     // The leader applies its own removal, and a stopped follower never hears of it.
     for (at, is_running) in [(0, true), (2, false)] {
         let mut hosts = three_voters();
-        let node = hosts.node(at).id;
+        let node = hosts.node(at).core.id;
         if !is_running {
             hosts.crash(at, Survivors::Everything);
         }
@@ -219,7 +219,7 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
     });
     hosts.write(0, writes.chain([Write::Delete { key: "old".into() }]).collect()).unwrap();
     hosts.wait("the log is purged", || {
-        hosts.node(0).machine.log.state().contents.entries.is_empty()
+        hosts.node(0).core.machine.log.state().contents.entries.is_empty()
     });
     network.heal();
     hosts.wait("it has caught up", || rows(&behind) == rows(&hosts.node(0)));
@@ -244,7 +244,10 @@ fn lead_again(by_snapshot: bool) {
     assert!(named(0, 1).now_or_never().is_none(), "decided on, and lost");
     let committed = hosts.run(1, named(1, 2)).unwrap();
     let deposed = hosts.node(0);
-    assert!(hosts.run(0, async move { deposed.linearize().await }).is_err(), "a stale read");
+    assert!(
+        hosts.run(0, async move { deposed.read_index.linearize().await }).is_err(),
+        "a stale read"
+    );
     hosts.write(1, vec![put("a", if by_snapshot { 100_000 } else { 1 }, None)]).unwrap();
     hosts.simulation.run_for(Duration::from_secs(5));
     network.heal();
@@ -277,7 +280,7 @@ fn more_keys_expire_than_are_kept_in_memory() {
     hosts.write(0, (0..25_000).map(|n| put(&n.to_string(), 0, at(n))).collect()).unwrap();
     hosts.put(0, "stays").unwrap();
     hosts.simulation.run_for(Duration::from_secs(5));
-    let view = node.machine.view();
+    let view = node.core.machine.view();
     assert!((0..25_000).all(|n: u64| view.expiry(n.to_string().as_bytes()) == Ok(None)));
 }
 
@@ -289,7 +292,7 @@ fn a_follower_forgets_the_expiry_of_a_cleared_key() {
     hosts.write(1, vec![Write::DeleteRange { range: KeyRange::all() }]).unwrap();
     hosts.simulation.run_for(Duration::from_secs(1));
     hosts.put(1, "b").unwrap();
-    assert!(!hosts.node(1).machine.is_due(soon));
+    assert!(!hosts.node(1).core.machine.is_due(soon));
 }
 
 #[test]
@@ -338,7 +341,7 @@ fn any_node_continues_a_backup() {
     let world = hosts.host(0).machine.process();
     let data = folder.path().join("data");
     let restored = restore(&backup, &data, Goal::Latest, &*world, &Options::default()).unwrap();
-    assert_eq!((restored.commits, restored.last), (2, hosts.node(0).machine.last()));
+    assert_eq!((restored.commits, restored.last), (2, hosts.node(0).core.machine.last()));
     assert_eq!(outrigger_engine_local::verify(&data).unwrap().rows, 3);
     (0..2).for_each(|at| hosts.crash(at, Survivors::Nothing));
     let alone = hosts.node(2);

@@ -4,6 +4,7 @@ use super::{
     credentials::{Fallible, provider, trusting},
     enrolment::Issued,
 };
+use parking_lot::{RwLock, RwLockReadGuard};
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
     client::{
@@ -18,7 +19,6 @@ use rustls::{
     sign::CertifiedKey,
     version::TLS13,
 };
-use parking_lot::{RwLock, RwLockReadGuard};
 use std::{fmt, io, sync::Arc};
 
 /// The credentials of an [enrolled](super::enrolment) host. Each handshake uses the latest ones, and open connections stay open.
