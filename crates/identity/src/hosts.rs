@@ -11,9 +11,9 @@
 
 use crate::{
     AuthorityError, Refused,
-    authority::tables::{BOUND_HOSTS, HOSTS, HostRow, all_hosts},
+    crypto::random,
     id::check_segment,
-    signing::random,
+    tables::{BOUND_HOSTS, HOSTS, HostRow, all_hosts},
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Level, Space, Table, TransactError, Tx};
@@ -169,11 +169,13 @@ impl HostList {
     pub async fn issue(&self, name: &str, ttl: Duration) -> Result<HostCredential, AuthorityError> {
         name.splitn(2, BOUND_TO).try_for_each(check_segment)?;
         let entries = self.read(Level::Linearizable).await?;
-        if entries.iter().filter(|it| !it.credential.is_of_pods()).count() >= CREDENTIALS_MAX {
+        if entries.iter().filter(|entry| !entry.credential.is_of_pods()).count() >= CREDENTIALS_MAX
+        {
             return Err(AuthorityError::TooManyHosts(CREDENTIALS_MAX));
         }
         let issued = self.space.world().wall();
-        let expires = Wall(issued.plus(ttl.clamp(HOST_TTL.0, HOST_TTL.1)).0 / 1_000 * 1_000);
+        let (ttl_min, ttl_max) = HOST_TTL;
+        let expires = Wall(issued.plus(ttl.clamp(ttl_min, ttl_max)).0 / 1_000 * 1_000);
         let credential =
             HostCredential { name: name.to_owned(), id: u64::from_le_bytes(random()?), expires };
         let entry = HostEntry { credential, issued, revoked: None };
@@ -215,9 +217,9 @@ impl HostList {
     /// # Errors
     /// When the store fails.
     pub async fn all(&self) -> Result<Vec<HostEntry>, AuthorityError> {
-        let mut all = self.read(Level::Linearizable).await?;
-        all.sort_by_key(|entry| (entry.credential.name.clone(), entry.issued));
-        Ok(all)
+        let mut entries = self.read(Level::Linearizable).await?;
+        entries.sort_by_key(|entry| (entry.credential.name.clone(), entry.issued));
+        Ok(entries)
     }
 
     /// Revokes the credentials of the host `name`, or only the one with `id`. Returns them, also those revoked earlier.
@@ -285,9 +287,9 @@ impl HostList {
                         revoked: (row.revoked_ms != 0).then_some(Wall(row.revoked_ms)),
                     });
                 }
-                match page.entries.last().filter(|_| page.more) {
-                    Some(last) => range = range.after(&last.key),
-                    None => return Ok::<_, TransactError<AuthorityError>>(entries),
+                match page.entries.last() {
+                    Some(last) if page.more => range = range.after(&last.key),
+                    _ => return Ok::<_, TransactError<AuthorityError>>(entries),
                 }
             }
         };

@@ -6,11 +6,9 @@
 
 use crate::{
     AuthorityError, HostCredential, HostList, Refused, STORE, Workload,
-    authority::{
-        Roots,
-        tables::{ROOTS, all_hosts},
-    },
+    authority::Roots,
     peer,
+    tables::{ROOTS, all_hosts},
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{KeyRange, Level, Space, Tx};
@@ -33,11 +31,11 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Revocations {
     list: HostList,
-    known: watch::Sender<Known>,
+    copy: watch::Sender<ListCopy>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct ListCopy {
     listed: BTreeSet<HostCredential>,
     /// Kept until each has expired.
     refused: BTreeMap<HostCredential, Refused>,
@@ -47,7 +45,7 @@ impl Revocations {
     /// An empty copy of the list in `space`; [`Self::follow`] fills it.
     #[must_use]
     pub fn new(space: Space) -> Arc<Self> {
-        Arc::new(Self { list: HostList::new(space), known: watch::Sender::default() })
+        Arc::new(Self { list: HostList::new(space), copy: watch::Sender::default() })
     }
 
     /// The keys that a copy reads. The private keys of the roots are sealed with a key that is not in the store.
@@ -63,17 +61,17 @@ impl Revocations {
     pub async fn refresh(&self) -> Result<(), AuthorityError> {
         let entries = self.list.read(Level::Local).await?;
         let now = self.list.space.world().wall();
-        self.known.send_modify(|known| {
-            known.listed.clear();
+        self.copy.send_modify(|copy| {
+            copy.listed.clear();
             for entry in entries {
                 if entry.revoked.is_some() {
                     let refused = Refused::HostRevoked(entry.credential.name.clone());
-                    known.refused.insert(entry.credential, refused);
+                    copy.refused.insert(entry.credential, refused);
                 } else {
-                    known.listed.insert(entry.credential);
+                    copy.listed.insert(entry.credential);
                 }
             }
-            known.refused.retain(|credential, _| now < credential.expires);
+            copy.refused.retain(|credential, _| now < credential.expires);
         });
         Ok(())
     }
@@ -146,7 +144,7 @@ impl Revocations {
 
     async fn until_refused(&self, credential: HostCredential) -> Refused {
         let world = self.list.space.world();
-        let mut changes = self.known.subscribe();
+        let mut changes = self.copy.subscribe();
         loop {
             let is_listed = match self.is_listed(&credential) {
                 Ok(is_listed) => is_listed,
@@ -165,11 +163,11 @@ impl Revocations {
     /// Asks the store about a credential that the copy lacks.
     async fn look_up(&self, credential: &HostCredential) {
         match self.list.check(credential).await {
-            Ok(()) => self.known.send_modify(|known| {
-                known.listed.insert(credential.clone());
+            Ok(()) => self.copy.send_modify(|copy| {
+                copy.listed.insert(credential.clone());
             }),
-            Err(AuthorityError::Refused(refused)) => self.known.send_modify(|known| {
-                known.refused.insert(credential.clone(), refused);
+            Err(AuthorityError::Refused(refused)) => self.copy.send_modify(|copy| {
+                copy.refused.insert(credential.clone(), refused);
             }),
             Err(_) => self.list.space.world().sleep(PAUSE).await,
         }
@@ -177,11 +175,11 @@ impl Revocations {
 
     fn is_listed(&self, credential: &HostCredential) -> Result<bool, Refused> {
         credential.check_expiry(self.list.space.world().wall())?;
-        let known = self.known.borrow();
+        let copy = self.copy.borrow();
         // Hosts without a name need no entry.
         let is_listed =
-            known.listed.contains(credential) || *credential == HostCredential::unnamed();
-        known.refused.get(credential).cloned().map_or(Ok(is_listed), Err)
+            copy.listed.contains(credential) || *credential == HostCredential::unnamed();
+        copy.refused.get(credential).cloned().map_or(Ok(is_listed), Err)
     }
 }
 

@@ -3,7 +3,7 @@
 //! So a copy of the store, such as a backup, holds no usable key; that takes both the store and the seal key's file.
 //! The owner of a sealed key is authenticated as associated data, so that sealed keys cannot be swapped.
 
-use crate::{Refused, signing::random};
+use crate::{Refused, crypto::random};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use std::fmt;
 

@@ -3,8 +3,12 @@
 //! A new root is also signed by the previous one, and its leaves carry that cross-signature in their chain. A host that
 //! does not have the new root yet trusts them through the old root, so hosts need not switch at the same time.
 
-use crate::{HostCredential, Identity, Refused, id::of_authority, trust::seconds};
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use crate::{
+    HostCredential, Identity, Refused,
+    crypto::{hex, random},
+    id::of_authority,
+    trust::seconds,
+};
 use outrigger_kernel::Wall;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
@@ -37,13 +41,6 @@ pub(crate) struct Span {
 
 fn failed(error: impl std::fmt::Display) -> Refused {
     Refused::BadRequest(error.to_string())
-}
-
-/// Random bytes for secrets.
-pub(crate) fn random<const N: usize>() -> Result<[u8; N], Refused> {
-    let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| failed("the system has no random bytes"))?;
-    Ok(bytes)
 }
 
 fn at(seconds: i64) -> Result<OffsetDateTime, Refused> {
@@ -86,7 +83,7 @@ pub(crate) fn root(trust_domain: &str, span: Span) -> Result<RootKey, Refused> {
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, "Outrigger");
     // Root names must be unique, because chains are built by name.
-    let number: String = random::<4>()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let number = hex(&random::<4>()?);
     name.push(DnType::CommonName, format!("{trust_domain} root {number}"));
     let params = authority_params(name, trust_domain, span, PATH_LENGTH_MAX)?;
     let certificate = params.self_signed(&key).map_err(failed)?;
@@ -107,8 +104,9 @@ pub(crate) fn crossed(
 ) -> Result<CertificateDer<'static>, Refused> {
     let key = KeyPair::try_from(&PrivatePkcs8KeyDer::from(&new.key[..])).map_err(failed)?;
     // Use the new root's subject name, so that leaves chain to both certificates.
-    let (_, read) = X509Certificate::from_der(&new.der).map_err(failed)?;
-    let common = read.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+    let (_, certificate) = X509Certificate::from_der(&new.der).map_err(failed)?;
+    let common =
+        certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, "Outrigger");
     name.push(DnType::CommonName, common.unwrap_or_default());
@@ -119,7 +117,8 @@ pub(crate) fn crossed(
 /// A leaf for the key of `subject`, named `uri`, which may stand for the credential of a host.
 fn leaf(
     root: &RootKey,
-    (uri, host): (&str, Option<&HostCredential>),
+    uri: &str,
+    host: Option<&HostCredential>,
     subject: &impl PublicKeyData,
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
@@ -139,22 +138,23 @@ fn leaf(
 /// for another name or for CA rights.
 pub(crate) fn requested(
     root: &RootKey,
-    (identity, host): (&Identity, Option<&HostCredential>),
+    identity: &Identity,
+    host: Option<&HostCredential>,
     request: &[u8],
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
     let request = CertificateSigningRequestDer::from(request);
     // Verifies the signature, which proves possession of the private key.
-    let read = CertificateSigningRequestParams::from_der(&request).map_err(failed)?;
+    let parsed = CertificateSigningRequestParams::from_der(&request).map_err(failed)?;
     let uri = identity.to_string();
-    let other = |name: &&SanType| !matches!(name, SanType::URI(own) if own.as_str() == uri);
-    if let Some(name) = read.params.subject_alt_names.iter().find(other) {
+    let other = |name: &&SanType| !matches!(name, SanType::URI(text) if text.as_str() == uri);
+    if let Some(name) = parsed.params.subject_alt_names.iter().find(other) {
         return Err(failed(format!("it asks for another name than {uri}: {name:?}")));
     }
-    if !matches!(read.params.is_ca, IsCa::NoCa | IsCa::ExplicitNoCa) {
+    if !matches!(parsed.params.is_ca, IsCa::NoCa | IsCa::ExplicitNoCa) {
         return Err(failed("it asks for the right to sign others"));
     }
-    leaf(root, (&uri, host), &read.public_key, span)
+    leaf(root, &uri, host, &parsed.public_key, span)
 }
 
 /// A key with a leaf for the authority itself.
@@ -164,7 +164,7 @@ pub(crate) fn for_authority(
     span: Span,
 ) -> Result<(Vec<u8>, CertificateDer<'static>), Refused> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-    let der = leaf(root, (&of_authority(trust_domain), None), &key, span)?;
+    let der = leaf(root, &of_authority(trust_domain), None, &key, span)?;
     Ok((key.serialize_der(), der))
 }
 

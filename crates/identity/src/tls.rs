@@ -1,7 +1,12 @@
 //! rustls settings for connections between hosts. TLS 1.3 only, no early data, no resumption: each connection
 //! authenticates both ends with their current certificates.
 
-use crate::{Identity, JoinToken, Refused, Trust, Usage, Workload, fingerprint};
+use crate::{
+    Identity, JoinToken, Refused, Trust,
+    crypto::{algorithms, provider},
+    fingerprint,
+    trust::{domain_of_root, leaf_of, wall},
+};
 use outrigger_kernel::{Wall, World};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
@@ -10,97 +15,21 @@ use rustls::{
         ResolvesClientCert, Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    crypto::verify_tls13_signature,
+    pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
-        ClientHello, NoServerSessionStorage, ResolvesServerCert,
+        NoServerSessionStorage, ResolvesServerCert,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
-    sign::CertifiedKey,
     version::TLS13,
 };
-use std::{
-    fmt,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 /// The server name of an authority.
 pub const AUTHORITY_NAME: &str = "ca.outrigger";
 /// The clock skew that is tolerated while a host joins. The certificate that it receives is checked more strictly.
 const JOIN_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 const HTTP2: &[u8] = b"h2";
-
-fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    Arc::clone(PROVIDER.get_or_init(|| Arc::new(aws_lc_rs::default_provider())))
-}
-
-pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
-    provider().signature_verification_algorithms
-}
-
-/// A key with its certificate, if they belong together.
-pub(crate) fn certified(
-    key: &PrivateKeyDer<'static>,
-    chain: Vec<CertificateDer<'static>>,
-) -> Result<Arc<CertifiedKey>, Refused> {
-    let mismatch = |error: Error| Refused::KeyMismatch(error.to_string());
-    let key = provider().key_provider.load_private_key(key.clone_key()).map_err(mismatch)?;
-    let certified = CertifiedKey::new(chain, key);
-    certified.keys_match().map_err(mismatch)?;
-    Ok(Arc::new(certified))
-}
-
-impl Workload {
-    /// The TLS server configuration of this app. Clients must authenticate as an app of the same trust domain.
-    ///
-    /// # Errors
-    /// None with the built-in crypto provider.
-    pub fn server(self: &Arc<Self>) -> Result<Arc<ServerConfig>, Refused> {
-        let own = Arc::clone(self);
-        let check: ChainCheck = Box::new(move |chain| {
-            own.current().trust.app(chain, Usage::Client, own.now()).map(drop)
-        });
-        server(Arc::clone(self) as _, true, check)
-    }
-
-    /// The TLS client configuration for calls from this app to the app `app_id` of `namespace`.
-    ///
-    /// # Errors
-    /// None with the built-in crypto provider.
-    pub fn calling(
-        self: &Arc<Self>,
-        namespace: &str,
-        app_id: &str,
-    ) -> Result<ClientConfig, Refused> {
-        let own = Arc::clone(self);
-        let namespace = namespace.to_owned();
-        let app_id = app_id.to_owned();
-        let check: ChainCheck = Box::new(move |chain| {
-            let current = own.current();
-            let trust = &current.trust;
-            let found = trust.app(chain, Usage::Server, own.now())?;
-            if found.is_app(&namespace, &app_id) {
-                return Ok(());
-            }
-            let expected = Identity::new(trust.trust_domain(), &namespace, &app_id)?.to_string();
-            Err(Refused::OtherIdentity { expected, found: found.to_string() })
-        });
-        client(Some(Arc::clone(self) as _), check)
-    }
-
-    /// The TLS client configuration for calls from this app to the authority of its trust domain.
-    ///
-    /// # Errors
-    /// None with the built-in crypto provider.
-    pub fn renewing(self: &Arc<Self>) -> Result<ClientConfig, Refused> {
-        let own = Arc::clone(self);
-        let check: ChainCheck =
-            Box::new(move |chain| own.current().trust.authority(chain, own.now()));
-        client(Some(Arc::clone(self) as _), check)
-    }
-}
 
 /// The TLS client configuration for an authority that is known only by the fingerprint in a join token.
 ///
@@ -111,7 +40,7 @@ pub fn joining(token: &JoinToken, world: Arc<dyn World>) -> Result<ClientConfig,
     let check: ChainCheck = Box::new(move |chain| {
         let root = chain.iter().skip(1).find(|der| fingerprint(der) == expected);
         let root = root.ok_or(Refused::OtherRoot)?.clone().into_owned();
-        let trust_domain = crate::trust::domain_of_root(&root)?;
+        let trust_domain = domain_of_root(&root)?;
         // The pinned fingerprint is stronger evidence than the validity period.
         Trust::new(&trust_domain, &[root], JOIN_SKEW)?.authority(chain, world.wall())
     });
@@ -125,22 +54,28 @@ pub fn joining(token: &JoinToken, world: Arc<dyn World>) -> Result<ClientConfig,
 /// [`Refused`] when the certificate names no app, which the handshake would have refused already.
 pub fn peer(presented: Option<&[CertificateDer<'_>]>) -> Result<Option<(Identity, Wall)>, Refused> {
     let Some(leaf) = presented.and_then(<[_]>::first) else { return Ok(None) };
-    let leaf = crate::trust::leaf_of(leaf)?;
-    Ok(Some((Identity::parse(&leaf.uri)?, crate::authority::wall(leaf.times.not_after))))
+    let leaf = leaf_of(leaf)?;
+    Ok(Some((Identity::parse(&leaf.uri)?, wall(leaf.times.not_after))))
 }
 
-/// A TLS server configuration with the certificate of `own`. `check` verifies client certificates, which are required
-/// if `mandatory`.
+/// Whether a server needs a certificate from its clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientAuth {
+    Required,
+    Optional,
+}
+
+/// A TLS server configuration with `certificate`. `check` verifies client certificates.
 pub(crate) fn server(
-    own: Arc<dyn ResolvesServerCert>,
-    mandatory: bool,
+    certificate: Arc<dyn ResolvesServerCert>,
+    client_auth: ClientAuth,
     check: ChainCheck,
 ) -> Result<Arc<ServerConfig>, Refused> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| Refused::BadRequest(error.to_string()))?;
-    let callers = Arc::new(Verifier { mandatory, check });
-    let mut config = builder.with_client_cert_verifier(callers).with_cert_resolver(own);
+    let callers = Arc::new(Verifier { mandatory: client_auth == ClientAuth::Required, check });
+    let mut config = builder.with_client_cert_verifier(callers).with_cert_resolver(certificate);
     config.alpn_protocols = vec![HTTP2.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -148,8 +83,8 @@ pub(crate) fn server(
     Ok(Arc::new(config))
 }
 
-fn client(
-    own: Option<Arc<dyn ResolvesClientCert>>,
+pub(crate) fn client(
+    certificate: Option<Arc<dyn ResolvesClientCert>>,
     check: ChainCheck,
 ) -> Result<ClientConfig, Refused> {
     let builder = ClientConfig::builder_with_provider(provider())
@@ -157,30 +92,14 @@ fn client(
         .map_err(|error| Refused::BadRequest(error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier { mandatory: true, check }));
-    let mut config = match own {
-        Some(own) => builder.with_client_cert_resolver(own),
+    let mut config = match certificate {
+        Some(certificate) => builder.with_client_cert_resolver(certificate),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![HTTP2.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     Ok(config)
-}
-
-impl ResolvesServerCert for Workload {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current().key))
-    }
-}
-
-impl ResolvesClientCert for Workload {
-    fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current().key))
-    }
-
-    fn has_certs(&self) -> bool {
-        true
-    }
 }
 
 /// Decides whether the peer's certificate chain, leaf first, is accepted.

@@ -1,7 +1,7 @@
 //! Join tokens, carried from the authority's host to one that joins: a single-use secret, and the fingerprint of the root
 //! to expect. One word, so that neither half is forgotten.
 
-use crate::{Refused, signing::random};
+use crate::{Refused, crypto::random, fingerprint};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use std::fmt;
@@ -13,14 +13,6 @@ const PREFIX: &str = "outrigger-join-1";
 pub struct JoinToken {
     secret: [u8; 32],
     root: [u8; 32],
-}
-
-/// The fingerprint of a certificate: the SHA-256 of its DER encoding.
-#[must_use]
-pub fn fingerprint(der: &[u8]) -> [u8; 32] {
-    let mut bytes = [0; 32];
-    bytes.copy_from_slice(digest(&SHA256, der).as_ref());
-    bytes
 }
 
 impl JoinToken {

@@ -11,8 +11,8 @@
 
 use crate::{
     Identity, Refused,
+    crypto::algorithms,
     id::{of_authority, shown},
-    tls::algorithms,
 };
 use outrigger_kernel::Wall;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
@@ -129,7 +129,7 @@ impl Trust {
         now: Wall,
     ) -> Result<String, Refused> {
         let (leaf, intermediates) = chain.split_first().ok_or(Refused::NoCertificate)?;
-        if chain.len() > CHAIN_MAX || chain.iter().any(|one| one.len() > CERTIFICATE_BYTES_MAX) {
+        if chain.len() > CHAIN_MAX || chain.iter().any(|der| der.len() > CERTIFICATE_BYTES_MAX) {
             return Err(Refused::Unreadable("the chain is too long".to_owned()));
         }
         let parsed = leaf_of(leaf)?;
@@ -168,6 +168,10 @@ impl Times {
 
 pub(crate) fn seconds(now: Wall) -> i64 {
     i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX)
+}
+
+pub(crate) fn wall(seconds: i64) -> Wall {
+    Wall(u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000))
 }
 
 fn unreadable(error: impl std::fmt::Display) -> Refused {

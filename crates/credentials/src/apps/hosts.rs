@@ -20,7 +20,11 @@ use outrigger_coordination::nodes::{Exchange, Exchanges, Skew};
 use outrigger_kernel::{Deadline, Mono, World, logical::SKEW_ALLOWED};
 use outrigger_server::HostStatus;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 /// Interval between probes of a host.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);

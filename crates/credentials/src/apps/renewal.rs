@@ -140,7 +140,7 @@ impl Renewal {
                         let enrolled = Enrolled { authority: address(at), credentials };
                         if let Err(error) = enrolments.put(&enrolled).await {
                             tracing::warn!(
-                                error,
+                                error = error.to_string(),
                                 "a new certificate was not saved for the next start"
                             );
                         }

@@ -6,8 +6,8 @@ use crate::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_identity::{
-    Authority, AuthorityError, AuthoritySettings, Credentials, Enrolled, Enrolments, Identity,
-    KeyRequest, Refused, SealKey, Workload,
+    Authority, AuthorityError, AuthoritySettings, Credentials, Enrolled, Enrolments,
+    EnrolmentsError, Identity, KeyRequest, Refused, SealKey, Workload,
 };
 use outrigger_kernel::{Deadline, World, namespace_or_default};
 use outrigger_keyspace::Space;
@@ -35,8 +35,8 @@ pub enum CertificateError {
     )]
     NotJoined,
     /// The certificate from an earlier start cannot be read from the store, or the new one cannot be saved there.
-    #[error("{0}")]
-    Store(String),
+    #[error(transparent)]
+    Store(#[from] EnrolmentsError),
     /// Its files cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
@@ -99,8 +99,8 @@ impl Source {
             }
             IdentitySource::Unset | IdentitySource::Local => {
                 let authority = Authority::new(space, seal, authority);
-                let made = authority.init(&settings.trust_domain).await.map_err(failed)?;
-                if made {
+                let is_new = authority.init(&settings.trust_domain).await.map_err(failed)?;
+                if is_new {
                     let domain = &settings.trust_domain;
                     tracing::info!("made a certificate authority for the trust domain {domain}");
                 }
@@ -119,8 +119,8 @@ impl Source {
         let credentials = match self {
             Self::Local(authority) => authority.issue(namespace, app_id).await?,
             Self::Files { folder, skew } => {
-                let read = files::read(&files::folder_of_app(folder, app_id))?;
-                credentials_of_app(&read, *skew, namespace, app_id)?
+                let texts = files::read(&files::folder_of_app(folder, app_id))?;
+                credentials_of_app(&texts, *skew, namespace, app_id)?
             }
             Self::Joined(authority) => authority.credentials(namespace, app_id, world).await?,
         };
@@ -137,12 +137,12 @@ impl RemoteAuthority {
         world: &Arc<dyn World>,
     ) -> Result<Credentials, CertificateError> {
         let Self { at, token, enrolments } = self;
-        let before = enrolments.get(namespace, app_id).await.map_err(CertificateError::Store)?;
+        let stored = enrolments.get(namespace, app_id).await?;
         let is_valid = |enrolled: &Enrolled| {
-            let made = Workload::new(enrolled.credentials.clone(), Arc::clone(world));
-            enrolled.authority == address(at) && made.is_ok()
+            let workload = Workload::new(enrolled.credentials.clone(), Arc::clone(world));
+            enrolled.authority == address(at) && workload.is_ok()
         };
-        if let Some(enrolled) = before.filter(is_valid) {
+        if let Some(enrolled) = stored.filter(is_valid) {
             return Ok(enrolled.credentials);
         }
         let token = token.as_deref().ok_or(CertificateError::NotJoined)?;
@@ -152,7 +152,7 @@ impl RemoteAuthority {
             match joining::join(at, token, key.clone(), (namespace, app_id), world).await {
                 Ok(credentials) => {
                     let enrolled = Enrolled { authority: address(at), credentials };
-                    enrolments.put(&enrolled).await.map_err(CertificateError::Store)?;
+                    enrolments.put(&enrolled).await?;
                     return Ok(enrolled.credentials);
                 }
                 Err(JoinError::Unreachable(_)) if !deadline.expired(world.mono()) => {

@@ -13,13 +13,15 @@
 //! signing keys are stored only encrypted (sealed).
 
 mod roots;
-pub(crate) mod tables;
 
 use crate::{
-    Credentials, EnrolAnswer, EnrolRequest, HostCredential, HostList, Identity, JoinToken,
-    KeyRequest, Refused, STORE, SealKey, Trust, Usage, fingerprint,
+    AuthorityError, Credentials, EnrolAnswer, EnrolRequest, HostCredential, HostList, Identity,
+    JoinToken, KeyRequest, Refused, STORE, SealKey, Trust, Usage,
+    crypto::{certified, hex},
+    fingerprint,
     signing::{self, RootKey, Span},
-    tls::{self, ChainCheck},
+    tables::{ROOTS, RootRow, TOKENS, TokenRow},
+    tls::{self, ChainCheck, ClientAuth},
     token::stored,
 };
 use outrigger_kernel::{Deadline, Wall, namespace_or_default, whole_millis};
@@ -30,10 +32,9 @@ use rustls::{
     sign::SingleCertAndKey,
 };
 use std::{sync::Arc, time::Duration};
-use tables::{ROOTS, RootRow, TOKENS, TokenRow};
 
-pub use roots::{AuthorityStatus, RootState, RootStatus};
-pub(crate) use roots::{Roots, wall};
+pub use roots::AuthorityStatus;
+pub(crate) use roots::Roots;
 
 /// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
@@ -41,8 +42,8 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 const TOKEN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The minimum and maximum lifetime of a leaf certificate.
-const LEAF_TTL: (Duration, Duration) =
-    (Duration::from_secs(10), Duration::from_secs(90 * 24 * 60 * 60));
+const LEAF_TTL_MIN: Duration = Duration::from_secs(10);
+const LEAF_TTL_MAX: Duration = Duration::from_secs(90 * 24 * 60 * 60);
 
 /// The lifetimes and the clock tolerance of an authority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,42 +65,6 @@ impl Default for AuthoritySettings {
             skew: Duration::from_secs(15 * 60),
             root_ttl: DAY * 365,
             token_ttl: Duration::from_secs(15 * 60),
-        }
-    }
-}
-
-/// Why an operation of the authority failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AuthorityError {
-    /// The proof of identity is not accepted.
-    #[error(transparent)]
-    Refused(#[from] Refused),
-    /// This store has no authority.
-    #[error("there is no certificate authority here")]
-    Absent,
-    /// The authority's private keys were sealed with a different key.
-    #[error(
-        "the keys of the certificate authority are sealed with another key than the one beside this store"
-    )]
-    Sealed,
-    /// There are too many roots, no root has the fingerprint, or the signing root was to be retired.
-    #[error("{0}")]
-    Roots(&'static str),
-    /// The list of host credentials has its maximum length.
-    #[error(
-        "the store lists {0} host tokens, which is the limit; each is removed a week after its expiry"
-    )]
-    TooManyHosts(usize),
-    /// The store could not be read or written.
-    #[error("the store failed: {0}")]
-    Store(String),
-}
-
-impl From<TransactError<Self>> for AuthorityError {
-    fn from(error: TransactError<Self>) -> Self {
-        match error {
-            TransactError::Refused(error) => error,
-            other => Self::Store(other.to_string()),
         }
     }
 }
@@ -126,7 +91,7 @@ impl Authority {
     /// The authority in `space`, whose keys are sealed with `seal`. Does not check that it exists.
     #[must_use]
     pub fn new(space: Space, seal: SealKey, settings: AuthoritySettings) -> Self {
-        let leaf_ttl = settings.leaf_ttl.clamp(LEAF_TTL.0, LEAF_TTL.1);
+        let leaf_ttl = settings.leaf_ttl.clamp(LEAF_TTL_MIN, LEAF_TTL_MAX);
         Self { space, seal, settings: AuthoritySettings { leaf_ttl, ..settings } }
     }
 
@@ -276,7 +241,8 @@ impl Authority {
             app_id: app_id.to_owned(),
             ..EnrolRequest::default()
         };
-        let response = self.sign(&request, Proof::Local, ttl.clamp(LEAF_TTL.0, LEAF_TTL.1)).await?;
+        let response =
+            self.sign(&request, Proof::Local, ttl.clamp(LEAF_TTL_MIN, LEAF_TTL_MAX)).await?;
         Ok(key.answered(response, namespace, app_id)?)
     }
 
@@ -313,8 +279,8 @@ impl Authority {
             let host = match proof {
                 Proof::Local => None,
                 Proof::Token(token) => {
-                    let known = tx.get(&TOKENS, token).await?.map(|(row, _)| row);
-                    let used = consume_token(known, request, now)
+                    let row = tx.get(&TOKENS, token).await?.map(|(row, _)| row);
+                    let used = consume_token(row, request, now)
                         .map_err(|refused| TransactError::Refused(refused.into()))?;
                     let delete_at = Some(Wall(used.expires_ms).plus(TOKEN_RETENTION));
                     tx.put(&TOKENS, token, &used, delete_at);
@@ -333,7 +299,7 @@ impl Authority {
                 // The store's own certificate has no credential either, but is issued locally.
                 HostCredential::check_unnamed(&tx).await?;
             }
-            let response = self.signed(&tx, &roots, (request, host.as_ref()), now, ttl);
+            let response = self.signed(&tx, &roots, request, host.as_ref(), now, ttl);
             response.map_err(TransactError::Refused)
         };
         self.transact(body).await
@@ -350,19 +316,20 @@ impl Authority {
         let (_, row) = roots.signing().ok_or(AuthorityError::Absent)?;
         let bundle: Vec<_> = roots.bundle(now).into_iter().map(CertificateDer::from).collect();
         let trust = Trust::new(&row.trust_domain, &bundle, self.settings.skew)?;
-        let found = trust.app(chain, Usage::Client, now)?;
-        if found.is_app(&request.namespace, &request.app_id) {
+        let identity = trust.app(chain, Usage::Client, now)?;
+        if identity.is_app(&request.namespace, &request.app_id) {
             return Ok(());
         }
         let expected = format!("{}/{}", request.namespace, request.app_id);
-        Err(Refused::OtherIdentity { expected, found: found.to_string() }.into())
+        Err(Refused::OtherIdentity { expected, found: identity.to_string() }.into())
     }
 
     fn signed(
         &self,
         tx: &Tx,
         roots: &Roots,
-        (request, host): (&EnrolRequest, Option<&HostCredential>),
+        request: &EnrolRequest,
+        host: Option<&HostCredential>,
         now: Wall,
         ttl: Duration,
     ) -> Result<EnrolAnswer, AuthorityError> {
@@ -372,10 +339,11 @@ impl Authority {
         let ttl = host.map_or(ttl, |host| ttl.min(host.expires.since(now)));
         let span = Span { from: now, lasts: ttl };
         let leaf =
-            signing::requested(&self.unseal(row)?, (&identity, host), &request.key_request, span)?;
-        let lasts = whole_millis(ttl);
-        if row.longest_leaf_ms < lasts {
-            let row = RootRow { longest_leaf_ms: lasts, ..row.clone() };
+            signing::requested(&self.unseal(row)?, &identity, host, &request.key_request, span)?;
+        // After a rotation the root stays trusted for this long, so that none of its leaves is cut off.
+        let ttl_ms = whole_millis(ttl);
+        if row.longest_leaf_ms < ttl_ms {
+            let row = RootRow { longest_leaf_ms: ttl_ms, ..row.clone() };
             tx.put(&ROOTS, &(number,), &row, None);
         }
         let mut chain = vec![leaf.to_vec()];
@@ -414,11 +382,15 @@ impl Authority {
         let mut chain = vec![leaf];
         chain.extend(roots.cross_signatures(now).into_iter().map(CertificateDer::from));
         chain.extend(bundle);
-        let own = tls::certified(&PrivatePkcs8KeyDer::from(key).into(), chain)?;
+        let certificate = certified(&PrivatePkcs8KeyDer::from(key).into(), chain)?;
         let world = Arc::clone(self.space.world());
         let check: ChainCheck =
             Box::new(move |chain| trust.app(chain, Usage::Client, world.wall()).map(drop));
-        let config = tls::server(Arc::new(SingleCertAndKey::from(own)), false, check)?;
+        let config = tls::server(
+            Arc::new(SingleCertAndKey::from(certificate)),
+            ClientAuth::Optional,
+            check,
+        )?;
         Ok((config, now.plus(lasts / 2)))
     }
 
@@ -506,12 +478,12 @@ impl Authority {
             retired.iter().for_each(|number| tx.delete(&ROOTS, &(*number,)));
             Ok((!retired.is_empty(), roots.is_old(now)))
         };
-        let (removed, old) = self.transact(body).await?;
-        if old {
+        let (has_removed, is_old) = self.transact(body).await?;
+        if is_old {
             // Check again in the transaction: all processes that share the authority get here at the same time.
             self.rotate_if(|roots| roots.is_old(now)).await?;
         }
-        Ok(removed || old)
+        Ok(has_removed || is_old)
     }
 }
 
@@ -522,16 +494,16 @@ impl std::fmt::Debug for Authority {
 }
 
 fn token_key(secret: &[u8]) -> (String,) {
-    (stored(secret).iter().map(|byte| format!("{byte:02x}")).collect(),)
+    (hex(&stored(secret)),)
 }
 
 /// Validates a token for `request`, and returns its row marked as used.
 fn consume_token(
-    known: Option<TokenRow>,
+    row: Option<TokenRow>,
     request: &EnrolRequest,
     now: Wall,
 ) -> Result<TokenRow, Refused> {
-    let row = known.ok_or(Refused::UnknownToken)?;
+    let row = row.ok_or(Refused::UnknownToken)?;
     // An identical request is a retry after a lost response. Only the holder of its private key can use the
     // certificate.
     let used_for = fingerprint(&request.key_request).to_vec();

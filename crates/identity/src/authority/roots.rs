@@ -1,10 +1,12 @@
 //! The root certificates of the certificate authority, as one transaction reads them.
 
-use super::{
-    AuthorityError,
+use crate::{
+    AuthorityError, RootState, RootStatus,
+    crypto::hex,
+    fingerprint,
     tables::{ROOTS, RootRow},
+    trust::{times_of, wall},
 };
-use crate::{Refused, fingerprint, trust::times_of};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Direction, TransactError, Tx};
 use rustls::pki_types::CertificateDer;
@@ -22,70 +24,12 @@ pub struct AuthorityStatus {
     pub roots: Vec<RootStatus>,
 }
 
-/// The status of a root certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RootStatus {
-    /// SHA-256 of the certificate.
-    pub fingerprint: [u8; 32],
-    /// Its certificate.
-    pub certificate: Vec<u8>,
-    /// Whether the root signs, is only trusted, or is retired.
-    pub state: RootState,
-    /// The start of the validity period.
-    pub not_before: Wall,
-    /// The end of the validity period.
-    pub not_after: Wall,
-}
-
-/// The role of a root.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RootState {
-    /// The root signs new certificates.
-    Signing,
-    /// The root no longer signs, and is trusted until this time.
-    TrustedUntil(Wall),
-    /// The root is no longer trusted.
-    Retired,
-}
-
 impl AuthorityStatus {
     /// The root that signs.
     #[must_use]
     pub fn signing(&self) -> Option<&RootStatus> {
         self.roots.iter().find(|root| root.state == RootState::Signing)
     }
-}
-
-impl RootStatus {
-    /// The status of a root as seen from a trust bundle: trusted until it expires.
-    pub(crate) fn trusted(der: &CertificateDer<'_>) -> Result<Self, Refused> {
-        let times = times_of(der)?;
-        let not_before = wall(times.not_before);
-        let not_after = wall(times.not_after);
-        Ok(Self {
-            fingerprint: fingerprint(der),
-            certificate: der.to_vec(),
-            state: RootState::TrustedUntil(not_after),
-            not_before,
-            not_after,
-        })
-    }
-
-    /// Its certificate as a PEM text.
-    #[must_use]
-    pub fn pem(&self) -> String {
-        crate::workload::pem("CERTIFICATE", &self.certificate)
-    }
-
-    /// The fingerprint in hexadecimal.
-    #[must_use]
-    pub fn hex(&self) -> String {
-        hex(&self.fingerprint)
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub(crate) struct Roots(BTreeMap<u32, RootRow>);
@@ -117,8 +61,8 @@ impl Roots {
 
     /// The numbers of the roots that are no longer trusted.
     pub(super) fn retired(&self, now: Wall) -> impl Iterator<Item = u32> {
-        let over = move |row: &RootRow| row.retires_ms != 0 && row.retires_ms <= now.0;
-        self.0.iter().filter(move |(_, row)| over(row)).map(|(number, _)| *number)
+        let is_retired = move |row: &RootRow| row.retires_ms != 0 && row.retires_ms <= now.0;
+        self.0.iter().filter(move |(_, row)| is_retired(row)).map(|(number, _)| *number)
     }
 
     pub(super) fn is_full(&self, now: Wall) -> bool {
@@ -144,7 +88,8 @@ impl Roots {
         let mut cross_signatures = Vec::new();
         for (number, row) in self.trusted(now).rev() {
             let before = number.checked_sub(1);
-            let trusted = before.is_some_and(|before| self.trusted(now).any(|(n, _)| n == before));
+            let trusted =
+                before.is_some_and(|before| self.trusted(now).any(|(other, _)| other == before));
             if row.crossed.is_empty() || !trusted {
                 break;
             }
@@ -159,8 +104,8 @@ impl Roots {
         let named = |row: &RootRow| {
             text.len() >= 8 && hex(&fingerprint(&row.certificate)).starts_with(&text)
         };
-        let found = self.0.iter().find(|(_, row)| named(row)).map(|(number, _)| *number);
-        let number = found.ok_or(AuthorityError::Roots(
+        let number = self.0.iter().find(|(_, row)| named(row)).map(|(number, _)| *number);
+        let number = number.ok_or(AuthorityError::Roots(
             "no root has that fingerprint: `outrigger ca show` lists them; give at least 8 digits",
         ))?;
         if self.signing().is_some_and(|(signing, _)| signing == number) {
@@ -191,8 +136,4 @@ impl Roots {
 pub(super) fn expires_at(row: &RootRow) -> Wall {
     let times = times_of(&CertificateDer::from(&row.certificate[..]));
     times.map_or(Wall(0), |times| wall(times.not_after))
-}
-
-pub(crate) fn wall(seconds: i64) -> Wall {
-    Wall(u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000))
 }

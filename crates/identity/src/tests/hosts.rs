@@ -1,9 +1,7 @@
 //! Credentials of named hosts: renewal, expiry, revocation, and retired roots.
 
 use super::{Fixture, HOUR, code};
-use crate::{
-    Credentials, EnrolRequest, HostList, KeyRequest, Revocations, STORE, authority::tables::HOSTS,
-};
+use crate::{Credentials, EnrolRequest, HostList, KeyRequest, Revocations, STORE, tables::HOSTS};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::Write;
 use std::{pin::pin, time::Duration};
