@@ -273,9 +273,9 @@ impl Store {
 
     /// Shows the trusted roots of a host that has joined a remote authority.
     async fn show_joined(&self, format: OutputFormat) -> Outcome {
-        let unreadable = |error: String| Failure::new("OUTR-0034", Exit::Failed, error);
         let joined = Enrolments::new(self.space.clone(), self.seal.clone()).all().await;
-        let joined = joined.map_err(unreadable)?;
+        let joined =
+            joined.map_err(|error| Failure::new("OUTR-0034", Exit::Failed, error.to_string()))?;
         if joined.is_empty() {
             return Err(source_failed(AuthorityError::Absent));
         }
