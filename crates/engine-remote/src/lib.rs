@@ -25,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod error;
 mod limits;
 mod remote_requests;
 mod server;
@@ -39,7 +40,8 @@ mod tests;
 #[doc(hidden)]
 pub use wire::read_anything;
 
+pub use error::{BoxError, Refused, ShareError};
 pub use remote_requests::RemoteRequests;
 pub use server::Server;
-pub use shared::{BoxError, Change, Changes, Opened, Refused, ShareError, Shared};
+pub use shared::{Change, Changes, Opened, Shared};
 pub use socket_path::SocketPath;

@@ -6,7 +6,11 @@
 use crate::wire;
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
-use std::{io::{self, Write}, net::Shutdown, os::{fd::OwnedFd, unix::net}};
+use std::{
+    io::{self, Write},
+    net::Shutdown,
+    os::{fd::OwnedFd, unix::net},
+};
 use tokio::{
     io::AsyncReadExt,
     net::{UnixStream, unix::pipe},

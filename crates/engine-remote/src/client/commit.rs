@@ -23,15 +23,18 @@ impl Follower {
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
         let transaction = Arc::new(transaction);
         let until = self.timeout();
-        let known = self.state.revision();
-        let mut sent = false;
+        let known_revision = self.state.revision();
+        let mut may_be_committed = false;
         loop {
-            let commit = Commit { resent: sent.then_some(known), transaction: transaction.clone() };
+            let commit = Commit {
+                resent: may_be_committed.then_some(known_revision),
+                transaction: transaction.clone(),
+            };
             let connection = match self.route(until).await {
                 Ok(Route::Remote(connection)) => connection,
                 Ok(Route::Own(engine)) => return server::commit(&*engine, commit).await,
-                Err(why) if sent => return Err(CommitError::Unknown(why)),
-                Err(why) => return Err(CommitError::Unavailable(why)),
+                Err(why) if may_be_committed => return Err(CommitError::Unknown(why.to_string())),
+                Err(why) => return Err(CommitError::Unavailable(why.to_string())),
             };
             let request = |id| Request::Commit { id, commit };
             let error = match connection.call(bytes, Some(until), request).await {
@@ -45,7 +48,7 @@ impl Follower {
                 },
                 Err(NoResponse::Unsent) => continue,
                 Err(NoResponse::Sent) => {
-                    sent = true;
+                    may_be_committed = true;
                     continue;
                 }
                 Err(NoResponse::TimedOut) => {
@@ -56,12 +59,12 @@ impl Follower {
             let is_leaving = matches!(error, CommitError::Unknown(_) | CommitError::Unavailable(_))
                 && !error.is_throttled()
                 && !StoreFault::from(error.clone()).lacks_majority();
-            sent |= matches!(error, CommitError::Unknown(_));
+            may_be_committed |= matches!(error, CommitError::Unknown(_));
             let may_retry = is_leaving && !until.expired(self.world.mono());
             if !may_retry || !self.is_replaced(&connection).await {
                 return Err(match error {
                     // An earlier attempt may still have been committed.
-                    CommitError::Unavailable(why) if sent => CommitError::Unknown(why),
+                    CommitError::Unavailable(why) if may_be_committed => CommitError::Unknown(why),
                     error => error,
                 });
             }
@@ -73,7 +76,7 @@ impl Follower {
         let until = Deadline::after(&*self.world, LEAVING_TIMEOUT);
         let mut engine = self.engine();
         let replaced = engine.wait_for(|engine| match engine {
-            super::Engine::At(Route::Remote(now)) => !Arc::ptr_eq(now, connection),
+            super::Engine::At(Route::Remote(current)) => !Arc::ptr_eq(current, connection),
             _ => true,
         });
         matches!(within(&*self.world, until, replaced).await, Ok(Ok(_)))

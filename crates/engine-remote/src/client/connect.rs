@@ -36,15 +36,15 @@ pub(crate) async fn connect(
             return Ok(Err(ShareError::ForeignUser { uid }));
         }
         stream.write_all(&wire::greeting(wire::VERSION)).await?;
-        let mut theirs = [0; wire::GREETING_BYTES];
-        stream.read_exact(&mut theirs).await?;
-        let theirs = wire::peer_version(theirs).map_err(io::Error::other)?;
+        let mut greeting = [0; wire::GREETING_BYTES];
+        stream.read_exact(&mut greeting).await?;
+        let theirs = wire::peer_version(greeting).map_err(io::Error::other)?;
         if theirs != wire::VERSION {
             return Ok(Err(ShareError::Version { theirs }));
         }
         let heartbeat = match first_frame(&mut stream).await? {
             Ok(heartbeat) => heartbeat,
-            Err(why) => return Ok(Err(ShareError::Refused(why))),
+            Err(refusal) => return Ok(Err(refusal)),
         };
         let (connection, receiver) = Connection::new(stream)?;
         Ok(Ok((connection, receiver, heartbeat)))
@@ -55,13 +55,13 @@ pub(crate) async fn connect(
 }
 
 /// The holder's first heartbeat, or its reason for refusing the connection.
-async fn first_frame(stream: &mut UnixStream) -> io::Result<Result<Heartbeat, String>> {
+async fn first_frame(stream: &mut UnixStream) -> io::Result<Result<Heartbeat, ShareError>> {
     let length = usize::try_from(stream.read_u32_le().await?).unwrap_or(usize::MAX);
     let mut frame = vec![0; length.min(FIRST_BYTES_MAX)];
     stream.read_exact(&mut frame).await?;
     match Response::take(&frame).map_err(io::Error::other)? {
         Response::Heartbeat { heartbeat } => Ok(Ok(heartbeat)),
-        Response::Refused { why } => Ok(Err(why)),
+        Response::Refused { why } => Ok(Err(ShareError::Refused(why))),
         _ => Err(io::Error::other("the connection begins with an unexpected response")),
     }
 }

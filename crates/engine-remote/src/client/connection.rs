@@ -1,20 +1,23 @@
 //! One multiplexed connection to the process that holds the folder, shared by all callers of this process.
 //!
-//! A caller writes its request to the socket itself. The connection's task hands each answer to the caller that waits for it and
-//! sends heartbeats: once a second while there are calls, and more seldom while there are none.
-//!
-//! These heartbeats carry the store's time and status, and never replace a holder. Only its exit does, which releases the folder's lock.
+//! A caller writes its request to the socket itself. The task in `responses.rs` hands each answer to the caller that waits for it.
 
-use super::FollowerState;
 use crate::{
-    limits::{HEARTBEAT_EVERY, IDLE_HEARTBEAT_EVERY, REQUEST_BYTES_MAX, REQUESTS_MAX},
+    limits::{REQUEST_BYTES_MAX, REQUESTS_MAX},
     socket::{self, FrameReceiver, FrameSender},
-    wire::{Request, Response},
+    wire::Request,
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Mono, World};
+use outrigger_kernel::{Deadline, Mono};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{HashMap, VecDeque}, io, sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
 use tokio::{
     net::UnixStream,
     sync::{Semaphore, SetOnce, oneshot},
@@ -27,11 +30,9 @@ const BUDGET_UNITS: usize = REQUEST_BYTES_MAX / 2 / BUDGET_UNIT_BYTES;
 const BUDGET_UNITS_MIN: usize = BUDGET_UNITS / REQUESTS_MAX;
 /// Deferred requests are flushed when this many have accumulated, unless another write flushes them first.
 const DEFERRED_MAX: u64 = 64;
-/// Every n-th heartbeat requests the status, which may cost the holder a disk query.
-const STATUS_EVERY: u64 = 5;
 
 pub(crate) struct Connection {
-    sender: FrameSender,
+    pub(super) sender: FrameSender,
     /// The id of the peer process, if the system reports it.
     holder: Option<u32>,
     /// The waiting callers by request id; `None` once no more responses can arrive.
@@ -128,92 +129,40 @@ impl Connection {
         }
     }
 
-    /// Stops accepting requests, and fails all waiting callers with `why`.
-    fn close(&self, why: NoResponse) {
-        self.budget.close();
-        for (_, caller) in self.callers().take().into_iter().flatten() {
-            let _gone: Result<(), _> = caller.response.send(Err(why));
+    /// Hands `frame` to the caller of the request `id`, if that still waits.
+    pub(super) fn deliver(&self, id: u64, frame: Bytes) {
+        if let Some(caller) = self.callers().as_mut().and_then(|callers| callers.remove(&id)) {
+            let _gone: Result<(), _> = caller.response.send(Ok(frame));
         }
     }
 
-    /// Receives until the connection ends.
-    pub(crate) async fn run(
-        &self,
-        mut receiver: FrameReceiver,
-        state: &FollowerState,
-        world: &dyn World,
-    ) -> io::Result<()> {
-        // Callers are notified even if this future is dropped.
-        let _closing = Closing(self);
-        let mut heartbeat = world.sleep(HEARTBEAT_EVERY);
-        let mut heartbeats = 0;
-        // When the heartbeats were sent that have no response yet.
-        let mut asked = VecDeque::new();
-        loop {
-            while let Some(frame) = receiver.take()? {
-                self.receive(frame, &mut asked, state, world)?;
-            }
-            tokio::select! {
-                more = receiver.read() => {
-                    if !more? {
-                        return Ok(());
-                    }
-                }
-                resumed = self.sender.resume() => resumed?,
-                () = &mut heartbeat => {
-                    heartbeats += 1;
-                    asked.push_back(world.uptime());
-                    heartbeat = world.sleep(self.heartbeat(heartbeats, state, world));
-                }
-            }
-        }
-    }
-
-    fn receive(
-        &self,
-        frame: Bytes,
-        asked: &mut VecDeque<Mono>,
-        state: &FollowerState,
-        world: &dyn World,
-    ) -> io::Result<()> {
-        if let Some(id) = Response::id_of(&frame).map_err(io::Error::other)? {
-            if let Some(caller) = self.callers().as_mut().and_then(|callers| callers.remove(&id)) {
-                let _gone: Result<(), _> = caller.response.send(Ok(frame));
-            }
-            return Ok(());
-        }
-        match Response::take(&frame).map_err(io::Error::other)? {
-            Response::Leaving {} => self.close(NoResponse::Unsent),
-            // A watch must not report a change before the holder that is read now has it.
-            _ if self.retired.initialized() => {}
-            Response::Changed { watch, revision } => state.observe_change(watch, revision),
-            Response::Heartbeat { heartbeat } => {
-                state.observe_heartbeat(heartbeat, asked.pop_front(), world)
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Sends a heartbeat, which also flushes deferred requests, and fails the calls that have timed out. Returns the
-    /// delay until the next heartbeat.
-    fn heartbeat(&self, number: u64, state: &FollowerState, world: &dyn World) -> Duration {
-        let now = world.mono();
+    /// Fails the calls that have timed out. Returns whether others still wait.
+    pub(super) fn fail_late_calls(&self, now: Mono) -> bool {
         let is_late = |caller: &Caller| caller.until.is_some_and(|until| until.expired(now));
         let mut callers = self.callers();
         let late: Vec<_> = callers
             .iter_mut()
             .flat_map(|callers| callers.extract_if(|_, caller| is_late(caller)))
             .collect();
-        let waits = callers.as_ref().is_some_and(|callers| !callers.is_empty());
+        let has_callers = callers.as_ref().is_some_and(|callers| !callers.is_empty());
         drop(callers);
         for (_, caller) in late {
             let _gone: Result<(), _> = caller.response.send(Err(NoResponse::TimedOut));
         }
-        let in_use =
-            self.used.swap(false, Ordering::Relaxed) || waits || state.has_unregistered_watches();
-        self.send(&Request::Heartbeat { status: !in_use || number.is_multiple_of(STATUS_EVERY) });
-        if in_use { HEARTBEAT_EVERY } else { IDLE_HEARTBEAT_EVERY }
+        has_callers
+    }
+
+    /// Whether there was a call since this was last asked.
+    pub(super) fn take_used(&self) -> bool {
+        self.used.swap(false, Ordering::Relaxed)
+    }
+
+    /// Stops accepting requests, and fails all waiting callers with `why`.
+    pub(super) fn close(&self, why: NoResponse) {
+        self.budget.close();
+        for (_, caller) in self.callers().take().into_iter().flatten() {
+            let _gone: Result<(), _> = caller.response.send(Err(why));
+        }
     }
 }
 
@@ -231,15 +180,5 @@ impl Drop for Waiting<'_> {
         if waited.is_some() && self.is_read {
             connection.send_later(&Request::Cancel { id: self.id });
         }
-    }
-}
-
-struct Closing<'a>(&'a Connection);
-
-impl Drop for Closing<'_> {
-    fn drop(&mut self) {
-        // Snapshots and watches may keep the connection alive for a while, so shut it down to notify the peer.
-        self.0.sender.shut_down();
-        self.0.close(NoResponse::Sent);
     }
 }

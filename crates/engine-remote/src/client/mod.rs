@@ -7,12 +7,14 @@
 mod commit;
 mod connect;
 mod connection;
+mod responses;
 mod snapshot;
 mod state;
 mod watch;
 
 pub(crate) use connect::{Connected, connect};
 pub(crate) use connection::{Connection, NoResponse};
+pub(crate) use responses::receive_responses;
 pub(crate) use snapshot::RemoteSnapshot;
 pub(crate) use state::FollowerState;
 
@@ -68,6 +70,27 @@ pub(crate) enum Engine {
 pub(crate) enum Route {
     Remote(Arc<Connection>),
     Own(Arc<dyn KeySpace>),
+}
+
+/// Why a call has nowhere to go.
+#[derive(Debug, thiserror::Error)]
+enum NoRoute {
+    /// See [`Follower::fail`].
+    #[error("{0}")]
+    Failed(String),
+    /// See [`Engine::Denied`] and [`Engine::Closed`].
+    #[error("{0}")]
+    Refused(Arc<str>),
+    #[error("nothing serves the store: {0}")]
+    NotServed(Arc<str>),
+    #[error("{NO_RESPONSE}")]
+    NoResponse,
+}
+
+impl From<NoRoute> for ReadError {
+    fn from(why: NoRoute) -> Self {
+        Self::Unavailable(why.to_string())
+    }
 }
 
 impl Follower {
@@ -135,7 +158,7 @@ impl Follower {
         self.engine.send_replace(Engine::Missing(why.map(Arc::from)));
     }
 
-    /// Calls fail at once, until a holder is found.
+    /// Calls fail at once, until a holder is outcome.
     pub(crate) fn set_denied(&self, why: &str) {
         self.engine.send_replace(Engine::Denied(Arc::from(why)));
     }
@@ -172,26 +195,26 @@ impl Follower {
     }
 
     /// Waits for a route to the engine; if there is none by `until`, returns the reason.
-    async fn route(&self, until: Deadline) -> Result<Route, String> {
+    async fn route(&self, until: Deadline) -> Result<Route, NoRoute> {
         if let Some(why) = self.failure.borrow().clone() {
-            return Err(why);
+            return Err(NoRoute::Failed(why));
         }
         let mut engine = self.engine();
-        let mut found = None;
+        let mut outcome = None;
         if !until.expired(self.world.mono()) {
             // The route is taken in the same look that finds it: its connection may end before a second one.
             let has_route = engine.wait_for(|engine| {
-                found = engine.route();
-                found.is_some()
+                outcome = engine.route();
+                outcome.is_some()
             });
             drop(within(&*self.world, until, has_route).await);
         }
-        if let Some(route) = found {
+        if let Some(route) = outcome {
             return route;
         }
         Err(match &*self.engine.borrow() {
-            Engine::Missing(Some(why)) => format!("nothing serves the store: {why}"),
-            _ => NO_RESPONSE.to_owned(),
+            Engine::Missing(Some(why)) => NoRoute::NotServed(why.clone()),
+            _ => NoRoute::NoResponse,
         })
     }
 
@@ -201,7 +224,7 @@ impl Follower {
         // The holder has another working directory.
         let target =
             std::path::absolute(target).map_err(|error| unavailable(&error.to_string()))?;
-        let connection = match self.route(self.timeout()).await.map_err(ReadError::Unavailable)? {
+        let connection = match self.route(self.timeout()).await? {
             Route::Remote(connection) => connection,
             Route::Own(engine) => return engine.checkpoint(&target).await,
         };
@@ -218,13 +241,13 @@ impl Follower {
 }
 
 impl Engine {
-    fn route(&self) -> Option<Result<Route, String>> {
+    fn route(&self) -> Option<Result<Route, NoRoute>> {
         match self {
             // The failover task is about to notice that the connection has ended.
             Self::At(Route::Remote(connection)) if !connection.is_open() => None,
             Self::At(route) => Some(Ok(route.clone())),
             Self::Missing(_) => None,
-            Self::Denied(why) | Self::Closed(why) => Some(Err(why.as_ref().to_owned())),
+            Self::Denied(why) | Self::Closed(why) => Some(Err(NoRoute::Refused(why.clone()))),
         }
     }
 }

@@ -76,15 +76,14 @@ impl RemoteSnapshot {
             let (connection, at) = match self.pinned.get() {
                 Some(Pinned::Own(snapshot)) => return read_own(&**snapshot, read).await,
                 Some(Pinned::Remote { connection, .. }) => (connection.clone(), ReadAt::Pinned),
-                None => match self.follower.route(until).await.map_err(ReadError::Unavailable)? {
+                None => match self.follower.route(until).await? {
                     Route::Own(engine) => {
                         let snapshot = engine.snapshot(self.level).await?;
                         self.pinned.get_or_init(|| Pinned::Own(snapshot));
                         continue;
                     }
                     Route::Remote(connection) => {
-                        let mut sent_to =
-                            self.sent_to.lock();
+                        let mut sent_to = self.sent_to.lock();
                         *sent_to = Some(connection.clone());
                         (connection, ReadAt::Fresh(self.level))
                     }

@@ -13,8 +13,15 @@ use outrigger_keyspace::{
     Committed, KeyRange,
     clock::{Reading, TrackedClock},
 };
-use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
+use parking_lot::Mutex;
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// A revision that has been visible for this long is on disk, also that of a relaxed commit.
@@ -48,10 +55,6 @@ struct ActiveWatch {
     is_registered: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl FollowerState {
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
@@ -62,7 +65,7 @@ impl FollowerState {
     }
 
     pub(crate) fn status(&self) -> EngineStatus {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     pub(crate) fn observe_revision(&self, revision: u64) {
@@ -77,51 +80,53 @@ impl FollowerState {
         }
     }
 
-    /// `asked` is the uptime at which the heartbeat was requested, if it was.
+    /// `asked_at` is the uptime at which the heartbeat was requested, if it was.
     pub(crate) fn observe_heartbeat(
         &self,
         heartbeat: Heartbeat,
-        asked: Option<Mono>,
+        asked_at: Option<Mono>,
         world: &dyn World,
     ) {
         let Heartbeat { now: time, revision, status } = heartbeat;
         self.observe_revision(revision);
-        match asked {
+        match asked_at {
             _ if time == Heartbeat::TIME_UNKNOWN => {}
-            Some(asked) => self.clock.follow(Reading::between(asked, time, world.uptime())),
+            Some(asked_at) => self.clock.follow(Reading::between(asked_at, time, world.uptime())),
             None => self.clock.follow(Reading::at_least(time, world.uptime())),
         }
         let at = world.mono();
-        let mut maturing = lock(&self.maturing);
+        let mut maturing = self.maturing.lock();
         let mature = maturing.take_if(|(_, since)| at.since(*since) >= DURABLE_AFTER);
         self.durable.fetch_max(mature.map_or(0, |(revision, _)| revision), Ordering::AcqRel);
         maturing.get_or_insert((revision, at));
         drop(maturing);
         if let Some(status) = status {
-            *lock(&self.status) = status;
+            *self.status.lock() = status;
         }
-        let watches = lock(&self.watches);
-        watches.by_number.values().filter(|watch| !watch.is_registered).for_each(|watch| {
+        let watches = self.watches.lock();
+        for watch in watches.by_number.values().filter(|watch| !watch.is_registered) {
             watch.notify(revision);
-        });
+        }
     }
 
     pub(super) fn observe_change(&self, watch: u64, revision: u64) {
         self.observe_revision(revision);
-        lock(&self.watches).by_number.get(&watch).iter().for_each(|watch| watch.notify(revision));
+        if let Some(watch) = self.watches.lock().by_number.get(&watch) {
+            watch.notify(revision);
+        }
     }
 
     /// The holder may have lost power, and with it the latest relaxed commits.
     pub(super) fn lose_holder(&self) {
-        *lock(&self.maturing) = None;
+        *self.maturing.lock() = None;
     }
 
     /// Registers a watch with this number.
     pub(super) fn watch(&self, watch: u64, range: KeyRange) -> watch::Receiver<u64> {
         let (latest, receiver) = watch::channel(0);
-        let mut watches = lock(&self.watches);
+        let mut watches = self.watches.lock();
         let is_registered = watches.by_number.len() < WATCHES_MAX;
-        if let Some(connection) = watches.connection.as_ref().filter(|_| is_registered) {
+        if is_registered && let Some(connection) = &watches.connection {
             connection.send(&Request::Watch { watch, catch_up: false, range: range.clone() });
         }
         watches.by_number.insert(watch, ActiveWatch { range, latest, is_registered });
@@ -129,17 +134,17 @@ impl FollowerState {
     }
 
     pub(super) fn unwatch(&self, watch: u64) {
-        let mut watches = lock(&self.watches);
+        let mut watches = self.watches.lock();
         let removed = watches.by_number.remove(&watch);
         let is_registered = removed.is_some_and(|watch| watch.is_registered);
-        if let Some(connection) = watches.connection.as_ref().filter(|_| is_registered) {
+        if is_registered && let Some(connection) = &watches.connection {
             connection.send_later(&Request::Unwatch { watch });
         }
     }
 
     /// Registers all watches with `connection`. They are notified immediately of changes that they missed meanwhile.
     pub(super) fn attach(&self, connection: &Arc<Connection>) {
-        let mut watches = lock(&self.watches);
+        let mut watches = self.watches.lock();
         for (at, (number, watch)) in watches.by_number.iter_mut().enumerate() {
             watch.is_registered = at < WATCHES_MAX;
             if watch.is_registered {
@@ -152,12 +157,12 @@ impl FollowerState {
 
     /// Whether some watches are not registered with the holder, and rely on its heartbeats.
     pub(super) fn has_unregistered_watches(&self) -> bool {
-        lock(&self.watches).by_number.values().any(|watch| !watch.is_registered)
+        self.watches.lock().by_number.values().any(|watch| !watch.is_registered)
     }
 
     /// Drops the connection for good. If the engine is in this process, each watch switches to it.
     pub(super) fn detach(&self) {
-        lock(&self.watches).connection = None;
+        self.watches.lock().connection = None;
     }
 }
 

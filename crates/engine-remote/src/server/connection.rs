@@ -1,13 +1,14 @@
 //! Serves one client connection: requests start as they arrive, and are answered in order of completion.
 
 use super::{
+    engine_calls::{commit, revision_of},
     snapshots::{self, Snapshots},
     watches::ServedWatches,
 };
 use crate::{
-    limits::{REMEMBERED_COMMITS, REQUEST_BYTES_MAX, REQUESTS_MAX, UNSENT_BYTES_MAX},
+    limits::{REQUEST_BYTES_MAX, REQUESTS_MAX, UNSENT_BYTES_MAX},
     socket::{self, FrameReceiver, FrameSender},
-    wire::{Commit, EngineStatus, Heartbeat, Request, Response},
+    wire::{EngineStatus, Heartbeat, Request, Response},
 };
 use futures_util::{
     FutureExt,
@@ -15,7 +16,7 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_keyspace::{CommitError, Committed, KeySpace, Level, ReadError, Status, StoreFault};
+use outrigger_keyspace::{CommitError, KeySpace, ReadError, Status, StoreFault};
 use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 use tokio::net::UnixStream;
 
@@ -92,7 +93,8 @@ impl ServedConnection {
     /// Completes the requests in progress. Reads are aborted: the client retries them on the next holder.
     pub(super) async fn drain(&mut self) -> io::Result<()> {
         self.reads.values().for_each(AbortHandle::abort);
-        (self.snapshots, self.watches) = (Snapshots::default(), ServedWatches::default());
+        self.snapshots = Snapshots::default();
+        self.watches = ServedWatches::default();
         loop {
             self.sender.flush_all().await?;
             let Some(done) = self.requests.next().await else { break };
@@ -144,7 +146,9 @@ impl ServedConnection {
             Request::Unwatch { watch } => self.watches.end(watch),
             Request::Release { snapshot } => self.snapshots.release(snapshot),
             Request::Cancel { id } => {
-                self.reads.remove(&id).iter().for_each(AbortHandle::abort);
+                if let Some(read) = self.reads.remove(&id) {
+                    read.abort();
+                }
             }
             Request::Heartbeat { status } => {
                 self.snapshots.forget_idle(world.mono());
@@ -211,26 +215,4 @@ impl ServedConnection {
         let heartbeat = Heartbeat { now, revision, status };
         self.queue_response(&Response::Heartbeat { heartbeat });
     }
-}
-
-/// Commits. A commit that may have been sent before is accepted only if the engine is certain to still remember its id.
-pub(crate) async fn commit(
-    engine: &dyn KeySpace,
-    Commit { resent, transaction }: Commit,
-) -> Result<Committed, CommitError> {
-    if let Some(known) = resent {
-        // Not a local read: a node of a cluster may be far behind.
-        let latest = engine.snapshot(Level::Linearizable).await.map(|snapshot| snapshot.revision());
-        let latest = latest.map_err(|error| CommitError::Unknown(error.to_string()))?;
-        if latest.saturating_sub(known) > REMEMBERED_COMMITS {
-            let why = "the connection broke during the commit, and too many commits have followed to look it up";
-            return Err(CommitError::Unknown(why.to_owned()));
-        }
-    }
-    engine.commit(Arc::unwrap_or_clone(transaction)).await
-}
-
-/// The last revision that readers see.
-pub(crate) async fn revision_of(engine: &dyn KeySpace) -> Result<u64, ReadError> {
-    Ok(engine.snapshot(Level::Local).await?.revision())
 }

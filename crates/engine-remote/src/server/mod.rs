@@ -4,6 +4,7 @@
 //! not read from: it costs what its limits allow.
 
 mod connection;
+mod engine_calls;
 mod snapshots;
 mod watches;
 
@@ -13,7 +14,7 @@ use crate::{
     wire::{self, Response},
 };
 use connection::ServedConnection;
-pub(crate) use connection::{commit, revision_of};
+pub(crate) use engine_calls::{commit, revision_of};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::KeySpace;
 use std::{
@@ -93,7 +94,7 @@ impl Server {
             }
             Err(error) => return tracing::debug!(%error, "a connection ended at once"),
         }
-        let before = self.connections.fetch_add(1, Ordering::SeqCst);
+        let other_connections = self.connections.fetch_add(1, Ordering::SeqCst);
         let connections = self.connections.clone();
         let departures = self.departures.clone();
         let ended = OnDrop(move || {
@@ -106,7 +107,8 @@ impl Server {
         let busy = self.busy.clone();
         let connection = async move {
             let _ended = ended;
-            if let Err(error) = serve_client(stream, engine, &*world, draining, busy, before).await
+            if let Err(error) =
+                serve_client(stream, engine, &*world, draining, busy, other_connections).await
             {
                 tracing::debug!(%error, "a connection to the data folder ended");
             }
@@ -135,11 +137,11 @@ async fn serve_client(
     world: &dyn World,
     mut draining: watch::Receiver<bool>,
     busy: Arc<watch::Sender<usize>>,
-    before: usize,
+    other_connections: usize,
 ) -> io::Result<()> {
     let timeout = Deadline::after(world, HANDSHAKE_TIMEOUT);
     within(world, timeout, greet(&mut stream)).await.map_err(io::Error::other)??;
-    if before >= CONNECTIONS_MAX {
+    if other_connections >= CONNECTIONS_MAX {
         let why =
             format!("the data folder has {CONNECTIONS_MAX} connections, and more are refused");
         let mut refusal = Vec::new();

@@ -11,8 +11,12 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, KeySpace, Watch};
 use std::collections::HashMap;
 
-/// A watch's number, up to which revision its range has changed, and the watch itself.
-type WatchChange = (u64, u64, Watch);
+struct WatchChange {
+    number: u64,
+    /// Up to which revision its range has changed.
+    revision: u64,
+    watch: Watch,
+}
 
 #[derive(Default)]
 pub(super) struct ServedWatches {
@@ -36,7 +40,7 @@ impl ServedWatches {
         let active = engine.watch(range);
         self.wait(watch, async move {
             match revision_of(&*engine).await {
-                Ok(revision) if catch_up => (watch, revision, active),
+                Ok(revision) if catch_up => WatchChange { number: watch, revision, watch: active },
                 _ => next(watch, active).await,
             }
         });
@@ -61,9 +65,9 @@ impl ServedWatches {
     pub(super) async fn changed(&mut self) -> (u64, u64) {
         loop {
             match self.waiting.next().await {
-                Some(Ok((watch, revision, active))) => {
-                    self.wait(watch, next(watch, active));
-                    return (watch, revision);
+                Some(Ok(WatchChange { number, revision, watch })) => {
+                    self.wait(number, next(number, watch));
+                    return (number, revision);
                 }
                 // The watch was cancelled.
                 Some(Err(_)) => {}
@@ -75,5 +79,5 @@ impl ServedWatches {
 
 async fn next(number: u64, mut watch: Watch) -> WatchChange {
     let revision = watch.changed().await;
-    (number, revision, watch)
+    WatchChange { number, revision, watch }
 }

@@ -4,20 +4,17 @@
 //! second: does a process serve the folder? May this one hold it? The engine's lock on the folder answers the second question, to
 //! exactly one process, so there is nothing here to agree on.
 
-use super::{Opened, Opener, Refused, ShareError};
+use super::{Opened, Opener, holder::Holder};
 use crate::{
-    client::{Connected, Connection, Follower, connect},
+    Refused, ShareError,
+    client::{Connected, Connection, Follower, connect, receive_responses},
     limits::{HANDSHAKE_TIMEOUT, OPEN_TIMEOUT},
     socket::FrameReceiver,
     socket_path::SocketPath,
 };
 use outrigger_kernel::{Deadline, World};
-use std::{
-    path::Path,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
-use tokio::{net::UnixListener, sync::watch};
+use std::{path::Path, sync::Arc, time::Duration};
+use tokio::sync::watch;
 
 /// How long opening the engine is retried before the takeover fails.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,14 +31,21 @@ pub(super) struct Failover {
     running: watch::Receiver<()>,
 }
 
-pub(super) struct Task {
-    pub(super) follower: Arc<Follower>,
-    pub(super) world: Arc<dyn World>,
-    pub(super) socket: SocketPath,
+/// What a start does if the engine is in use, and its holder does not answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfInUse {
+    /// It tries for a while, and then fails.
+    Fail,
+    /// It succeeds, and the task goes on trying.
+    StandBy,
+}
+
+struct Task {
+    follower: Arc<Follower>,
+    world: Arc<dyn World>,
+    socket: Arc<SocketPath>,
     opener: Option<Arc<Opener>>,
-    pub(super) closing: watch::Receiver<Option<Duration>>,
-    /// Whether it was logged that others cannot share the folder.
-    pub(super) has_warned: AtomicBool,
+    closing: watch::Receiver<Option<Duration>>,
     _running: watch::Sender<()>,
 }
 
@@ -54,18 +58,17 @@ enum Found {
 /// The task's current role.
 enum Role {
     Follows(Arc<Connection>, FrameReceiver),
-    Holds(Opened, Option<UnixListener>),
+    Holds(Holder),
     Searches,
 }
 
 impl Failover {
-    /// Finds the engine, or opens it with `opener`; the task continues in the background. If it `may_search_on`, an
-    /// engine that is in use is left to that task.
+    /// Finds the engine, or opens it with `opener`; the task continues in the background.
     pub(super) async fn start(
         folder: &Path,
         world: Arc<dyn World>,
         opener: Option<Arc<Opener>>,
-        may_search_on: bool,
+        if_in_use: IfInUse,
     ) -> Result<(Arc<Follower>, Self), ShareError> {
         let follower = Follower::new(world.clone());
         let (closing, closes) = watch::channel(None);
@@ -73,15 +76,14 @@ impl Failover {
         let task = Task {
             follower: follower.clone(),
             world: world.clone(),
-            socket: SocketPath::of_folder(folder),
+            socket: Arc::new(SocketPath::of_folder(folder)),
             opener,
             closing: closes,
-            has_warned: AtomicBool::new(false),
             _running: runs,
         };
         // Set the route before returning, so that the first call does not wait.
-        let role = match task.find(may_search_on).await {
-            Err(error @ ShareError::InUse(_)) if may_search_on => {
+        let role = match task.find(if_in_use).await {
+            Err(error @ ShareError::InUse(_)) if if_in_use == IfInUse::StandBy => {
                 follower.set_missing(Some(&error.to_string()));
                 Role::Searches
             }
@@ -109,13 +111,13 @@ impl Drop for Failover {
 }
 
 impl Task {
-    /// Retries until the engine is found, the error is permanent, or the time is up; or tries only `once`.
-    async fn find(&self, once: bool) -> Result<Found, ShareError> {
+    /// Retries until the engine is found, the error is permanent, or the time is up. A standby tries only once.
+    async fn find(&self, if_in_use: IfInUse) -> Result<Found, ShareError> {
         let until = Deadline::after(&*self.world, OPEN_TIMEOUT);
         let mut attempt = 0;
         loop {
             let found = self.search(until).await;
-            if once
+            if if_in_use == IfInUse::StandBy
                 || !matches!(found, Err(ShareError::InUse(_)))
                 || until.expired(self.world.mono())
             {
@@ -152,18 +154,19 @@ impl Task {
             }
             Found::Engine(opened) => {
                 self.follower.hold(opened.engine.clone());
-                let listener = self.listen();
-                Role::Holds(opened, listener)
+                Role::Holds(Holder::listen(opened, self.socket.clone()))
             }
         }
     }
 
     async fn run(mut self, mut role: Role) {
         let mut attempt = 0;
-        let mut failing: Option<Deadline> = None;
+        let mut takeover_deadline: Option<Deadline> = None;
         loop {
             match role {
-                Role::Holds(opened, listener) => return self.hold(opened, listener).await,
+                Role::Holds(holder) => {
+                    return holder.hold(&self.follower, self.closing.clone()).await;
+                }
                 Role::Follows(connection, receiver) => {
                     let begun = self.world.mono();
                     if self.receive(connection, receiver).await {
@@ -188,14 +191,14 @@ impl Task {
             role = Role::Searches;
             if matches!(error, ShareError::Failed(_)) {
                 let timeout = || Deadline::after(&*self.world, TAKEOVER_TIMEOUT);
-                if failing.get_or_insert_with(timeout).expired(self.world.mono()) {
+                if takeover_deadline.get_or_insert_with(timeout).expired(self.world.mono()) {
                     let why = error.to_string();
                     tracing::error!(reason = why, "the data folder cannot be taken over");
                     self.follower.fail(why.clone());
                     return self.follower.close(&why);
                 }
             } else {
-                failing = None;
+                takeover_deadline = None;
             }
             match error {
                 ShareError::Denied(why) => self.follower.set_denied(&why.to_string()),
@@ -208,8 +211,9 @@ impl Task {
     async fn receive(&mut self, connection: Arc<Connection>, receiver: FrameReceiver) -> bool {
         let follower = Arc::clone(&self.follower);
         let owned = Arc::clone(&connection);
-        let mut running =
-            Box::pin(async move { owned.run(receiver, &follower.state, &*follower.world).await });
+        let mut running = Box::pin(async move {
+            receive_responses(&owned, receiver, &follower.state, &*follower.world).await
+        });
         tokio::select! {
             biased;
             _closing = self.closing.wait_for(Option::is_some) => true,

@@ -1,16 +1,10 @@
 //! The holder's role: this process runs the engine and serves the others.
 
-use super::failover::Task;
-use crate::{server::Server, socket_path::SocketPath};
-use outrigger_kernel::BoxFuture;
+use crate::{client::Follower, server::Server, socket_path::SocketPath};
+use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::KeySpace;
-use std::{
-    convert::Infallible,
-    fmt,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
-use tokio::net::UnixListener;
+use std::{convert::Infallible, fmt, sync::Arc, time::Duration};
+use tokio::{net::UnixListener, sync::watch};
 
 /// An engine that an opener has opened.
 pub struct Opened {
@@ -31,13 +25,29 @@ impl fmt::Debug for Opened {
 /// Grace period for the requests in progress after the engine has failed.
 const FAILED_GRACE: Duration = Duration::from_secs(1);
 
-impl Task {
+pub(super) struct Holder {
+    opened: Opened,
+    acceptor: Acceptor,
+}
+
+impl Holder {
+    /// Listens on `socket` at once. Connections wait until [`Self::hold`] accepts them.
+    pub(super) fn listen(opened: Opened, socket: Arc<SocketPath>) -> Self {
+        let mut acceptor = Acceptor { socket, listener: None, has_warned: false };
+        acceptor.listener = acceptor.listen();
+        Self { opened, acceptor }
+    }
+
     /// Serves until this process leaves or its engine fails; then releases the folder.
-    pub(super) async fn hold(self, opened: Opened, listener: Option<UnixListener>) {
-        let Opened { engine, failure, close } = opened;
-        let departures = self.follower.departures.clone();
-        let server = Server::with_departures(engine, self.world.clone(), departures);
-        let mut closing = self.closing.clone();
+    pub(super) async fn hold(
+        self,
+        follower: &Follower,
+        mut closing: watch::Receiver<Option<Duration>>,
+    ) {
+        let Self { opened: Opened { engine, failure, close }, acceptor } = self;
+        let socket = acceptor.socket.clone();
+        let departures = follower.departures.clone();
+        let server = Server::with_departures(engine, follower.world.clone(), departures);
         let grace = tokio::select! {
             biased;
             grace = closing.wait_for(Option::is_some) => {
@@ -45,50 +55,62 @@ impl Task {
             }
             why = failure => {
                 tracing::error!(reason = why, "the engine has failed; the data folder is released");
-                self.follower.fail(why);
+                follower.fail(why);
                 FAILED_GRACE
             }
-            never = self.serve(&server, listener) => match never {},
+            never = acceptor.serve(&server, &*follower.world) => match never {},
         };
         if !server.drain(grace).await {
             tracing::warn!(
                 "requests of other processes are left unanswered; they retry with the next holder"
             );
         }
-        self.socket.remove();
+        socket.remove();
         close().await;
         // Last, so that a process that sees its connection end finds the folder free.
         drop(server);
     }
+}
+
+/// The socket on which other processes reach the holder.
+struct Acceptor {
+    socket: Arc<SocketPath>,
+    listener: Option<UnixListener>,
+    /// Whether it was logged that others cannot share the folder.
+    has_warned: bool,
+}
+
+impl Acceptor {
+    /// A listener, if the folder allows one. Without one, this process does not share the folder.
+    fn listen(&mut self) -> Option<UnixListener> {
+        let listener = self.socket.listen();
+        if let Err(error) = &listener
+            && !self.has_warned
+        {
+            self.has_warned = true;
+            tracing::warn!(%error, "other processes cannot share the data folder");
+        }
+        listener.ok()
+    }
 
     /// Accepts other processes, and listens again when the socket was removed.
-    async fn serve(&self, server: &Server, mut listener: Option<UnixListener>) -> Infallible {
-        let sockets = [&self.socket];
+    async fn serve(mut self, server: &Server, world: &dyn World) -> Infallible {
         loop {
+            let sockets = [&*self.socket];
             let accepting = async {
-                match &listener {
+                match &self.listener {
                     Some(listener) => server.accept(listener).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 () = accepting => {}
-                () = SocketPath::removed(&sockets, &*self.world) => {}
+                () = SocketPath::removed(&sockets, world) => {}
             }
             match self.listen() {
-                Some(again) => listener = Some(again),
-                None => SocketPath::pause(&*self.world).await,
+                Some(listener) => self.listener = Some(listener),
+                None => SocketPath::pause(world).await,
             }
         }
-    }
-
-    /// A listener, if the folder allows one. Without one, this process does not share the folder.
-    pub(super) fn listen(&self) -> Option<UnixListener> {
-        let warn_once = |error: &std::io::Error| {
-            if !self.has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(%error, "other processes cannot share the data folder");
-            }
-        };
-        self.socket.listen().inspect_err(warn_once).ok()
     }
 }

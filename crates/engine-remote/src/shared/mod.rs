@@ -1,16 +1,17 @@
 //! The key space of a folder, whichever process holds it.
 
 mod changes;
-mod error;
 mod failover;
 mod holder;
 
 pub use changes::{Change, Changes};
-pub use error::{BoxError, Refused, ShareError};
 pub use holder::Opened;
 
-use crate::client::{Engine, Follower, RemoteSnapshot};
-use failover::Failover;
+use crate::{
+    Refused, ShareError,
+    client::{Engine, Follower, RemoteSnapshot},
+};
+use failover::{Failover, IfInUse};
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::{
     CommitError, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status,
@@ -42,7 +43,7 @@ impl Shared {
         opener: impl Fn() -> Result<Opened, Refused> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, ShareError> {
         let (follower, failover) =
-            Failover::start(folder, world, Some(Arc::new(opener)), false).await?;
+            Failover::start(folder, world, Some(Arc::new(opener)), IfInUse::Fail).await?;
         Ok(Arc::new(Self { follower, failover, is_elsewhere: false }))
     }
 
@@ -57,7 +58,7 @@ impl Shared {
         opener: impl Fn() -> Result<Opened, Refused> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, ShareError> {
         let (follower, failover) =
-            Failover::start(folder, world, Some(Arc::new(opener)), true).await?;
+            Failover::start(folder, world, Some(Arc::new(opener)), IfInUse::StandBy).await?;
         Ok(Arc::new(Self { follower, failover, is_elsewhere: false }))
     }
 
@@ -66,7 +67,7 @@ impl Shared {
     /// # Errors
     /// If no process serves the folder, or the holder is incompatible or refuses the connection.
     pub async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Self>, ShareError> {
-        let (follower, failover) = Failover::start(folder, world, None, false).await?;
+        let (follower, failover) = Failover::start(folder, world, None, IfInUse::Fail).await?;
         Ok(Arc::new(Self { follower, failover, is_elsewhere: false }))
     }
 
@@ -82,7 +83,8 @@ impl Shared {
         why: impl Fn() -> Refused + Send + Sync + 'static,
     ) -> Result<Arc<Self>, ShareError> {
         let (follower, failover) =
-            Failover::start(folder, world, Some(Arc::new(move || Err(why()))), true).await?;
+            Failover::start(folder, world, Some(Arc::new(move || Err(why()))), IfInUse::StandBy)
+                .await?;
         Ok(Arc::new(Self { follower, failover, is_elsewhere: true }))
     }
 
@@ -168,13 +170,13 @@ impl KeySpace for Shared {
             return engine.now();
         }
         let world = &self.follower.world;
-        let own = world.wall();
+        let local = world.wall();
         match self.follower.state.clock.now(world.uptime()) {
             // A reported time is a little late, and a holder on this machine usually goes by the same clock.
-            Some(reported) if !self.is_elsewhere && own.distance(reported) <= TOLERANCE => {
-                own.max(reported)
+            Some(reported) if !self.is_elsewhere && local.distance(reported) <= TOLERANCE => {
+                local.max(reported)
             }
-            reported => reported.unwrap_or(own),
+            reported => reported.unwrap_or(local),
         }
     }
 
