@@ -1,7 +1,7 @@
 //! Exclusive ownership of the database: claiming it, and loading the sequencer's state for the new holder.
 
 use crate::{
-    Connect, Standby,
+    Connect, OpenError, Standby,
     connection::{self, message_of},
     origin,
     replication::report_failover,
@@ -15,32 +15,6 @@ use tokio_postgres::{Client, Error, Row, error::SqlState, types::Type};
 
 /// A claim also expires while the server is unavailable, or waits for its standby. Then its holder has this long to renew it.
 const HEAD_START: Duration = Duration::from_millis(500);
-
-/// Why the database cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// Another runtime holds the database.
-    #[error("it is held by {holder}")]
-    InUse {
-        /// The name of that runtime.
-        holder: String,
-    },
-    /// The tables belong to a newer version.
-    #[error("its tables have the layout {layout}, which a newer version made")]
-    Newer {
-        /// The layout version of the tables.
-        layout: i32,
-    },
-    /// The server is unreachable, or returned an error.
-    #[error("{0}")]
-    Database(String),
-}
-
-impl From<Error> for OpenError {
-    fn from(error: Error) -> Self {
-        Self::Database(message_of(&error))
-    }
-}
 
 /// Why an empty database is not used.
 const UNFINISHED_RESTORE: &str =
@@ -108,7 +82,9 @@ pub(crate) async fn hold(
     let standby = Standby::of(&client).await.ok();
     let mut warning = standby.and_then(Standby::warning);
     // The first write would block on a disconnected standby, so warn before it.
-    if let Some(warning) = warning.take_if(|_| standby == Some(Standby::Disconnected)) {
+    if standby == Some(Standby::Disconnected)
+        && let Some(warning) = warning.take()
+    {
         tracing::warn!("{warning}");
     }
     let (holder, last_timeline) = prepare(&client).await?;
@@ -117,14 +93,14 @@ pub(crate) async fn hold(
     }
     let timeline = timeline(&client).await?;
     let acquired = async {
-        let Some(over) = claim(&client, schema::HAS_EXPIRED, &[]).await? else { return Ok(None) };
-        if over.get(0) {
+        let Some(head) = claim(&client, schema::HAS_EXPIRED, &[]).await? else { return Ok(None) };
+        let has_expired: bool = head.get(0);
+        if has_expired {
             world.sleep(HEAD_START).await;
         }
         let is_copy = origin::is_copy(&client).await?;
-        let found =
-            Committed { revision: unsigned(over.get(3)), time: Wall(unsigned(over.get(1))) };
-        let gap = revision_gap(found, Wall(unsigned(over.get(2))));
+        let last = Committed { revision: unsigned(head.get(3)), time: Wall(unsigned(head.get(1))) };
+        let gap = revision_gap(last, Wall(unsigned(head.get(2))));
         let values: [Parameter<'_>; 4] = [
             (&name, Type::TEXT),
             (&timeline, Type::TEXT),
@@ -174,8 +150,8 @@ pub(crate) async fn sequencer(
     let mut sequencer = Sequencer::new(last.revision, last.time);
     for row in client.query_typed(schema::READ_COMMIT_IDS, &[]).await? {
         let ids: &[u8] = row.get(0);
-        for name in ids.chunks_exact(COMMIT_ID_RECORD_BYTES) {
-            let (id, committed) = decode_commit_id(name);
+        for record in ids.chunks_exact(COMMIT_ID_RECORD_BYTES) {
+            let (id, committed) = decode_commit_id(record);
             sequencer.remember(id, committed, world.mono());
         }
     }

@@ -11,7 +11,10 @@ use outrigger_keyspace::{
     sequencer::{Latest, Plan},
 };
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, HashMap}, mem::take};
+use std::{
+    collections::{BTreeMap, HashMap},
+    mem::take,
+};
 use tokio_postgres::{Client, Error, Row, types::Type};
 
 /// The cached part of the newest state. The sequencer cannot wait for the database: a cache miss is recorded, and the

@@ -25,6 +25,7 @@ mod batch;
 mod clock;
 mod committer;
 mod connection;
+mod error;
 mod failover;
 mod history;
 mod holder;
@@ -37,23 +38,33 @@ mod replication;
 mod schema;
 mod standbys;
 
-pub use holder::{OpenError, has_store};
+pub use error::OpenError;
+pub use holder::has_store;
 pub use import::{ImportError, ImportMark, import};
 pub use replication::{Replication, Standby};
 pub use standbys::{STANDBY_INTERVAL, announce_standby, has_standby, read_as_standby};
 
 use clock::Clock;
 use committer::{Committer, Request};
+use error::NoResponse;
 use history::History;
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::{
     CommitError, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status,
     Transaction, Watch, clock::TrackedClock, sequencer, watch::Registry,
 };
+use parking_lot::{Mutex, MutexGuard};
 use pool::Pool;
 use readers::View;
-use parking_lot::{Mutex, MutexGuard};
-use std::{fmt, path::Path, sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
+use std::{
+    fmt,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_postgres::{Client, Error};
 
@@ -166,7 +177,9 @@ impl Postgres {
         if self.shared.next_due.load(Ordering::Acquire) > self.now().0 {
             return Ok(());
         }
-        self.call(Request::Advance, deadline).await.map_err(ReadError::Unavailable)
+        self.call(Request::Advance, deadline)
+            .await
+            .map_err(|why| ReadError::Unavailable(why.to_string()))
     }
 
     /// Sends a request to the committer, and waits for its response.
@@ -174,23 +187,23 @@ impl Postgres {
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,
         deadline: Deadline,
-    ) -> Result<T, String> {
+    ) -> Result<T, NoResponse> {
         let (reply, response) = oneshot::channel();
         let exchange = async {
             drop(self.requests.send(request(reply)).await);
             response.await.map_err(|_| self.stopped())
         };
         let response = within(&*self.shared.world, deadline, exchange).await;
-        response.unwrap_or_else(|_| Err("PostgreSQL does not answer".to_owned()))
+        response.unwrap_or(Err(NoResponse::TimedOut))
     }
 
     fn after(&self, timeout: Duration) -> Deadline {
         Deadline::after(&*self.shared.world, timeout)
     }
 
-    fn stopped(&self) -> String {
+    fn stopped(&self) -> NoResponse {
         let why = self.shared.failed.borrow().clone();
-        why.unwrap_or_else(|| "the store in PostgreSQL was closed".to_owned())
+        why.map_or(NoResponse::Closed, NoResponse::Failed)
     }
 }
 
@@ -205,7 +218,7 @@ impl KeySpace for Postgres {
                 Level::AtLeast(revision) => {
                     let mut visible = self.shared.visible.subscribe();
                     let waited = visible.wait_for(|visible| *visible >= revision).await;
-                    waited.map_err(|_| ReadError::Unavailable(self.stopped()))?;
+                    waited.map_err(|_| ReadError::Unavailable(self.stopped().to_string()))?;
                 }
             }
             let read_timeout =
@@ -218,11 +231,11 @@ impl KeySpace for Postgres {
         Box::pin(async move {
             sequencer::size(&transaction)?;
             if self.requests.is_closed() {
-                return Err(CommitError::Unavailable(self.stopped()));
+                return Err(CommitError::Unavailable(self.stopped().to_string()));
             }
             let request = |reply| Request::Commit(Box::new(transaction), reply);
             let response = self.call(request, self.after(RESPONSE_TIMEOUT)).await;
-            response.map_err(CommitError::Unknown)?
+            response.map_err(|why| CommitError::Unknown(why.to_string()))?
         })
     }
 

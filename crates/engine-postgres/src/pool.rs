@@ -11,7 +11,14 @@ use crate::{
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::ReadError;
 use parking_lot::{Mutex, MutexGuard};
-use std::{pin::pin, sync::{Arc, Weak, atomic::{AtomicU64, Ordering}}, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_postgres::{Client, Error, Row};
 

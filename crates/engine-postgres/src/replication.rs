@@ -68,7 +68,8 @@ impl Replication {
         let mut may_have_lost = false;
         if schema::has_table(&client, "outrigger_loss").await? {
             let row = client.query_typed_one(schema::LOST, &[]).await?;
-            (lost_commits, may_have_lost) = (unsigned(row.get(0)), row.get(1));
+            lost_commits = unsigned(row.get(0));
+            may_have_lost = row.get(1);
         }
         Ok(Self { standby: Standby::of(&client).await?, lost_commits, may_have_lost })
     }
@@ -95,15 +96,15 @@ pub(crate) async fn report_failover(client: &Client, found: u64) {
     record(client, found, 0).await;
 }
 
-/// On a holder that was replaced, and has acknowledged the revisions `own`: reports those that its successor did not find.
-pub(crate) async fn report_loss_to_successor(client: &Client, own: Range<u64>) {
+/// On a holder that was replaced, and has `acknowledged` these revisions: reports those that its successor did not find.
+pub(crate) async fn report_loss_to_successor(client: &Client, acknowledged: Range<u64>) {
     let values: [Parameter<'_>; 2] =
-        [(&signed(own.start), Type::INT8), (&signed(own.end), Type::INT8)];
+        [(&signed(acknowledged.start), Type::INT8), (&signed(acknowledged.end), Type::INT8)];
     // Without a failover there may be no table.
     if let Ok(row) = client.query_typed_one(schema::FOUND_AFTER_FAILOVER, &values).await
         && let Ok(found) = row.try_get(0)
     {
-        report_loss(client, unsigned(found), own.end).await;
+        report_loss(client, unsigned(found), acknowledged.end).await;
     }
 }
 
