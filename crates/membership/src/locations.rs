@@ -11,9 +11,14 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesOrdered};
 use outrigger_engine_raft::tls::Resolve;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_settings::cluster::host_and_port;
-use serde::{Deserialize, Serialize};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeMap, BTreeSet}, io, net::{IpAddr, SocketAddr, UdpSocket}, time::Duration};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::{IpAddr, SocketAddr, UdpSocket},
+    time::Duration,
+};
 
 /// The time between two checks of all locations.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);

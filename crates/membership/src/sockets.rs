@@ -19,7 +19,14 @@ use outrigger_events::Connection;
 use outrigger_kernel::World;
 use outrigger_platform::{FULL_BACKLOG_REFUSES, SocketFolder, has_no_listener};
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, fs::{self, Permissions}, io, os::unix::fs::{DirBuilderExt, PermissionsExt}, path::{Path, PathBuf}, sync::atomic::{AtomicBool, Ordering}};
+use std::{
+    collections::BTreeSet,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+};
 use tokio::{
     net::{UnixDatagram, UnixListener, UnixStream},
     sync::Notify,

@@ -14,59 +14,9 @@
 //!
 //! [`run`] is the short form of [`crate::Stack::call`], for one target and an operation that may be repeated.
 
-use crate::{CallContext, Idempotency, Open, Policy, PolicyState, Report, Stack};
-use outrigger_kernel::{Deadline, Mono, World};
-use std::{future::Future, time::Duration};
-
-/// An attempt about to be made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attempt {
-    /// The attempt number, from 1.
-    pub number: u32,
-    /// When the attempt is cancelled: at the caller's deadline or its own timeout, whichever is earlier.
-    pub deadline: Deadline,
-    /// Whether the attempt is a hedge.
-    pub hedge: bool,
-    /// The attempt's own timeout.
-    pub limit: Duration,
-}
-
-impl Default for Attempt {
-    fn default() -> Self {
-        let deadline = Deadline(Mono(u64::MAX));
-        Self { number: 1, deadline, hedge: false, limit: Duration::MAX }
-    }
-}
-
-/// Why a call ended without an outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum GaveUp {
-    /// The breaker did not admit the attempt.
-    #[error(transparent)]
-    Open(#[from] Open),
-    /// The last attempt exceeded the policy's timeout.
-    #[error("not done within {after:?} (attempts: {attempts})")]
-    TimedOut {
-        /// The timeout.
-        after: Duration,
-        /// How many attempts were made.
-        attempts: u32,
-    },
-    /// The caller's deadline passed, or too little time was left for an attempt.
-    #[error("the deadline passed (attempts: {attempts})")]
-    DeadlinePassed {
-        /// How many attempts were made; with 0, nothing was tried.
-        attempts: u32,
-    },
-    /// A limit rejected the call, or there was no endpoint.
-    #[error("not admitted: {reason}")]
-    NotAdmitted {
-        /// One of the labels of [`crate::reason`].
-        reason: &'static str,
-        /// The delay before a retry, if known.
-        retry_after: Option<Duration>,
-    },
-}
+use crate::{Attempt, CallContext, GaveUp, Idempotency, Policy, PolicyState, Report, Stack};
+use outrigger_kernel::{Deadline, World};
+use std::future::Future;
 
 /// Runs `op` under `policy`: retry( breaker( timeout( op ))), all of it before `deadline`.
 ///

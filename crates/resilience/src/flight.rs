@@ -34,7 +34,15 @@ mod table;
 
 use outrigger_kernel::{Mono, World};
 use parking_lot::{Mutex, MutexGuard};
-use std::{fmt, future::Future, hash::Hash, pin::Pin, sync::Arc, task::{Context, Poll, Waker}, time::Duration};
+use std::{
+    fmt,
+    future::Future,
+    hash::Hash,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 use table::{Flight, Load, Shard, Table, locked, shard_of};
 
 /// Single-flight settings.

@@ -139,7 +139,7 @@ pub use context::{
     CallContext, GrpcTimeout, Headers, Idempotency, Incoming, header, parse_grpc_timeout,
     parse_request_timeout, parse_timeout_ms, reserve,
 };
-pub use drive::{Attempt, GaveUp, run};
+pub use drive::run;
 pub use fallback::{Degraded, Fallback, FallbackPosition, LastGood, STEPS_MAX, Step};
 pub use fault::{
     Abort, Corruption, FAULT_RULES_MAX, FAULTS_FOR_DEFAULT, FAULTS_FOR_MAX, Fault, FaultPlan,
@@ -160,7 +160,7 @@ pub use rate::{
 pub use retry::{Restraint, Retry};
 pub use shard::{HAND_MAX, Hand, ShuffleShard};
 pub use shed::{Criticality, Rank};
-pub use stack::{Balanced, Called, Stack, Target};
+pub use stack::{Attempt, Balanced, Called, GaveUp, Stack, Target};
 pub use state::{Latencies, PolicyState, PolicyStates};
 pub use throttle::{Throttle, ThrottleSettings, Throttled};
 pub use timeout::{AdaptiveTimeout, share_of};

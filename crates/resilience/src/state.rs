@@ -11,7 +11,11 @@ use crate::{
 };
 use outrigger_kernel::Mono;
 use parking_lot::Mutex;
-use std::{fmt, sync::{Arc, OnceLock}, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// A policy's state for one target. Clones share it.
 ///

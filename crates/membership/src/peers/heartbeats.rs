@@ -19,7 +19,16 @@ use outrigger_kernel::{BoxFuture, World, logical::SharedClock};
 use outrigger_keyspace::Space;
 use outrigger_server::{RegisteredNode, metrics::NodesReport};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, io::ErrorKind, os::unix::net::UnixDatagram as Sender, sync::{Arc, OnceLock, Weak, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::HashMap,
+    io::ErrorKind,
+    os::unix::net::UnixDatagram as Sender,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{net::UnixDatagram, sync::Notify};
 use tokio_util::sync::CancellationToken;
 

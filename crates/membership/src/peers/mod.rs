@@ -66,11 +66,15 @@ use outrigger_server::{
     registry::forward::{ForwardError, ForwardedRequest, ForwardedResponse},
 };
 use outrigger_settings::node::StoreHost;
+use parking_lot::Mutex;
 use routes::Routes;
 use socket_server::SocketServer;
 use socket2::Socket;
-use parking_lot::Mutex;
-use std::{path::{Path, PathBuf}, sync::{Arc, OnceLock, Weak}, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 use subscriptions::Subscriptions;
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};

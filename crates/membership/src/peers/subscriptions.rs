@@ -19,7 +19,15 @@ use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_platform::has_no_listener;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, io, sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream},
     net::UnixStream,

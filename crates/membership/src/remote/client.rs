@@ -29,7 +29,16 @@ use outrigger_identity::HostCredential;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_settings::{cluster::host_and_port, node::StoreHost};
 use parking_lot::Mutex;
-use std::{collections::HashMap, io, net::IpAddr, os::unix::net::UnixDatagram, path::{Path, PathBuf}, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    net::IpAddr,
+    os::unix::net::UnixDatagram,
+    path::{Path, PathBuf},
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     io::AsyncWriteExt,
     net::{UnixListener, UnixStream},

@@ -14,7 +14,14 @@ use outrigger_engine_raft::tls;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_settings::cluster::host_and_port;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeSet, HashMap}, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 /// The timeout of a response of the only host.
 const SOLE_HOST_TIMEOUT: Duration = Duration::from_secs(10);

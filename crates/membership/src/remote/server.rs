@@ -37,9 +37,16 @@ use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_namespaces::{CatalogFollower, Confined, process_name};
 use outrigger_server::Blocks;
-use serde_json::json;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, io, os::unix::net::UnixDatagram, path::{Path, PathBuf}, sync::Arc, time::Duration};
+use serde_json::json;
+use std::{
+    collections::HashMap,
+    io,
+    os::unix::net::UnixDatagram,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     io::AsyncReadExt,
     net::{UnixListener, UnixStream},

@@ -3,7 +3,12 @@
 //! A candidate is drawn by weight and then checked for eligibility; only after several ineligible draws in a row are
 //! all candidates scanned. So the common case costs the same for three endpoints as for a thousand.
 
-use super::{NoEndpoint, PickConstraints, Strategy, set::EndpointSet, set::Member, sticky};
+use super::{
+    NoEndpoint, PickConstraints, Strategy,
+    pool::Pool,
+    set::{EndpointSet, Member, Zones},
+    sticky,
+};
 use crate::rng::Rng;
 use outrigger_kernel::Mono;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,50 +18,6 @@ const DRAWS_MAX: usize = 6;
 
 /// How much more than its share of usable weight a zone is trusted to carry.
 const OVERPROVISIONING: f64 = 1.4;
-
-/// A subset of the set's members, prepared for weighted random draws.
-#[derive(Debug, Default)]
-pub(super) struct Pool {
-    /// The indexes in the set of the members with a non-zero weight.
-    members: Box<[u32]>,
-    /// The cumulative weights; empty if all weights are equal.
-    sums: Box<[u64]>,
-    weight_max: u32,
-}
-
-impl Pool {
-    pub(super) fn new(members: impl Iterator<Item = (u32, u32)>) -> Self {
-        let weighted: Vec<(u32, u32)> = members.filter(|(_, weight)| *weight > 0).collect();
-        let weight_max = weighted.iter().map(|(_, weight)| *weight).max().unwrap_or(0);
-        let even = weighted.iter().all(|(_, weight)| *weight == weight_max);
-        let mut sum = 0;
-        let add = |(_, weight): &(u32, u32)| {
-            sum += u64::from(*weight);
-            sum
-        };
-        let sums = if even { Box::default() } else { weighted.iter().map(add).collect() };
-        Self { members: weighted.into_iter().map(|(index, _)| index).collect(), sums, weight_max }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    fn draw(&self, rng: &mut Rng) -> usize {
-        let position = match self.sums.last() {
-            None => rng.below(self.members.len() as u64) as usize,
-            Some(total) => {
-                let drawn = rng.below(*total);
-                self.sums.partition_point(|sum| *sum <= drawn)
-            }
-        };
-        self.members[position] as usize
-    }
-
-    fn at(&self, position: usize) -> usize {
-        self.members[position % self.members.len()] as usize
-    }
-}
 
 /// One attempt's view of the set.
 pub(super) struct Choice<'a, T, F> {
@@ -80,13 +41,19 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         if set.all.is_empty() {
             return Err(NoEndpoint::None);
         }
-        let steps = [(false, false), (false, true), (true, false), (true, true)];
+        let steps = [
+            Tolerance { ejected: false, tried: false },
+            Tolerance { ejected: false, tried: true },
+            Tolerance { ejected: true, tried: false },
+            Tolerance { ejected: true, tried: true },
+        ];
+        // Panic mode begins at the steps that ignore ejections.
         let first = if self.is_in_panic_mode() { 2 } else { 0 };
-        for (ejected, tried) in &steps[first..] {
-            if *tried && self.constraints.tried.is_empty() {
+        for &tolerance in &steps[first..] {
+            if tolerance.tried && self.constraints.tried.is_empty() {
                 continue;
             }
-            if let Some(index) = self.by_zone(Tolerance { ejected: *ejected, tried: *tried }) {
+            if let Some(index) = self.by_zone(tolerance) {
                 return Ok(index);
             }
         }
@@ -98,39 +65,41 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         if self.set.shared.ejected_until.load(Relaxed) == 0 {
             return false;
         }
-        let mut left = 0;
-        let mut whole = 0;
+        let mut usable_weight = 0;
+        let mut total_weight = 0;
         for member in &self.set.members {
             let weight = u64::from(member.endpoint.weight);
-            whole += weight;
+            total_weight += weight;
             if (self.usable)(&member.endpoint.value) && !member.state.is_ejected(self.now) {
-                left += weight;
+                usable_weight += weight;
             }
         }
-        (left as f64) < whole as f64 * self.set.settings.panic_share
+        (usable_weight as f64) < total_weight as f64 * self.set.settings.panic_share
     }
 
     fn by_zone(&mut self, tolerance: Tolerance) -> Option<usize> {
         let set = self.set;
-        let Some((own, others)) = &set.zones else { return self.from(&set.all, tolerance) };
+        let Some(Zones { local, others }) = &set.zones else {
+            return self.from(&set.all, tolerance);
+        };
         let (first, second) =
-            if self.stays_in_zone(own, tolerance) { (own, others) } else { (others, own) };
+            if self.stays_in_zone(local, tolerance) { (local, others) } else { (others, local) };
         let chosen = self.from(first, tolerance).or_else(|| self.from(second, tolerance))?;
         Some(self.cheaper_in_other_zone(chosen, others, tolerance))
     }
 
     /// Whether this call stays in the local zone, drawn by the zone's share of usable weight.
-    fn stays_in_zone(&mut self, own: &Pool, tolerance: Tolerance) -> bool {
-        let mut left = 0;
-        let mut whole = 0;
-        for index in &own.members {
+    fn stays_in_zone(&mut self, local: &Pool, tolerance: Tolerance) -> bool {
+        let mut usable_weight = 0;
+        let mut total_weight = 0;
+        for index in &local.members {
             let weight = u64::from(self.set.members[*index as usize].endpoint.weight);
-            whole += weight;
+            total_weight += weight;
             if self.is_eligible(*index as usize, Tolerance { tried: true, ..tolerance }) {
-                left += weight;
+                usable_weight += weight;
             }
         }
-        self.rng.unit() < left as f64 / whole.max(1) as f64 * OVERPROVISIONING
+        self.rng.unit() < usable_weight as f64 / total_weight.max(1) as f64 * OVERPROVISIONING
     }
 
     /// Replaces `chosen` with an endpoint of another zone if that one's cost is low enough to justify crossing zones.
@@ -141,14 +110,14 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         tolerance: Tolerance,
     ) -> usize {
         let Some(locality) = &self.set.settings.locality else { return chosen };
-        let is_own = self.set.members[chosen].endpoint.zone.as_ref() == Some(&locality.zone);
-        if self.set.settings.strategy != Strategy::PeakEwma || !is_own {
+        let is_local = self.set.members[chosen].endpoint.zone.as_ref() == Some(&locality.zone);
+        if self.set.settings.strategy != Strategy::PeakEwma || !is_local {
             return chosen;
         }
         let Some(other) = self.draw_eligible(others, tolerance, None) else { return chosen };
-        let (own_cost, other_cost) = self.costs(chosen, other);
+        let (local_cost, other_cost) = self.costs(chosen, other);
         let factor = locality.cross_zone_cost.max(1.0) as f32;
-        if own_cost > other_cost * factor { other } else { chosen }
+        if local_cost > other_cost * factor { other } else { chosen }
     }
 
     fn from(&mut self, pool: &Pool, tolerance: Tolerance) -> Option<usize> {
@@ -279,14 +248,13 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         key: u64,
         load_factor: f64,
     ) -> Option<usize> {
-        let draw_eligible = pool.members.iter().map(|index| *index as usize);
-        let candidates =
-            draw_eligible.filter(|index| self.is_eligible(*index, tolerance)).map(|index| {
-                let member = &self.set.members[index];
-                let name_hash = member.name_hash;
-                let weight = member.endpoint.weight;
-                sticky::Candidate { index, name_hash, weight, state: &member.state }
-            });
+        let indexes = pool.members.iter().map(|index| *index as usize);
+        let candidates = indexes.filter(|index| self.is_eligible(*index, tolerance)).map(|index| {
+            let member = &self.set.members[index];
+            let name_hash = member.name_hash;
+            let weight = member.endpoint.weight;
+            sticky::Candidate { index, name_hash, weight, state: &member.state }
+        });
         sticky::place(key, load_factor, candidates)
     }
 }

@@ -41,18 +41,21 @@
 //! scheduler of gRPC; sticky, rendezvous hashing (Thaler and Ravishankar 1996) with bounded loads (Mirrokni, Thorup and
 //! Zadimoghaddam 2016); spill-over and panic, Envoy.
 
+mod balancer;
 mod choose;
 mod member;
 mod outlier;
 mod pick;
+mod pool;
 mod set;
 mod sticky;
 #[cfg(test)]
 mod tests;
 
+pub use balancer::Balancer;
 pub use outlier::{Cause, OutlierSettings};
 pub use pick::{Busy, EndpointHandle, Pick, Verdict};
-pub use set::{BalanceTotals, Balancer, EndpointStatus};
+pub use set::{BalanceTotals, EndpointStatus};
 pub use sticky::{sticky_key, sticky_score};
 
 use std::{sync::Arc, time::Duration};

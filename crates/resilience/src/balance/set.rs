@@ -1,48 +1,24 @@
-//! The load balancer's endpoint set, replaced atomically so that picks never block.
+//! The load balancer's endpoint set, and the ejection of its endpoints.
 //!
 //! Readers take a snapshot, writers replace it whole. A snapshot holds the settings as well, so that a call is
 //! evaluated under the settings it began with.
 
 use super::{
-    BalanceSettings, ENDPOINTS_MAX, Endpoint, NoEndpoint, Pick, PickConstraints, WEIGHT_MAX,
-    choose::{Choice, Pool},
+    BalanceSettings, Endpoint,
     member::EndpointState,
     outlier::{Cause, IntervalReport, find_outliers},
-    sticky::sticky_key,
+    pool::Pool,
 };
-use crate::rng::{Rng, mixed};
-use arc_swap::ArcSwap;
+use crate::rng::mixed;
 use outrigger_kernel::Mono;
 use parking_lot::Mutex;
-use std::{collections::HashMap, fmt, sync::{Arc, atomic::{AtomicU64, Ordering::Relaxed}}, time::Duration};
-
-/// A load balancer. Clones share their state.
-///
-/// ```
-/// use outrigger_kernel::Mono;
-/// use outrigger_resilience::{PickConstraints, BalanceSettings, Balancer, Endpoint, Verdict};
-/// use std::time::Duration;
-///
-/// let balancer = Balancer::new(BalanceSettings::default());
-/// let now = Mono(0);
-/// balancer.update(["10.0.0.1:80", "10.0.0.2:80"].map(|name| Endpoint::new(name, ())), now);
-///
-/// let first = balancer.pick(PickConstraints::default(), now, 0x5eed)?;
-/// let tried = [first.id()];
-/// let failed = first.endpoint().name.clone();
-/// first.record(Verdict::Failure, now.plus(Duration::from_millis(3)));
-///
-/// let second = balancer.pick(PickConstraints { tried: &tried, key: None }, now, 0x5eed)?;
-/// assert_ne!(second.endpoint().name, failed);
-/// # Ok::<(), outrigger_resilience::NoEndpoint>(())
-/// ```
-pub struct Balancer<T>(Arc<BalancerInner<T>>);
-
-struct BalancerInner<T> {
-    set: ArcSwap<EndpointSet<T>>,
-    /// Held by the writer that replaces the set.
-    changing: Mutex<()>,
-}
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 /// A snapshot of the endpoints and the settings.
 pub(super) struct EndpointSet<T> {
@@ -50,8 +26,13 @@ pub(super) struct EndpointSet<T> {
     pub(super) members: Vec<Member<T>>,
     pub(super) all: Pool,
     /// The pools of the local zone and of all other zones, if neither is empty.
-    pub(super) zones: Option<(Pool, Pool)>,
+    pub(super) zones: Option<Zones>,
     pub(super) shared: Arc<BalancerShared>,
+}
+
+pub(super) struct Zones {
+    pub(super) local: Pool,
+    pub(super) others: Pool,
 }
 
 pub(super) struct Member<T> {
@@ -72,6 +53,20 @@ pub(super) struct BalancerShared {
     ejected_consecutive: AtomicU64,
     ejected_failing: AtomicU64,
     ejected_slow: AtomicU64,
+}
+
+impl BalancerShared {
+    pub(super) fn next_id(&self) -> u64 {
+        self.ids.fetch_add(1, Relaxed) + 1
+    }
+
+    pub(super) fn totals(&self) -> BalanceTotals {
+        BalanceTotals {
+            ejected_consecutive: self.ejected_consecutive.load(Relaxed),
+            ejected_failing: self.ejected_failing.load(Relaxed),
+            ejected_slow: self.ejected_slow.load(Relaxed),
+        }
+    }
 }
 
 /// A balancer's counters since its creation.
@@ -108,115 +103,8 @@ pub struct EndpointStatus {
     pub risen: f32,
 }
 
-impl<T> Balancer<T> {
-    /// A balancer without endpoints.
-    #[must_use]
-    pub fn new(settings: BalanceSettings) -> Self {
-        let set = EndpointSet::new(settings, Vec::new(), Arc::default());
-        let set = ArcSwap::from_pointee(set);
-        Self(Arc::new(BalancerInner { set, changing: Mutex::new(()) }))
-    }
-
-    /// Replaces the set. Endpoints with a known name keep their state; of two with the same name the first is used.
-    pub fn update(&self, endpoints: impl IntoIterator<Item = Endpoint<T>>, now: Mono) {
-        let _changing = self.0.changing.lock();
-        let old = self.0.set.load_full();
-        // No slow start for the first set: no other endpoint could carry the load meanwhile.
-        let slow_start_since = (!old.members.is_empty()).then_some(now);
-        let named =
-            |member: &Member<T>| (Arc::clone(&member.endpoint.name), Arc::clone(&member.state));
-        let mut known: HashMap<Arc<str>, Arc<EndpointState>> =
-            old.members.iter().map(named).collect();
-        let mut taken = std::collections::HashSet::new();
-        let mut members = Vec::new();
-        for mut endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
-            if !taken.insert(Arc::clone(&endpoint.name)) {
-                continue;
-            }
-            endpoint.weight = endpoint.weight.min(WEIGHT_MAX);
-            let state = known.remove(&endpoint.name).unwrap_or_else(|| {
-                let id = old.shared.ids.fetch_add(1, Relaxed) + 1;
-                Arc::new(EndpointState::new(id, slow_start_since))
-            });
-            let name_hash = sticky_key(endpoint.name.as_bytes());
-            members.push(Member { endpoint: Arc::new(endpoint), name_hash, state });
-        }
-        let set = EndpointSet::new(old.settings.clone(), members, Arc::clone(&old.shared));
-        self.0.set.store(Arc::new(set));
-    }
-
-    /// Replaces the settings; the endpoints and their statistics stay.
-    pub fn configure(&self, settings: BalanceSettings) {
-        let _changing = self.0.changing.lock();
-        let old = self.0.set.load_full();
-        let members = old.members.iter().map(Member::duplicate).collect();
-        self.0.set.store(Arc::new(EndpointSet::new(settings, members, Arc::clone(&old.shared))));
-    }
-
-    /// Picks an endpoint for an attempt that begins at `now`, given 64 random bits.
-    ///
-    /// # Errors
-    /// [`NoEndpoint`].
-    pub fn pick(
-        &self,
-        constraints: PickConstraints<'_>,
-        now: Mono,
-        random: u64,
-    ) -> Result<Pick<T>, NoEndpoint> {
-        self.pick_where(constraints, now, random, |_| true)
-    }
-
-    /// Like [`Self::pick`], among the endpoints that `usable` accepts: for example healthy, connected, breaker closed.
-    ///
-    /// # Errors
-    /// [`NoEndpoint`].
-    pub fn pick_where(
-        &self,
-        constraints: PickConstraints<'_>,
-        now: Mono,
-        random: u64,
-        usable: impl Fn(&T) -> bool,
-    ) -> Result<Pick<T>, NoEndpoint> {
-        let set = self.0.set.load_full();
-        set.evaluate_if_due(now);
-        let choice = Choice { set: &set, constraints, now, rng: Rng(random), usable };
-        let index = choice.choose()?;
-        Ok(Pick::new(set, index, now))
-    }
-
-    /// How many endpoints there are.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.0.set.load().members.len()
-    }
-
-    /// Whether there are no endpoints.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// The status of each endpoint at `now`, in the order of the set.
-    #[must_use]
-    pub fn status(&self, now: Mono) -> Vec<EndpointStatus> {
-        let set = self.0.set.load();
-        set.members.iter().map(|member| member.status(&set.settings, now)).collect()
-    }
-
-    /// The balancer's counters since its creation.
-    #[must_use]
-    pub fn totals(&self) -> BalanceTotals {
-        let shared = &self.0.set.load().shared;
-        BalanceTotals {
-            ejected_consecutive: shared.ejected_consecutive.load(Relaxed),
-            ejected_failing: shared.ejected_failing.load(Relaxed),
-            ejected_slow: shared.ejected_slow.load(Relaxed),
-        }
-    }
-}
-
 impl<T> EndpointSet<T> {
-    fn new(
+    pub(super) fn new(
         mut settings: BalanceSettings,
         members: Vec<Member<T>>,
         shared: Arc<BalancerShared>,
@@ -227,10 +115,14 @@ impl<T> EndpointSet<T> {
             Pool::new(numbered.map(|(index, member)| (index, member.endpoint.weight)))
         };
         let zones = settings.locality.as_ref().and_then(|locality| {
-            let is_own = |member: &Member<T>| member.endpoint.zone.as_ref() == Some(&locality.zone);
-            let own = pool(&is_own);
-            let others = pool(&|member| !is_own(member));
-            (!own.is_empty() && !others.is_empty()).then_some((own, others))
+            let is_local =
+                |member: &Member<T>| member.endpoint.zone.as_ref() == Some(&locality.zone);
+            let local = pool(&is_local);
+            let others = pool(&|member| !is_local(member));
+            if local.is_empty() || others.is_empty() {
+                return None;
+            }
+            Some(Zones { local, others })
         });
         let all = pool(&|_| true);
         Self { settings, members, all, zones, shared }
@@ -272,8 +164,10 @@ impl<T> EndpointSet<T> {
     /// Records a pushback from the endpoint `index`. That is no fault of the endpoint, and ejecting it would only
     /// burden the others; but it is not the success that ends a probation either.
     pub(super) fn pushed_back(&self, index: usize, now: Mono) -> Option<Cause> {
-        let back_too_early = self.is_on_probation(index, now);
-        back_too_early.then(|| self.eject(index, Cause::ConsecutiveFailures, now)).flatten()
+        if !self.is_on_probation(index, now) {
+            return None;
+        }
+        self.eject(index, Cause::ConsecutiveFailures, now)
     }
 
     fn is_on_probation(&self, index: usize, now: Mono) -> bool {
@@ -288,8 +182,10 @@ impl<T> EndpointSet<T> {
         if now.0 < state.ejected_until.load(Relaxed) {
             return None;
         }
-        let out = |member: &&Member<T>| member.state.ejected_until.load(Relaxed) > now.0;
-        if self.members.iter().filter(out).count() >= settings.ejected_max(self.members.len()) {
+        let is_ejected = |member: &&Member<T>| member.state.ejected_until.load(Relaxed) > now.0;
+        if self.members.iter().filter(is_ejected).count()
+            >= settings.ejected_max(self.members.len())
+        {
             return None;
         }
         let times = state.ejections.fetch_add(1, Relaxed).saturating_add(1);
@@ -317,7 +213,7 @@ impl<T> EndpointSet<T> {
     }
 
     /// Looks for outliers once per interval, in the first pick after the interval's end.
-    fn evaluate_if_due(&self, now: Mono) {
+    pub(super) fn evaluate_if_due(&self, now: Mono) {
         let Some(settings) = &self.settings.outliers else { return };
         let due = self.shared.next_evaluation.load(Relaxed);
         if now.0 < due {
@@ -348,13 +244,13 @@ impl<T> EndpointSet<T> {
 }
 
 impl<T> Member<T> {
-    fn duplicate(&self) -> Self {
+    pub(super) fn duplicate(&self) -> Self {
         let endpoint = Arc::clone(&self.endpoint);
         let state = Arc::clone(&self.state);
         Self { endpoint, name_hash: self.name_hash, state }
     }
 
-    fn status(&self, settings: &BalanceSettings, now: Mono) -> EndpointStatus {
+    pub(super) fn status(&self, settings: &BalanceSettings, now: Mono) -> EndpointStatus {
         let endpoint = &self.endpoint;
         let state = &self.state;
         let latency = state.latency(now, settings.decay);
@@ -370,18 +266,5 @@ impl<T> Member<T> {
             ejected_for: Some(until.since(now)).filter(|left| !left.is_zero()),
             risen: state.slow_start_share(now, settings.slow_start),
         }
-    }
-}
-
-impl<T> Clone for Balancer<T> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-impl<T> fmt::Debug for Balancer<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let set = self.0.set.load();
-        f.debug_list().entries(set.members.iter().map(|member| &member.endpoint.name)).finish()
     }
 }

@@ -11,7 +11,13 @@ use super::{
 use crate::rng::{mixed, unit};
 use outrigger_kernel::{Mono, whole_nanos};
 use parking_lot::{Mutex, MutexGuard};
-use std::{sync::atomic::{AtomicU64, Ordering::{Acquire, Relaxed, Release}}, time::Duration};
+use std::{
+    sync::atomic::{
+        AtomicU64,
+        Ordering::{Acquire, Relaxed, Release},
+    },
+    time::Duration,
+};
 
 /// The generation and start time of an admitted call, passed back with its outcome.
 #[derive(Clone, Copy, Debug)]

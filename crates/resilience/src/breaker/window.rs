@@ -9,7 +9,11 @@
 
 use outrigger_kernel::{Mono, whole_nanos};
 use parking_lot::Mutex;
-use std::{collections::VecDeque, sync::atomic::{AtomicU64, Ordering::Relaxed}, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 /// The maximum size of [`LastCalls`].
 pub(crate) const CALLS_MAX: u32 = 100_000;

@@ -35,12 +35,23 @@ mod shared;
 use crate::{AdaptiveLimit, Rank, shed::Shedder, timer::Timer};
 pub use cells::{CellBulkhead, CellBulkheadSettings};
 use outrigger_kernel::{Deadline, Mono, World};
+use parking_lot::Mutex;
 pub use permit::{BulkheadPermit, BulkheadPermitRef, Waiter};
 use queue::Queue;
 pub use settings::{BulkheadSettings, Concurrency};
 use shared::{BulkheadCore, WAITING, in_use, low};
-use parking_lot::Mutex;
-use std::{fmt, future::poll_fn, sync::{Arc, atomic::{AtomicU64, Ordering::{AcqRel, Relaxed}}}, time::Duration};
+use std::{
+    fmt,
+    future::poll_fn,
+    sync::{
+        Arc,
+        atomic::{
+            AtomicU64,
+            Ordering::{AcqRel, Relaxed},
+        },
+    },
+    time::Duration,
+};
 
 /// A call that asks for a permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,13 @@ use super::{BulkheadSettings, PermitRequest, queue::Queue};
 use crate::{AdaptiveLimit, Ended, shed::Shedder};
 use outrigger_kernel::Mono;
 use parking_lot::{Mutex, MutexGuard};
-use std::{sync::atomic::{AtomicU64, Ordering::{AcqRel, Acquire, Relaxed}}, time::Duration};
+use std::{
+    sync::atomic::{
+        AtomicU64,
+        Ordering::{AcqRel, Acquire, Relaxed},
+    },
+    time::Duration,
+};
 
 pub(super) struct BulkheadCore {
     /// Waiting (upper half) and admitted (lower half). Only the holder of the queue's lock changes the upper half.

@@ -21,7 +21,7 @@
 //! **Writes.** A write removes the responses it may have changed ([`ResponseCache::after`]); a response requested
 //! before the write is not stored when it arrives, and no later request joins an earlier flight.
 //!
-//! **Limits.** Entries and bytes by [`StoreBounds`], a body by `body_max` (1 MiB), variants of one URI (`Vary`) by
+//! **Limits.** Entries and bytes by [`super::StoreBounds`], a body by `body_max` (1 MiB), variants of one URI (`Vary`) by
 //! [`VARIANTS_MAX`]; the oldest variant is evicted.
 //!
 //! **Without an explicit lifetime** a 404, 405, 410, 414 or 501 is fresh for `negative_for` (1 s), any other response
@@ -33,7 +33,9 @@
 
 mod stored;
 
-use super::{Directives, Early, Lifetime, Store, StoreBounds, rules};
+use super::{
+    CacheSettings, Directives, Lifetime, RequestHead, ResponseHead, Store, Uncacheable, rules,
+};
 use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use outrigger_kernel::{Mono, Wall};
 use std::{
@@ -50,74 +52,6 @@ pub use stored::{Hit, Stored};
 /// The maximum number of variants of one URI.
 pub const VARIANTS_MAX: usize = 16;
 
-/// Response cache settings.
-#[derive(Clone, Debug, PartialEq)]
-pub struct CacheSettings {
-    /// The cache's capacity.
-    pub bounds: StoreBounds,
-    /// The maximum size of a body in bytes.
-    pub body_max: usize,
-    /// Whether the cache serves more than one user.
-    pub shared: bool,
-    /// The largest share by which lifetimes are randomly shortened.
-    pub jitter: f64,
-    /// When a response is refreshed before it expires.
-    pub early: Early,
-    /// The `stale-while-revalidate` of responses that do not set it.
-    pub stale_while_revalidate: Duration,
-    /// The `stale-if-error` of responses that do not set it.
-    pub stale_if_error: Duration,
-    /// The lifetime of an error response without an explicit lifetime.
-    pub negative_for: Duration,
-    /// The lifetime of other responses without an explicit lifetime; zero derives it from `Last-Modified`. Set it only
-    /// if the target's responses are known to be shareable.
-    pub fresh_for: Duration,
-    /// Without `fresh_for`: the heuristic lifetime, as a share of the time since `Last-Modified`.
-    pub heuristic_share: f64,
-    /// The maximum heuristic lifetime.
-    pub heuristic_max: Duration,
-}
-
-impl Default for CacheSettings {
-    fn default() -> Self {
-        Self {
-            bounds: StoreBounds::default(),
-            body_max: 1 << 20,
-            shared: true,
-            jitter: 0.1,
-            early: Early::default(),
-            stale_while_revalidate: Duration::ZERO,
-            stale_if_error: Duration::ZERO,
-            negative_for: Duration::from_secs(1),
-            fresh_for: Duration::ZERO,
-            heuristic_share: 0.1,
-            heuristic_max: Duration::from_secs(86_400),
-        }
-    }
-}
-
-/// The parts of a request that the cache uses.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestHead<'a> {
-    /// The group that may share the response: a tenant, a user, or a constant for all callers.
-    pub scope: &'a str,
-    /// The method.
-    pub method: &'a Method,
-    /// The full URI, with the query.
-    pub uri: &'a str,
-    /// The headers.
-    pub headers: &'a HeaderMap,
-}
-
-/// The parts of a response that the cache uses.
-#[derive(Clone, Copy, Debug)]
-pub struct ResponseHead<'a> {
-    /// The status.
-    pub status: StatusCode,
-    /// The headers.
-    pub headers: &'a HeaderMap,
-}
-
 /// The result of a cache lookup.
 #[derive(Debug)]
 pub enum Lookup<B> {
@@ -131,35 +65,6 @@ pub enum Lookup<B> {
     Ask(Arc<Stored<B>>),
     /// No usable response, and the request says `only-if-cached`: respond with 504.
     NotCached,
-}
-
-/// Why a response is not stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Uncacheable {
-    /// The request is not a `GET` of the whole resource.
-    #[error("only whole answers to GET are kept")]
-    Method,
-    /// The status is not cacheable.
-    #[error("the status does not allow it")]
-    Status,
-    /// The request or the response said `no-store`.
-    #[error("no-store")]
-    NoStore,
-    /// The response is for one user only.
-    #[error("the answer is for one user only")]
-    Private,
-    /// The response varies with more than a cache can see.
-    #[error("the answer varies with too much")]
-    Varies,
-    /// The response is stale on arrival and has no validator.
-    #[error("the answer has no lifetime")]
-    NoLifetime,
-    /// The body exceeds `body_max`.
-    #[error("the answer is too long")]
-    TooLong,
-    /// The response was requested before a write and may not reflect it.
-    #[error("the answer may be from before a write")]
-    Outdated,
 }
 
 /// An HTTP response cache. Clones share their state.

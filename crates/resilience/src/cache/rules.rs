@@ -1,6 +1,6 @@
 //! The rules of RFC 9111 for one response: whether it is cacheable, its freshness lifetime, and its age on arrival.
 
-use super::{CacheSettings, Directives, RequestHead, ResponseHead, Uncacheable};
+use super::{CacheSettings, Directives, RequestHead, ResponseHead};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use outrigger_kernel::{Wall, whole_millis};
 use std::time::Duration;
@@ -12,6 +12,35 @@ const VARY_MAX: usize = 16;
 
 /// The statuses that are cacheable by default (RFC 9110 section 15.1), except 206.
 const HEURISTIC: [u16; 11] = [200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 501];
+
+/// Why a response is not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Uncacheable {
+    /// The request is not a `GET` of the whole resource.
+    #[error("only whole answers to GET are kept")]
+    Method,
+    /// The status is not cacheable.
+    #[error("the status does not allow it")]
+    Status,
+    /// The request or the response said `no-store`.
+    #[error("no-store")]
+    NoStore,
+    /// The response is for one user only.
+    #[error("the answer is for one user only")]
+    Private,
+    /// The response varies with more than a cache can see.
+    #[error("the answer varies with too much")]
+    Varies,
+    /// The response is stale on arrival and has no validator.
+    #[error("the answer has no lifetime")]
+    NoLifetime,
+    /// The body exceeds `body_max`.
+    #[error("the answer is too long")]
+    TooLong,
+    /// The response was requested before a write and may not reflect it.
+    #[error("the answer may be from before a write")]
+    Outdated,
+}
 
 /// The age of a response on arrival, and how long it may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +156,8 @@ fn explicitly_fresh(
     date: Option<Wall>,
     arrived: Wall,
 ) -> Option<Duration> {
-    if let Some(seconds) = directives.s_maxage.filter(|_| settings.shared).or(directives.max_age) {
+    let shared_max_age = if settings.shared { directives.s_maxage } else { None };
+    if let Some(seconds) = shared_max_age.or(directives.max_age) {
         return Some(seconds);
     }
     headers.contains_key(header::EXPIRES).then(|| {

@@ -4,11 +4,11 @@
 //! weight, so an entry weighs its bytes, but at least `bytes_max / entries_max`, which also bounds the number of
 //! entries.
 
+use parking_lot::{Mutex, MutexGuard};
 use quick_cache::{
     DefaultHashBuilder, OptionsBuilder, Weighter,
     sync::{Cache, DefaultLifecycle},
 };
-use parking_lot::{Mutex, MutexGuard};
 use std::{borrow::Borrow, fmt, hash::Hash};
 
 /// The capacity of a store.

@@ -4,7 +4,12 @@ use super::SingleFlightSettings;
 use hashbrown::HashTable;
 use outrigger_kernel::{BoxFuture, Mono, World};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeMap, hash::{BuildHasher, Hash, RandomState}, sync::{Arc, OnceLock}, task::Waker};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, Hash, RandomState},
+    sync::{Arc, OnceLock},
+    task::Waker,
+};
 
 /// The number of shards, so that different keys rarely contend for a lock.
 const SHARDS: usize = 32;

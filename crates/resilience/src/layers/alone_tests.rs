@@ -7,9 +7,13 @@ use crate::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
-use proptest::prelude::*;
 use parking_lot::Mutex;
-use std::{sync::Arc, task::{Context, Poll}, time::Duration};
+use proptest::prelude::*;
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 use tower_layer::Layer;
 use tower_service::Service;
 

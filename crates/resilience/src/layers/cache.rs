@@ -11,7 +11,10 @@ use crate::{
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use outrigger_kernel::{BoxFuture, World};
 use parking_lot::Mutex;
-use std::{sync::Arc, task::{Context, Poll}};
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
 use tower_layer::Layer;
 use tower_service::Service;
 

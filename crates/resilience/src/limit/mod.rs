@@ -35,7 +35,13 @@
 
 use outrigger_kernel::{Mono, whole_micros, whole_nanos};
 use parking_lot::Mutex;
-use std::{sync::atomic::{AtomicU32, AtomicU64, Ordering::{AcqRel, Relaxed}}, time::Duration};
+use std::{
+    sync::atomic::{
+        AtomicU32, AtomicU64,
+        Ordering::{AcqRel, Relaxed},
+    },
+    time::Duration,
+};
 
 const CEILING_MAX: u32 = 1_000_000;
 /// Shortest and longest window.

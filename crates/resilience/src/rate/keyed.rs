@@ -18,7 +18,10 @@ use super::{Algorithm, Decision, Quota, gcra, window::Counters};
 use crate::shard::hash;
 use outrigger_kernel::Mono;
 use parking_lot::Mutex;
-use std::{fmt, sync::atomic::{AtomicU64, Ordering::Relaxed}};
+use std::{
+    fmt,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 /// The maximum capacity of a limiter, in keys.
 pub const KEYS_MAX: usize = 16 * 1024 * 1024;

@@ -26,9 +26,15 @@ pub use bucket::TokenBucket;
 pub use header::{RateLimitField, RateLimitPolicyField};
 pub use keyed::{KEYS_MAX, KeyedRateLimiter};
 use outrigger_kernel::{Mono, whole_nanos};
-pub use shared::{Grant, LedgerDamaged, OnLoss, SHARERS_MAX, ShareHolder, ShareLedger, ShareTerms};
 use parking_lot::Mutex;
-use std::{sync::atomic::{AtomicU64, Ordering::{AcqRel, Relaxed}}, time::Duration};
+pub use shared::{Grant, LedgerDamaged, OnLoss, SHARERS_MAX, ShareHolder, ShareLedger, ShareTerms};
+use std::{
+    sync::atomic::{
+        AtomicU64,
+        Ordering::{AcqRel, Relaxed},
+    },
+    time::Duration,
+};
 
 const STEP_MIN_NS: u64 = 1_000;
 const YEAR_NS: u64 = 365 * 24 * 3_600 * 1_000_000_000;
@@ -230,9 +236,7 @@ impl RateLimiter {
                     }
                 }
             }
-            LimiterState::Counters(counters) => counters
-                .lock()
-                .decide(self.quota, cost, now),
+            LimiterState::Counters(counters) => counters.lock().decide(self.quota, cost, now),
         }
     }
 

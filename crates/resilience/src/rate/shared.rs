@@ -26,7 +26,10 @@
 use super::{Decision, Quota, TokenBucket};
 use outrigger_kernel::{Mono, Wall, whole_nanos};
 use parking_lot::{Mutex, MutexGuard};
-use std::{sync::atomic::{AtomicU64, Ordering::Relaxed}, time::Duration};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 /// The maximum number of nodes that share one limit.
 pub const SHARERS_MAX: usize = 1_024;

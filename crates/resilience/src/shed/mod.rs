@@ -29,7 +29,10 @@ mod criticality;
 pub use criticality::{Criticality, Rank};
 use outrigger_kernel::Mono;
 use parking_lot::Mutex;
-use std::{sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed}, time::Duration};
+use std::{
+    sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 const WINDOW: Duration = Duration::from_millis(100);
 const RETRY_AFTER_MAX: u32 = 60;

@@ -2,12 +2,32 @@
 
 use super::{CallState, Stack, Target};
 use crate::{
-    Attempt, BreakerWatch, BudgetPermit, BulkheadPermit, BulkheadPermitRef, Class, Ended, Entry,
-    GaveUp, Outcome, Pass, PermitRequest, Phase, Policy, Rank, RefusalReason, Refused, Report,
-    Trip, Verdict, Waiter, reason, share_of,
+    BreakerWatch, BudgetPermit, BulkheadPermit, BulkheadPermitRef, Class, Ended, Entry, GaveUp,
+    Outcome, Pass, PermitRequest, Phase, Policy, Rank, RefusalReason, Refused, Report, Trip,
+    Verdict, Waiter, reason, share_of,
 };
 use outrigger_kernel::{Deadline, Mono};
 use std::time::Duration;
+
+/// An attempt about to be made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attempt {
+    /// The attempt number, from 1.
+    pub number: u32,
+    /// When the attempt is cancelled: at the caller's deadline or its own timeout, whichever is earlier.
+    pub deadline: Deadline,
+    /// Whether the attempt is a hedge.
+    pub hedge: bool,
+    /// The attempt's own timeout.
+    pub limit: Duration,
+}
+
+impl Default for Attempt {
+    fn default() -> Self {
+        let deadline = Deadline(Mono(u64::MAX));
+        Self { number: 1, deadline, hedge: false, limit: Duration::MAX }
+    }
+}
 
 /// An attempt with everything it holds while in flight. If it is dropped before it is settled, it is recorded as
 /// cancelled.

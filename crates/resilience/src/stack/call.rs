@@ -33,16 +33,16 @@ pub(super) struct Call<'a, T: Target, O, Fut> {
     pub(super) call_state: CallState<'a, T>,
     stage: Stage,
     /// The first attempt or the current retry.
-    pub(super) held: RunningAttempt<'a, T>,
+    held: RunningAttempt<'a, T>,
     /// The hedge, if one is in flight.
-    pub(super) second: Option<Box<Hedged<'a, T, Fut>>>,
+    second: Option<Box<Hedged<'a, T, Fut>>>,
     /// The outcome of the last attempt that had one.
-    pub(super) outcome: Option<O>,
+    outcome: Option<O>,
 }
 
-pub(super) struct Hedged<'a, T: Target, Fut> {
-    pub(super) future: Pin<Box<Fut>>,
-    pub(super) held: RunningAttempt<'a, T>,
+struct Hedged<'a, T: Target, Fut> {
+    future: Pin<Box<Fut>>,
+    held: RunningAttempt<'a, T>,
 }
 
 /// The stage of a call.
@@ -129,7 +129,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         loop {
             let progress = match &mut self.stage {
                 Stage::Running => {
-                    let event = ready!(self.next(first.as_mut(), cx));
+                    let event = ready!(self.next_event(first.as_mut(), cx));
                     match self.handle(event, first.as_mut(), class, op) {
                         None => {}
                         Some(Next::Retry(at)) => {
@@ -163,6 +163,30 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
                 return Poll::Ready(self.call_state.refused(gave_up));
             }
         }
+    }
+
+    /// Polls for the next event.
+    #[inline]
+    fn next_event(
+        &mut self,
+        mut first: Pin<&mut Option<Fut>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Event> {
+        if let Some(future) = first.as_mut().as_pin_mut()
+            && let Poll::Ready(outcome) = future.poll(cx)
+        {
+            self.outcome = Some(outcome);
+            return Poll::Ready(Event::Ended(Which::First));
+        }
+        if let Some(second) = &mut self.second
+            && let Poll::Ready(outcome) = second.future.as_mut().poll(cx)
+        {
+            self.outcome = Some(outcome);
+            return Poll::Ready(Event::Ended(Which::Second));
+        }
+        let first = first.is_some().then(|| self.held.deadline());
+        let second = self.second.as_ref().map(|second| second.held.deadline());
+        self.call_state.poll_timers(first, second, cx)
     }
 
     /// Handles an event. Returns `None` while an attempt is still in flight.
@@ -219,12 +243,9 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
                 match self.call_state.pay_for_retry(report, at, now) {
                     Ok(()) => {
                         self.call_state.stack.activated(Part::Retry);
-                        let pushed = reason::RETRY_PUSHED_BACK;
-                        self.call_state.stack.report_decision(if pushed_back {
-                            pushed
-                        } else {
-                            reason::RETRY
-                        });
+                        let decision =
+                            if pushed_back { reason::RETRY_PUSHED_BACK } else { reason::RETRY };
+                        self.call_state.stack.report_decision(decision);
                         return Some(Next::Retry(at));
                     }
                     Err(why) => Some(why),
@@ -240,7 +261,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         };
         let failed = Matching::default().has(report.class) && why != Some(reason::RETRY_UNMATCHED)
             || report.class == Class::Permanent;
-        if let Some(why) = why.filter(|_| failed) {
+        if failed && let Some(why) = why {
             self.call_state.stack.report_decision(why);
         }
         if report.was_unreachable() {

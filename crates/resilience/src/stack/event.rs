@@ -1,12 +1,8 @@
 //! The events that a call in the policy stack waits for: the end of an attempt, or a timer.
 
-use super::{CallState, Target, call::Call};
+use super::{CallState, Target};
 use outrigger_kernel::Mono;
-use std::{
-    future::Future,
-    pin::Pin,
-    task::{Context, Poll, ready},
-};
+use std::task::{Context, Poll, ready};
 
 /// One of the two attempts that can be in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,35 +24,9 @@ pub(super) enum Event {
     Hedge(Mono),
 }
 
-impl<T: Target, O, Fut: Future<Output = O>> Call<'_, T, O, Fut> {
-    /// Polls for the next event.
-    #[inline]
-    pub(super) fn next(
-        &mut self,
-        mut first: Pin<&mut Option<Fut>>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Event> {
-        if let Some(future) = first.as_mut().as_pin_mut()
-            && let Poll::Ready(outcome) = future.poll(cx)
-        {
-            self.outcome = Some(outcome);
-            return Poll::Ready(Event::Ended(Which::First));
-        }
-        if let Some(second) = &mut self.second
-            && let Poll::Ready(outcome) = second.future.as_mut().poll(cx)
-        {
-            self.outcome = Some(outcome);
-            return Poll::Ready(Event::Ended(Which::Second));
-        }
-        let first = first.is_some().then(|| self.held.deadline());
-        let second = self.second.as_ref().map(|second| second.held.deadline());
-        self.call_state.next(first, second, cx)
-    }
-}
-
 impl<T: Target> CallState<'_, T> {
     /// Polls for the next timer event; `first` and `second` are the deadlines of the attempts in flight.
-    fn next(
+    pub(super) fn poll_timers(
         &mut self,
         first: Option<Mono>,
         second: Option<Mono>,

@@ -42,14 +42,17 @@
 mod attempt;
 mod call;
 mod event;
+mod gave_up;
 mod target;
 
+pub use attempt::Attempt;
+pub use gave_up::GaveUp;
 pub use target::{Balanced, Target};
 
 use crate::{
-    After, Attempt, Attempts, BreakerWatch, BudgetExhausted, BudgetPermit, CallContext, Class,
-    GaveUp, InFlightGuard, Part, Policy, PolicyState, Pushback, Rank, Report, Rules, reason,
-    timer::Timer, watch,
+    After, Attempts, BreakerWatch, BudgetExhausted, BudgetPermit, CallContext, Class,
+    InFlightGuard, Part, Policy, PolicyState, Pushback, Rank, Report, Rules, reason, timer::Timer,
+    watch,
 };
 use call::Call;
 use outrigger_kernel::{Deadline, Mono, World};

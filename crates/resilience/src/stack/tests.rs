@@ -9,9 +9,13 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
-use proptest::prelude::*;
 use parking_lot::Mutex;
-use std::{cell::{Cell, RefCell}, sync::Arc, time::Duration};
+use proptest::prelude::*;
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+    time::Duration,
+};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
