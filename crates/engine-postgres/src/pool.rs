@@ -10,7 +10,7 @@ use crate::{
 };
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::ReadError;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     pin::pin,
     sync::{
@@ -131,14 +131,14 @@ impl Pool {
 
     /// Gives up the connections to a server that has been replaced, and has the reads that wait there begin anew.
     pub(crate) fn abandon_connections(&self) {
-        lock(&self.idle).clear();
+        self.idle.lock().clear();
         self.abandoned.notify_waiters();
     }
 
     /// Takes a connection out of the pool, for the committer. Waits in line with the readers.
     pub(crate) async fn give_up_connection(&self) -> Option<Client> {
         let _turn = self.permits.acquire().await;
-        lock(&self.idle).pop()
+        self.idle.lock().pop()
     }
 
     /// Opens a connection. After a refusal the caller keeps its permit for a while, so that waiting readers do not flood the server.
@@ -158,7 +158,7 @@ impl Pool {
         sql: &str,
         values: &[Parameter<'_>],
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
-        let idle = lock(&self.idle).pop().filter(|client| !client.is_closed());
+        let idle = self.idle.lock().pop().filter(|client| !client.is_closed());
         let client = match idle {
             Some(client) => client,
             None => self.connect().await?,
@@ -185,7 +185,7 @@ impl Pool {
         let lease = Mutex::new(Some(Arc::new(Lease { pool, used, held: Some((client, permit)) })));
         let pinned = Arc::new(Pinned { revision, begun, lease });
         self.open.send_modify(|open| {
-            open.retain(|other| other.upgrade().is_some_and(|other| lock(&other.lease).is_some()));
+            open.retain(|other| other.upgrade().is_some_and(|other| other.lease.lock().is_some()));
             open.push(Arc::downgrade(&pinned));
         });
         Ok((pinned, rows))
@@ -194,7 +194,7 @@ impl Pool {
     fn reclaim_idle(&self) {
         let now = self.world().mono();
         for pinned in self.open.borrow().iter().filter_map(Weak::upgrade) {
-            let mut lease = lock(&pinned.lease);
+            let mut lease = pinned.lease.lock();
             // A query under way has a reference of its own.
             let Some(Lease { used, held: Some((_, permit)), .. }) =
                 lease.as_mut().and_then(Arc::get_mut)
@@ -223,7 +223,7 @@ pub(crate) struct Pinned {
 
 impl Pinned {
     fn serves(&self, floor: u64, now: Mono) -> bool {
-        self.revision >= floor && now.since(self.begun) < SHARED_FOR && lock(&self.lease).is_some()
+        self.revision >= floor && now.since(self.begun) < SHARED_FOR && self.lease.lock().is_some()
     }
 
     pub(crate) async fn rows(
@@ -231,11 +231,11 @@ impl Pinned {
         sql: &str,
         values: &[Parameter<'_>],
     ) -> Result<Vec<Row>, ReadFailure> {
-        let lease = lock(&self.lease).clone().ok_or(ReadFailure::Ended)?;
+        let lease = self.lease.lock().clone().ok_or(ReadFailure::Ended)?;
         let (client, _) = lease.held.as_ref().ok_or(ReadFailure::Ended)?;
         let rows = client.query_typed(sql, values).await;
-        *lock(&lease.used) = lease.pool.world().mono();
-        Ok(rows.inspect_err(|_| *lock(&self.lease) = None)?)
+        *lease.used.lock() = lease.pool.world().mono();
+        Ok(rows.inspect_err(|_| *self.lease.lock() = None)?)
     }
 }
 
@@ -254,14 +254,10 @@ impl Drop for Lease {
             if client.batch_execute("COMMIT").await.is_ok()
                 && Arc::ptr_eq(permit.semaphore(), &pool.permits)
             {
-                lock(&pool.idle).push(client);
+                pool.idle.lock().push(client);
             }
             drop(permit);
         };
         drop(self.pool.world().spawn("end of a view", Box::pin(end)));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -19,7 +19,7 @@ use outrigger_keyspace::{
     sequencer::{self, Latest, Plan, Sequencer},
     watch::Registry,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     io, mem,
     sync::{
@@ -92,10 +92,6 @@ impl Machine {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, MachineState> {
-        self.state.lock()
-    }
-
     pub(crate) fn view(&self) -> Arc<dyn ReplicaView> {
         self.view.borrow().clone()
     }
@@ -105,7 +101,7 @@ impl Machine {
     }
 
     pub(crate) fn applied(&self) -> Applied {
-        self.state().applied.clone()
+        self.state.lock().applied.clone()
     }
 
     pub(crate) fn known_time(&self) -> Option<Wall> {
@@ -129,7 +125,7 @@ impl Machine {
 
     /// Whether the view may show a key that has expired by `now`.
     pub(crate) fn is_due(&self, now: Wall) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         // Steps of expiry come first in a batch, and are the only plans without an id.
         let expires = state.in_flight.first().is_some_and(|plan| plan.id.is_none());
         (expires && self.last().time < now)
@@ -138,7 +134,7 @@ impl Machine {
 
     /// Prepares the sequencer for leading. Every entry in the log must be applied.
     pub(crate) fn lead(&self) -> io::Result<()> {
-        self.state().rewind(&*self.map.view())
+        self.state.lock().rewind(&*self.map.view())
     }
 
     /// Sequences commits. The verdicts hold once the batch is committed in `term` or, if there is no batch, once
@@ -148,7 +144,7 @@ impl Machine {
         term: u64,
         proposals: Vec<Proposal>,
     ) -> io::Result<(Option<Batch>, Vec<Verdict>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let now = self.now();
         let mono = self.world.mono();
         let view = self.view();
@@ -205,7 +201,7 @@ impl Machine {
 
     /// Applies a committed entry.
     pub(crate) fn apply(&self, Entry { id, payload }: Entry) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut plans = Vec::new();
         match payload {
             Payload::Blank => {}
@@ -236,12 +232,12 @@ impl Machine {
 
     /// Switches readers to the files of the last checkpoint or compaction, so that older files can be deleted.
     pub(crate) fn refresh(&self) {
-        self.publish(&self.state());
+        self.publish(&self.state.lock());
     }
 
     /// Calls `then` with the applied state, and blocks applying meanwhile.
     pub(crate) fn with_head<T>(&self, then: impl FnOnce(SnapshotHead) -> T) -> T {
-        let state = self.state();
+        let state = self.state.lock();
         let last = self.last();
         let ids: CommitIds = state
             .sequencer
@@ -253,7 +249,7 @@ impl Machine {
 
     /// Restarts from a snapshot that was installed in the map. Anything may have changed, so all watches are woken.
     pub(crate) fn restart(&self, head: SnapshotHead) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let revision = head.last.revision;
         *state = MachineState::new(head, self.world.mono());
         self.publish(&state);
@@ -265,7 +261,7 @@ impl Machine {
     /// Reads the next expiries from the map, if few are left in memory.
     pub(crate) async fn look_up_expiries(&self) -> io::Result<()> {
         let (from, view) = {
-            let MachineState { sequencer, in_flight, .. } = &mut *self.state();
+            let MachineState { sequencer, in_flight, .. } = &mut *self.state.lock();
             let is_reached = sequencer.horizon().is_some_and(|at| at.0 <= sequencer.time().0 + 1);
             if sequencer.expiries() >= EXPIRIES_MAX / 2 && !is_reached {
                 return Ok(());
@@ -280,7 +276,7 @@ impl Machine {
         };
         let (expiries, horizon) =
             self.blocking.run(move || view.expiries(from).map_err(io::Error::other)).await?;
-        let sequencer = &mut self.state().sequencer;
+        let sequencer = &mut self.state.lock().sequencer;
         expiries.iter().for_each(|(at, key)| sequencer.restore_expiry(key, *at));
         sequencer.end_filling(horizon);
         Ok(())

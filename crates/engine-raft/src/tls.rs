@@ -13,7 +13,7 @@ pub use renewable::Renewable;
 use crate::{Transport, messages::Rejection, pieces::MESSAGE_BYTES_MAX};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
 use std::{
     collections::HashMap,
@@ -111,12 +111,8 @@ impl Client {
         Self { resolve, ..self }
     }
 
-    fn idle(&self) -> MutexGuard<'_, HashMap<String, Vec<Connection>>> {
-        self.idle.lock()
-    }
-
     fn keep(&self, address: &str, connection: Connection) {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         let idle = idle.entry(address.to_owned()).or_default();
         if idle.len() < IDLE_MAX {
             idle.push(connection);
@@ -125,7 +121,7 @@ impl Client {
 
     fn reuse(&self, address: &str) -> Option<Connection> {
         loop {
-            let mut connection = self.idle().get_mut(address)?.pop()?;
+            let mut connection = self.idle.lock().get_mut(address)?.pop()?;
             // An idle connection is readable only if it was closed.
             if connection.read_u8().now_or_never().is_none() {
                 return Some(connection);

@@ -5,7 +5,7 @@
 
 use crate::wire;
 use bytes::{Bytes, BytesMut};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     io::{self, Write},
     net::Shutdown,
@@ -68,18 +68,14 @@ impl FrameReceiver {
 }
 
 impl FrameSender {
-    fn output(&self) -> MutexGuard<'_, Output> {
-        self.output.lock()
-    }
-
     /// Adds a frame that goes out with the next [`FrameSender::flush`].
     pub(crate) fn push(&self, fill: impl FnOnce(&mut Vec<u8>)) {
-        wire::frame(&mut self.output().bytes, fill);
+        wire::frame(&mut self.output.lock().bytes, fill);
     }
 
     /// Writes as much as the socket accepts without blocking.
     pub(crate) fn flush(&self) {
-        let mut output = self.output();
+        let mut output = self.output.lock();
         // An error is treated like a full socket: the connection's task gets the error again, and ends.
         if !output.is_full && !output.write(&self.socket).unwrap_or(false) {
             output.is_full = true;
@@ -98,23 +94,23 @@ impl FrameSender {
 
     /// Whether the socket's buffer is full.
     pub(crate) fn is_full(&self) -> bool {
-        self.output().is_full
+        self.output.lock().is_full
     }
 
     /// How many bytes wait to be written.
     pub(crate) fn unsent(&self) -> usize {
-        let output = self.output();
+        let output = self.output.lock();
         output.bytes.len() - output.written
     }
 
     /// Waits until the socket was full and has room again, and writes. For the connection's task; cancel-safe.
     pub(crate) async fn resume(&self) -> io::Result<()> {
-        while !self.output().is_full {
+        while !self.output.lock().is_full {
             self.full.notified().await;
         }
         let socket = OwnedFd::from(self.socket.try_clone()?);
         pipe::Sender::from_owned_fd_unchecked(socket)?.writable().await?;
-        let mut output = self.output();
+        let mut output = self.output.lock();
         output.is_full = !output.write(&self.socket)?;
         Ok(())
     }

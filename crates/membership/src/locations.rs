@@ -11,7 +11,7 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesOrdered};
 use outrigger_engine_raft::tls::Resolve;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_settings::cluster::host_and_port;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -87,18 +87,14 @@ impl Locations {
         Self(Mutex::new(Table { own: None, confirmed: BTreeMap::new(), reported: BTreeMap::new() }))
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock()
-    }
-
     /// Says that this process runs the node `address`, which listens at `location`.
     pub(crate) fn set_own(&self, address: &str, location: SocketAddr) {
-        self.table().own = Some((address.to_owned(), location));
+        self.0.lock().own = Some((address.to_owned(), location));
     }
 
     /// Where the node `address` answers; `None` leaves that to DNS.
     pub(crate) fn of(&self, address: &str) -> Option<SocketAddr> {
-        let table = self.table();
+        let table = self.0.lock();
         match &table.own {
             Some((own, location)) if own == address => Some(*location),
             _ => table.confirmed.get(address).copied(),
@@ -107,7 +103,7 @@ impl Locations {
 
     /// The greeting of this process's node, if that knows its location.
     pub(crate) fn greeting(&self) -> Option<Greeting> {
-        let table = self.table();
+        let table = self.0.lock();
         let (address, location) = table.own.clone()?;
         let mut locations = table.confirmed.clone();
         locations.insert(address.clone(), location);
@@ -116,7 +112,7 @@ impl Locations {
 
     /// Notes the reports of an authenticated node, for the next check.
     pub(crate) fn hear(&self, greeting: &Greeting, now: Mono) {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         for (address, &location) in &greeting.locations {
             let is_checked = match table.reported.get(address) {
                 Some(before) => before.is_checked && before.location == location,
@@ -139,7 +135,7 @@ impl Locations {
     }
 
     fn due(&self, wanted: Vec<String>, trust: Duration, now: Mono) -> BTreeSet<String> {
-        let mut table = self.table();
+        let mut table = self.0.lock();
         let Table { own, confirmed, reported } = &mut *table;
         reported.retain(|_, report| now.since(report.received) < FORGET_AFTER);
         confirmed.retain(|address, _| reported.contains_key(address));
@@ -171,7 +167,7 @@ impl Locations {
         let by_name = within(world, Deadline::after(world, TIMEOUT), lookup).await;
         let mut candidates = by_name.ok().and_then(Result::ok).unwrap_or_default();
         candidates.retain(|location| Some(*location) != before);
-        let reported = self.table().reported.get(&address).map(|report| report.location);
+        let reported = self.0.lock().reported.get(&address).map(|report| report.location);
         let other = reported.filter(|location| !candidates.contains(location));
         let mut attempts = FuturesOrdered::new();
         for location in candidates.into_iter().chain(other) {
@@ -184,11 +180,11 @@ impl Locations {
                     "the node {address} answers at {location}, which DNS does not have yet"
                 );
             }
-            self.table().confirmed.insert(address.clone(), location);
+            self.0.lock().confirmed.insert(address.clone(), location);
             return;
         }
         // It may come back elsewhere with 0.2 or 0.3, which do not greet.
-        self.table().confirmed.remove(&address);
+        self.0.lock().confirmed.remove(&address);
     }
 
     /// Returns `location` if the node `address` answers there. Another node may have got that IP address.

@@ -6,7 +6,7 @@
 
 use crate::{Breaker, BreakerSettings, Forced, recent::LruMap};
 use outrigger_kernel::Mono;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::fmt;
 
 /// Breakers by name, all with the same settings, bounded in number.
@@ -44,7 +44,7 @@ impl Breakers {
     /// The breaker called `name`, created if it does not exist or was evicted.
     #[must_use]
     pub fn get(&self, name: &str) -> Breaker {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if let Some(breaker) = known.find(name) {
             return breaker.clone();
         }
@@ -70,7 +70,7 @@ impl Breakers {
     /// ```
     pub fn force(&self, forced: Option<Forced>, now: Mono) {
         // Hold the registry's lock, so that no breaker is created meanwhile and missed.
-        let known = self.known();
+        let known = self.known.lock();
         *self.forced.lock() = forced;
         for (_, breaker) in known.iter() {
             breaker.force(forced, now);
@@ -86,13 +86,13 @@ impl Breakers {
     /// The breaker called `name`, if it exists. Creates none.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<Breaker> {
-        self.known().peek(name).cloned()
+        self.known.lock().peek(name).cloned()
     }
 
     /// All breakers, sorted by name.
     #[must_use]
     pub fn all(&self) -> Vec<(Box<str>, Breaker)> {
-        let known = self.known();
+        let known = self.known.lock();
         let all = known.iter().map(|(name, breaker)| (Box::from(name), breaker.clone()));
         let mut all: Vec<(Box<str>, Breaker)> = all.collect();
         all.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
@@ -102,7 +102,7 @@ impl Breakers {
     /// The number of breakers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.known().len()
+        self.known.lock().len()
     }
 
     /// Whether there are no breakers.
@@ -110,15 +110,11 @@ impl Breakers {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-
-    fn known(&self) -> MutexGuard<'_, LruMap<Breaker>> {
-        self.known.lock()
-    }
 }
 
 impl fmt::Debug for Breakers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = self.known();
+        let known = self.known.lock();
         write!(f, "Breakers({} of {})", known.len(), known.capacity())
     }
 }

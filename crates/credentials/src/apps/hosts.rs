@@ -19,7 +19,7 @@ use outrigger_calls::{AppChannel, CallError, Caller};
 use outrigger_coordination::nodes::{Exchange, Exchanges, Skew};
 use outrigger_kernel::{Deadline, Mono, World, logical::SKEW_ALLOWED};
 use outrigger_server::HostStatus;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -57,12 +57,12 @@ impl Hosts {
             silent_for: now.since(host.last_response),
             skew: host.exchanges.skew(),
         };
-        self.known().iter().map(status).collect()
+        self.0.lock().iter().map(status).collect()
     }
 
     /// Records a channel to an app of the host at `address`. Returns whether no host was known before.
     fn add(&self, address: String, channel: &Arc<AppChannel>, caller: Caller, now: Mono) -> bool {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         let first = known.is_empty();
         if known.len() >= HOSTS_MAX && !known.contains_key(&address) {
             return false;
@@ -79,7 +79,7 @@ impl Hosts {
 
     /// One channel to each host. Removes the hosts that have no channel left.
     fn channels(&self) -> Vec<(String, Arc<AppChannel>, Caller)> {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         let mut channels = Vec::new();
         known.retain(|address, host| {
             host.channels.retain(|(channel, _)| channel.strong_count() > 0);
@@ -101,17 +101,13 @@ impl Hosts {
         exchange: Option<Exchange>,
         now: Mono,
     ) -> Option<(bool, Skew)> {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         let host = known.get_mut(address)?;
         host.last_response = now;
         host.exchanges.record(exchange?);
         let skew = host.exchanges.skew()?;
         let before = std::mem::replace(&mut host.is_skewed, skew.exceeds(SKEW_ALLOWED));
         (before != host.is_skewed).then_some((host.is_skewed, skew))
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Host>> {
-        self.0.lock()
     }
 }
 

@@ -4,7 +4,7 @@ use super::{
     credentials::{Fallible, provider, trusting},
     enrolment::Issued,
 };
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
     client::{
@@ -91,10 +91,6 @@ impl Renewable {
         server.alpn_protocols = vec![b"h2".to_vec()];
         Ok((client, server))
     }
-
-    fn current(&self) -> RwLockReadGuard<'_, Current> {
-        self.0.read()
-    }
 }
 
 impl fmt::Debug for Renewable {
@@ -105,7 +101,7 @@ impl fmt::Debug for Renewable {
 
 impl ResolvesClientCert for Renewable {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current().key))
+        Some(Arc::clone(&self.0.read().key))
     }
 
     fn has_certs(&self) -> bool {
@@ -115,7 +111,7 @@ impl ResolvesClientCert for Renewable {
 
 impl ResolvesServerCert for Renewable {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current().key))
+        Some(Arc::clone(&self.0.read().key))
     }
 }
 
@@ -128,7 +124,7 @@ impl ServerCertVerifier for Renewable {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let current = self.current();
+        let current = self.0.read();
         let verifier =
             if name.to_str() == super::RUNTIME_NAME { &current.callees } else { &current.nodes };
         verifier.verify_server_cert(leaf, intermediates, name, ocsp_response, now)
@@ -140,7 +136,7 @@ impl ServerCertVerifier for Renewable {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.current().callees.verify_tls12_signature(message, leaf, signature)
+        self.0.read().callees.verify_tls12_signature(message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -149,11 +145,11 @@ impl ServerCertVerifier for Renewable {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.current().callees.verify_tls13_signature(message, leaf, signature)
+        self.0.read().callees.verify_tls13_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.current().callees.supported_verify_schemes()
+        self.0.read().callees.supported_verify_schemes()
     }
 }
 
@@ -168,7 +164,7 @@ impl ClientCertVerifier for Renewable {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.current().callers.verify_client_cert(leaf, intermediates, now)
+        self.0.read().callers.verify_client_cert(leaf, intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -177,7 +173,7 @@ impl ClientCertVerifier for Renewable {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.current().callers.verify_tls12_signature(message, leaf, signature)
+        self.0.read().callers.verify_tls12_signature(message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -186,10 +182,10 @@ impl ClientCertVerifier for Renewable {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.current().callers.verify_tls13_signature(message, leaf, signature)
+        self.0.read().callers.verify_tls13_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.current().callers.supported_verify_schemes()
+        self.0.read().callers.supported_verify_schemes()
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     io,
@@ -90,10 +90,6 @@ impl Connection {
         !self.budget.is_closed()
     }
 
-    fn callers(&self) -> MutexGuard<'_, Option<HashMap<u64, Caller>>> {
-        self.callers.lock()
-    }
-
     /// Assigns an id to a request of about `bytes`, sends it, and waits for the response. Dropping the future cancels a
     /// read on the holder.
     pub(crate) async fn call(
@@ -108,7 +104,11 @@ impl Connection {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         self.used.store(true, Ordering::Relaxed);
         let (response, receiver) = oneshot::channel();
-        self.callers().as_mut().ok_or(NoResponse::Unsent)?.insert(id, Caller { response, until });
+        self.callers
+            .lock()
+            .as_mut()
+            .ok_or(NoResponse::Unsent)?
+            .insert(id, Caller { response, until });
         let request = request(id);
         let is_read = matches!(request, Request::Read { .. });
         let _waiting = Waiting { connection: self, id, is_read };
@@ -131,7 +131,7 @@ impl Connection {
 
     /// Hands `frame` to the caller of the request `id`, if that still waits.
     pub(super) fn deliver(&self, id: u64, frame: Bytes) {
-        if let Some(caller) = self.callers().as_mut().and_then(|callers| callers.remove(&id)) {
+        if let Some(caller) = self.callers.lock().as_mut().and_then(|callers| callers.remove(&id)) {
             let _gone: Result<(), _> = caller.response.send(Ok(frame));
         }
     }
@@ -139,7 +139,7 @@ impl Connection {
     /// Fails the calls that have timed out. Returns whether others still wait.
     pub(super) fn fail_late_calls(&self, now: Mono) -> bool {
         let is_late = |caller: &Caller| caller.until.is_some_and(|until| until.expired(now));
-        let mut callers = self.callers();
+        let mut callers = self.callers.lock();
         let late: Vec<_> = callers
             .iter_mut()
             .flat_map(|callers| callers.extract_if(|_, caller| is_late(caller)))
@@ -160,7 +160,7 @@ impl Connection {
     /// Stops accepting requests, and fails all waiting callers with `why`.
     pub(super) fn close(&self, why: NoResponse) {
         self.budget.close();
-        for (_, caller) in self.callers().take().into_iter().flatten() {
+        for (_, caller) in self.callers.lock().take().into_iter().flatten() {
             let _gone: Result<(), _> = caller.response.send(Err(why));
         }
     }
@@ -176,7 +176,8 @@ struct Waiting<'a> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let connection = self.connection;
-        let waited = connection.callers().as_mut().and_then(|callers| callers.remove(&self.id));
+        let waited =
+            connection.callers.lock().as_mut().and_then(|callers| callers.remove(&self.id));
         if waited.is_some() && self.is_read {
             connection.send_later(&Request::Cancel { id: self.id });
         }

@@ -18,7 +18,7 @@ use outrigger_coordination::{
 use outrigger_kernel::{BoxFuture, World, logical::SharedClock};
 use outrigger_keyspace::Space;
 use outrigger_server::{RegisteredNode, metrics::NodesReport};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     io::ErrorKind,
@@ -102,7 +102,7 @@ impl Heartbeats {
 
     /// All registered processes: this one, which hosts `apps`, and the others.
     pub fn registered(&self, apps: Vec<App>) -> Vec<RegisteredNode> {
-        let membership = self.membership();
+        let membership = self.membership.lock();
         let mut statuses = membership.nodes(self.world.mono());
         let incarnation = membership.incarnation();
         drop(membership);
@@ -119,7 +119,7 @@ impl Heartbeats {
 
     /// The membership status, for metrics.
     pub fn report(&self) -> NodesReport {
-        let membership = self.membership();
+        let membership = self.membership.lock();
         let statuses = membership.nodes(self.world.mono());
         NodesReport {
             incarnation: membership.incarnation(),
@@ -135,19 +135,19 @@ impl Heartbeats {
 
     /// The shared flag that is set while `process` is suspected.
     pub(super) fn suspicion_of(&self, process: &str) -> Arc<AtomicBool> {
-        Arc::clone(self.suspicions().entry(process.to_owned()).or_default())
+        Arc::clone(self.suspicions.lock().entry(process.to_owned()).or_default())
     }
 
     /// Updates the membership: this process with the incarnation `own`, and the `others`.
     pub(super) fn follow(&self, own: u64, others: &[RegisteredProcess]) {
         *self.others.lock() = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
-        let mut membership = self.membership();
+        let mut membership = self.membership.lock();
         membership.set_nodes(others.chain([(self.routes.own(), own)]), self.world.mono());
         let statuses = membership.nodes(self.world.mono());
         let has_peers = !membership.is_alone();
         drop(membership);
-        let mut suspicions = self.suspicions();
+        let mut suspicions = self.suspicions.lock();
         suspicions.retain(|process, _| statuses.iter().any(|status| status.id == *process));
         for status in statuses {
             let suspicion = suspicions.entry(status.id).or_default();
@@ -193,7 +193,7 @@ impl Heartbeats {
     }
 
     fn next_tick(&self) -> Option<BoxFuture<'static, ()>> {
-        let membership = self.membership();
+        let membership = self.membership.lock();
         let next = membership.next_check(self.world.mono());
         (!membership.is_alone()).then(|| self.world.sleep(next))
     }
@@ -201,7 +201,7 @@ impl Heartbeats {
     fn receive(&self, bytes: &[u8]) {
         let Some(heartbeat) = Heartbeat::read(bytes) else { return };
         let change =
-            self.membership().receive(&heartbeat, self.world.host_wall(), self.world.mono());
+            self.membership.lock().receive(&heartbeat, self.world.host_wall(), self.world.mono());
         change.iter().for_each(|change| self.log_change(change));
     }
 
@@ -209,7 +209,7 @@ impl Heartbeats {
     fn tick(&self, sender: &Sender) {
         let wall = self.world.host_wall();
         let now = self.world.mono();
-        let mut membership = self.membership();
+        let mut membership = self.membership.lock();
         let before = membership.faults();
         let changes = membership.check(wall, now);
         let fault = membership.fault().filter(|_| membership.faults() > before);
@@ -255,18 +255,12 @@ impl Heartbeats {
             tracing::info!(process = id, "a runtime sends heartbeats again after {silence:.1?}");
         }
     }
-
-    fn membership(&self) -> MutexGuard<'_, Membership> {
-        self.membership.lock()
-    }
-
-    fn suspicions(&self) -> MutexGuard<'_, HashMap<String, Arc<AtomicBool>>> {
-        self.suspicions.lock()
-    }
 }
 
 impl std::fmt::Debug for Heartbeats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Heartbeats").field("membership", &self.membership()).finish_non_exhaustive()
+        f.debug_struct("Heartbeats")
+            .field("membership", &self.membership.lock())
+            .finish_non_exhaustive()
     }
 }

@@ -18,7 +18,7 @@ use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_platform::has_no_listener;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     io,
@@ -152,7 +152,7 @@ impl Subscriptions {
         let (number, is_new) = promptly(&*self.world, head).await?;
         let process = str::from_utf8(&process).ok().filter(|name| is_process(name));
         let process = process.ok_or(io::ErrorKind::InvalidData)?;
-        let known = self.served().get(&number).cloned();
+        let known = self.served.lock().get(&number).cloned();
         connection.write_u8(u8::from(is_new || known.is_some())).await?;
         if let Some(known) = known {
             return known.send(connection).await.map_err(io::Error::other);
@@ -160,9 +160,9 @@ impl Subscriptions {
         if is_new {
             let (end, stream) = Resumable::new();
             let (give, take) = mpsc::channel(1);
-            self.served().insert(number, give);
+            self.served.lock().insert(number, give);
             tokio::join!(serve(stream), self.keep_serving(process, end, connection, take));
-            self.served().remove(&number);
+            self.served.lock().remove(&number);
         }
         Ok(())
     }
@@ -242,10 +242,6 @@ impl Subscriptions {
 
     fn has_hosts(&self) -> bool {
         self.routes.remote().is_some() || self.serves_hosts.load(Relaxed)
-    }
-
-    fn served(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<UnixStream>>> {
-        self.served.lock()
     }
 }
 

@@ -13,7 +13,7 @@ use outrigger_calls::{AppChannel, Body, CallError, ClientTls, PeerAddress, Timeo
 use outrigger_engine_raft::tls;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_settings::cluster::host_and_port;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeSet, HashMap},
     io,
@@ -82,19 +82,15 @@ impl StoreHosts {
         self.is_cluster || self.given.len() > 1
     }
 
-    fn known(&self) -> MutexGuard<'_, HostCache> {
-        self.known.lock()
-    }
-
     pub(super) fn addresses(&self) -> Vec<String> {
-        let known = self.known();
+        let known = self.known.lock();
         let learnt = known.members.iter().filter(|member| !self.given.contains(member));
         self.given.iter().chain(learnt).cloned().collect()
     }
 
     /// The addresses of the cluster's nodes, as it lists them.
     pub(super) fn members(&self) -> Vec<String> {
-        self.known().members.clone()
+        self.known.lock().members.clone()
     }
 
     /// A client with the same credentials that shares no connection with this one.
@@ -159,7 +155,7 @@ impl StoreHosts {
     /// The channel to where `address` is now. Requests in progress stay on the channel that they have.
     fn channel_to(&self, address: &str) -> Arc<AppChannel> {
         let location = LOCATIONS.of(address);
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if let Some((made_for, channel)) = known.channels.get(address)
             && *made_for == location
         {
@@ -177,7 +173,7 @@ impl StoreHosts {
 
     /// Makes new connections to `host` from now on, since the open ones may be dead without being closed.
     pub(super) fn reconnect(&self, host: &str) {
-        self.known().channels.remove(host);
+        self.known.lock().channels.remove(host);
     }
 
     /// Sends a GET to `hosts` concurrently, and yields the responses as they arrive.
@@ -207,7 +203,9 @@ impl StoreHosts {
     pub(super) async fn any(&self) -> io::Result<String> {
         match self.given.first() {
             Some(only) if !self.has_several() => Ok(only.clone()),
-            _ if self.is_cluster && self.known().cluster.is_none() => self.choose_cluster().await,
+            _ if self.is_cluster && self.known.lock().cluster.is_none() => {
+                self.choose_cluster().await
+            }
             _ => Ok(self.best_of(self.addresses()).await?.0),
         }
     }
@@ -226,7 +224,7 @@ impl StoreHosts {
             }
         }
         let (host, nodes) = choice.finish()?.ok_or_else(|| joined(errors))?;
-        let mut known = self.known();
+        let mut known = self.known.lock();
         // Another task may have chosen meanwhile.
         if *known.cluster.get_or_insert(nodes.cluster) != nodes.cluster {
             return Err(other_cluster(&host));
@@ -243,7 +241,7 @@ impl StoreHosts {
         let mut responses = self.get_from(hosts, "nodes");
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
-                Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {
+                Ok(nodes) if self.known.lock().cluster.is_some_and(|own| own != nodes.cluster) => {
                     errors.push(other_cluster(&host));
                 }
                 Ok(nodes) => found = Some((host, nodes)),
@@ -258,7 +256,7 @@ impl StoreHosts {
             }
         }
         let (host, nodes) = found.ok_or_else(|| joined(errors))?;
-        let mut known = self.known();
+        let mut known = self.known.lock();
         self.note_locations(&nodes);
         (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
         Ok((host, nodes.can_serve))

@@ -9,7 +9,7 @@ use futures_util::{
 use http::{Method, Response};
 use outrigger_calls::{Body, body};
 use outrigger_kernel::{Deadline, World, within};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::HashMap, io, pin::pin, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -68,7 +68,7 @@ impl Locator {
             Either::Right((Some(route), _)) => route,
             Either::Right((None, direct)) => direct.await?,
         };
-        self.routes().insert(process.to_owned(), route.clone());
+        self.routes.lock().insert(process.to_owned(), route.clone());
         Ok(route)
     }
 
@@ -153,7 +153,7 @@ impl Locator {
         process: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let known = self.routes().get(process).cloned();
+        let known = self.routes.lock().get(process).cloned();
         let route = match known {
             Some(route) => route,
             None => Box::pin(self.locate(process)).await?,
@@ -164,10 +164,6 @@ impl Locator {
     }
 
     pub(super) fn forget(&self, process: &str) {
-        self.routes().remove(process);
-    }
-
-    fn routes(&self) -> MutexGuard<'_, HashMap<String, Route>> {
-        self.routes.lock()
+        self.routes.lock().remove(process);
     }
 }

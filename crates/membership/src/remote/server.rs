@@ -37,7 +37,7 @@ use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_namespaces::{CatalogFollower, Confined, process_name};
 use outrigger_server::Blocks;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde_json::json;
 use std::{
     collections::HashMap,
@@ -126,7 +126,7 @@ impl StoreServer {
     /// Has the attached processes finish their relayed calls, and move to other nodes.
     pub async fn drain(&self) {
         self.leaving.cancel();
-        let processes = Vec::from_iter(self.attached().keys().cloned());
+        let processes = Vec::from_iter(self.attached.lock().keys().cloned());
         let drain = async |process: &String| {
             let socket = self.sockets.http_of(process).ok()?;
             // One that is silent, or of a release before 0.4, is not waited for.
@@ -270,7 +270,7 @@ impl StoreServer {
     }
 
     async fn accept(&self, process: &str, from: Body) -> io::Result<Response<Body>> {
-        let attached = self.attached().get(process).cloned();
+        let attached = self.attached.lock().get(process).cloned();
         let Attached { listener, detached } = attached.ok_or(io::ErrorKind::NotFound)?;
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted?.0,
@@ -303,7 +303,7 @@ impl StoreServer {
         from: Body,
     ) -> io::Result<Response<Body>> {
         let sockets = PeerSockets::new(&self.folder, process.to_owned());
-        let mut attached = self.attached();
+        let mut attached = self.attached.lock();
         if attached.len() >= ATTACHED_MAX && !attached.contains_key(process) {
             return Ok(status(StatusCode::SERVICE_UNAVAILABLE));
         }
@@ -339,7 +339,7 @@ impl StoreServer {
                 silence = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, streams::IDLE_TIMEOUT, &*server.world, &detached) => silence,
                 () = pass => Duration::ZERO,
             };
-            let mut attached = server.attached();
+            let mut attached = server.attached.lock();
             if !detached.is_cancelled() || server.stop.is_cancelled() {
                 detached.cancel();
                 attached.remove(&process);
@@ -365,11 +365,7 @@ impl StoreServer {
     }
 
     fn is_attached(&self, process: &str) -> bool {
-        self.attached().contains_key(process)
-    }
-
-    fn attached(&self) -> MutexGuard<'_, HashMap<String, Attached>> {
-        self.attached.lock()
+        self.attached.lock().contains_key(process)
     }
 }
 

@@ -7,7 +7,7 @@
 
 use super::{Decision, Quota, gcra};
 use outrigger_kernel::Mono;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::time::Duration;
 
 /// A token bucket.
@@ -41,7 +41,7 @@ impl TokenBucket {
 
     /// Takes `cost` tokens if they are available.
     pub fn take(&self, cost: u32, now: Mono) -> Decision {
-        let mut bucket = self.bucket();
+        let mut bucket = self.0.lock();
         let (next, decision) = gcra(bucket.full_at_ns, bucket.quota, cost, now);
         bucket.full_at_ns = next.unwrap_or(bucket.full_at_ns);
         decision
@@ -50,7 +50,7 @@ impl TokenBucket {
     /// Reserves `cost` tokens and returns the wait until they are available. Returns `None` and takes nothing if the
     /// wait would exceed `wait_max`.
     pub fn reserve(&self, cost: u32, wait_max: Duration, now: Mono) -> Option<Duration> {
-        let mut bucket = self.bucket();
+        let mut bucket = self.0.lock();
         let ahead = bucket.full_at_ns.saturating_sub(now.0);
         let next = ahead.saturating_add(bucket.quota.step_ns().saturating_mul(cost.into()));
         let wait = Duration::from_nanos(next.saturating_sub(bucket.quota.burst_ns()));
@@ -63,7 +63,7 @@ impl TokenBucket {
 
     /// Returns tokens that were taken and not used.
     pub fn put_back(&self, cost: u32, now: Mono) {
-        let mut bucket = self.bucket();
+        let mut bucket = self.0.lock();
         let back = bucket.quota.step_ns().saturating_mul(cost.into());
         bucket.full_at_ns =
             bucket.full_at_ns.saturating_sub(back).max(now.0.min(bucket.full_at_ns));
@@ -71,7 +71,7 @@ impl TokenBucket {
 
     /// Changes rate and burst. The tokens in the bucket stay, up to the new burst.
     pub fn retune(&self, quota: Quota, now: Mono) {
-        let mut bucket = self.bucket();
+        let mut bucket = self.0.lock();
         let old = bucket.quota;
         if old == quota {
             return;
@@ -88,11 +88,7 @@ impl TokenBucket {
     /// How many tokens there are.
     #[must_use]
     pub fn tokens(&self, now: Mono) -> u32 {
-        let bucket = self.bucket();
+        let bucket = self.0.lock();
         gcra(bucket.full_at_ns, bucket.quota, 0, now).1.remaining()
-    }
-
-    fn bucket(&self) -> MutexGuard<'_, Bucket> {
-        self.0.lock()
     }
 }

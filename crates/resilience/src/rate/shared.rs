@@ -25,7 +25,7 @@
 
 use super::{Decision, Quota, TokenBucket};
 use outrigger_kernel::{Mono, Wall, whole_nanos};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
@@ -280,7 +280,7 @@ impl ShareHolder {
     pub fn decide(&self, cost: u32, now: Mono) -> Decision {
         self.requested.fetch_add(cost.into(), Relaxed);
         if now.0 >= self.until.load(Relaxed) {
-            let mut held = self.held();
+            let mut held = self.held.lock();
             if let Some(decision) = self.after_lease(&mut held, now) {
                 return decision;
             }
@@ -329,14 +329,14 @@ impl ShareHolder {
     /// The time from `now` until [`ShareHolder::renewal`] returns a demand.
     #[must_use]
     pub fn due_in(&self, now: Mono) -> Duration {
-        let held = self.held();
+        let held = self.held.lock();
         held.counted_from.map_or(Duration::ZERO, |_| held.renew_at.since(now))
     }
 
     /// The demand to renew the lease with, in thousandths of a call per second, if a renewal is due: every half lease,
     /// and again after a quarter while a response is outstanding.
     pub fn renewal(&self, now: Mono) -> Option<u64> {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         if held.counted_from.is_some() && now < held.renew_at {
             return None;
         }
@@ -362,7 +362,7 @@ impl ShareHolder {
 
     /// Applies a grant that was requested at `asked_at`.
     pub fn granted(&self, grant: Grant, asked_at: Mono, now: Mono) {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         held.share_milli = grant.share_milli;
         held.lost = false;
         // Renew sooner without a share: no call is admitted until the other nodes release capacity, one by one.
@@ -375,7 +375,7 @@ impl ShareHolder {
     /// The share held, in thousandths of a call per second.
     #[must_use]
     pub fn share_milli(&self) -> u64 {
-        self.held().share_milli
+        self.held.lock().share_milli
     }
 
     /// The bucket's quota for a share: its rate, with `burst` of it at once but at least one call. A share of 0 allows
@@ -390,9 +390,5 @@ impl ShareHolder {
         };
         let burst = u128::from(share) * self.terms.burst.as_millis() / 1_000_000;
         Quota::new(calls, per).with_burst(u32::try_from(burst).unwrap_or(u32::MAX))
-    }
-
-    fn held(&self) -> MutexGuard<'_, HeldShare> {
-        self.held.lock()
     }
 }
