@@ -18,19 +18,19 @@ impl Clock {
     }
 
     pub(crate) fn now(&self, world: &dyn World) -> Wall {
-        let time = self.server.as_ref().and_then(|it| it.now(world.uptime()));
+        let time = self.server.as_ref().and_then(|server| server.now(world.uptime()));
         self.steady.follow(time.unwrap_or_else(|| world.wall()), world)
     }
 
     /// Reads the server's clock.
     pub(crate) async fn refresh(&self, client: &Client, world: &dyn World) -> Result<(), Error> {
         let Some(server) = &self.server else { return Ok(()) };
-        let asked = world.uptime();
+        let asked_at = world.uptime();
         let time = Wall(crate::schema::unsigned(
             client.query_typed_one(READ_CLOCK, &[]).await?.try_get(0)?,
         ));
-        let answered = world.uptime();
-        server.steer(Reading::between(asked, time, answered), answered, STEP_GRACE_PERIOD);
+        let answered_at = world.uptime();
+        server.steer(Reading::between(asked_at, time, answered_at), answered_at, STEP_GRACE_PERIOD);
         Ok(())
     }
 }

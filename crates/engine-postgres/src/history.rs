@@ -16,10 +16,10 @@ pub(crate) struct History {
 }
 
 fn bytes_of(plan: &Plan) -> usize {
-    let changes = plan
-        .changes
-        .iter()
-        .map(|it| OVERHEAD_BYTES + it.key.len() + it.value.as_ref().map_or(0, |it| it.bytes.len()));
+    let changes = plan.changes.iter().map(|change| {
+        let value_bytes = change.value.as_ref().map_or(0, |value| value.bytes.len());
+        OVERHEAD_BYTES + change.key.len() + value_bytes
+    });
     size_of::<Plan>() + changes.sum::<usize>()
 }
 
@@ -39,11 +39,13 @@ impl History {
     pub(crate) fn after(&mut self, revision: u64, last: u64) -> Option<Commits> {
         self.is_wanted = true;
         let plans = Vec::from_iter(
-            self.plans.iter().filter(|it| it.committed.revision > revision).cloned(),
+            self.plans.iter().filter(|plan| plan.committed.revision > revision).cloned(),
         );
         let begins_after = plans.first().map_or(last, |first| first.committed.revision - 1);
-        (begins_after == revision)
-            .then(|| Box::new(plans.into_iter().map(|it| Ok(Arc::unwrap_or_clone(it)))) as _)
+        if begins_after != revision {
+            return None;
+        }
+        Some(Box::new(plans.into_iter().map(|plan| Ok(Arc::unwrap_or_clone(plan)))))
     }
 
     /// After a failover has lost commits, the earlier ones no longer lead to the later ones.

@@ -49,5 +49,5 @@ pub async fn read_as_standby(
     let row = client
         .query_typed_opt("SELECT value FROM outrigger_entry WHERE key = $1", &[(&key, Type::BYTEA)])
         .await?;
-    Ok(row.map(|it| it.get(0)))
+    Ok(row.map(|row| row.get(0)))
 }

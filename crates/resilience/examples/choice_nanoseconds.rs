@@ -58,7 +58,9 @@ fn balancers(bench: &Bench) {
     for (name, strategy) in strategies {
         for (outliers, note) in [(true, "outliers"), (false, "bare")] {
             let mut settings = BalanceSettings { strategy, ..BalanceSettings::default() };
-            settings.outliers = settings.outliers.filter(|_| outliers);
+            if !outliers {
+                settings.outliers = None;
+            }
             let balancer = Balancer::new(settings);
             let endpoints = (0..10_u64).map(|n| Endpoint::new(format!("10.0.0.{n}:80"), n));
             balancer.update(endpoints, at(0));

@@ -206,8 +206,12 @@ impl Attempts {
         let allowed = context.idempotency.repeatable()
             && !context.hedge
             && !self.hedged
-            && rules.retry.is_none_or(|retry| retry.max_retries.is_none_or(|m| self.made <= m));
-        let at = delay.filter(|_| allowed).map(|delay| now.plus(delay));
+            && rules.retry.is_none_or(|retry| retry.max_retries.is_none_or(|max| self.made <= max));
+        if !allowed {
+            self.hedge_at = None;
+            return;
+        }
+        let at = delay.map(|delay| now.plus(delay));
         let useful =
             |at: &Mono| context.deadline.remaining(*at) > rules.usual.unwrap_or(Duration::ZERO);
         self.hedge_at = at.filter(useful);
@@ -264,7 +268,7 @@ impl Attempts {
         if retry.max_retries.is_some_and(|max| self.made > max) {
             return After::HandBack(Some(reason::RETRY_EXHAUSTED));
         }
-        let (wait, pushed_back) = self.wait(retry, rules.restraint, report, random());
+        let RetryDelay { wait, pushed_back } = self.delay(retry, rules.restraint, report, random());
         let left = context.deadline.remaining(now);
         // A retry exactly at the deadline is too late: it would have no time.
         if wait.saturating_add(rules.usual.unwrap_or(Duration::ZERO)) >= left {
@@ -274,22 +278,32 @@ impl Attempts {
         After::Retry { at: now.plus(wait), wait, pushed_back }
     }
 
-    fn wait(
+    fn delay(
         &self,
         retry: &Retry,
         restraint: Option<&Restraint>,
         report: &Report,
         random: u64,
-    ) -> (Duration, bool) {
-        let overloaded = restraint.filter(|_| report.overloaded());
-        let backoff = overloaded.map_or(&retry.backoff, |restraint| &restraint.overloaded);
+    ) -> RetryDelay {
+        let backoff = match restraint {
+            Some(restraint) if report.overloaded() => &restraint.overloaded,
+            _ => &retry.backoff,
+        };
         let wait = backoff.next(self.made, self.waited, random).max(RETRY_DELAY_MIN);
-        match report.retry_after().filter(|_| restraint.is_some()) {
+        match report.retry_after() {
             // Add the backoff to the requested delay, so that callers do not all retry at once.
-            Some(requested) => (requested.saturating_add(wait), true),
-            None => (wait, false),
+            Some(requested) if restraint.is_some() => {
+                RetryDelay { wait: requested.saturating_add(wait), pushed_back: true }
+            }
+            _ => RetryDelay { wait, pushed_back: false },
         }
     }
+}
+
+struct RetryDelay {
+    wait: Duration,
+    /// Whether `wait` includes a delay that the target has asked for.
+    pushed_back: bool,
 }
 
 fn failed_unmatched(rules: &Rules<'_>, report: &Report) -> Option<&'static str> {

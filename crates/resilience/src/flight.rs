@@ -43,7 +43,7 @@ use std::{
     task::{Context, Poll, Waker},
     time::Duration,
 };
-use table::{Flight, Load, Shard, Table, locked, shard_of};
+use table::{Flight, Load, Shard, Table, shard_of};
 
 /// Single-flight settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,7 +171,7 @@ where
     /// The number of flights that can be joined.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.shards.iter().map(|shard| locked(shard).len()).sum()
+        self.0.shards.iter().map(|shard| shard.lock().len()).sum()
     }
 
     /// Whether no flight can be joined.
@@ -272,7 +272,7 @@ where
         if let Some(result) = result {
             drop(shard);
             this.leave();
-            return Poll::Ready(result.map(|result| locked(&result).clone()));
+            return Poll::Ready(result.map(|result| result.lock().clone()));
         }
         if !flight.drives(this.number, context.waker()) {
             return Poll::Pending;
@@ -312,7 +312,7 @@ impl<K: Eq + Hash, V: Clone> Joined<K, V> {
         let others = shard.end(self.at, Load::Done(Arc::clone(&shared)));
         drop(shard);
         others.into_values().for_each(Waker::wake);
-        locked(&shared).clone()
+        shared.lock().clone()
     }
 }
 

@@ -77,7 +77,7 @@ impl Split {
     #[must_use]
     pub fn rank(&self, version: &str, is_for_new: bool) -> u8 {
         match &self.new {
-            _ if let Some(at) = self.losers.iter().position(|it| it == version) => {
+            _ if let Some(at) = self.losers.iter().position(|loser| loser == version) => {
                 u8::try_from(2 + at).unwrap_or(u8::MAX)
             }
             Some(new) => u8::from((new == version) != is_for_new),

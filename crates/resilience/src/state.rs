@@ -61,10 +61,12 @@ impl PolicyState {
             hedges: policy.hedge.map(|settings| Arc::new(Budget::new(settings.budget()))),
             latencies: policy.measures().then(Arc::default),
             bulkhead: policy.bulkhead.map(Bulkhead::new),
-            rate: policy
-                .rate
-                .filter(|_| policy.share.is_none())
-                .map(|quota| Arc::new(RateLimiter::new(policy.algorithm, quota))),
+            rate: match policy.rate {
+                Some(quota) if policy.share.is_none() => {
+                    Some(Arc::new(RateLimiter::new(policy.algorithm, quota)))
+                }
+                _ => None,
+            },
             throttle: policy.throttle.map(|settings| Arc::new(Throttle::new(settings))),
         }
     }

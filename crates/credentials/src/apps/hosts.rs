@@ -49,6 +49,12 @@ struct Host {
     is_skewed: bool,
 }
 
+/// The skew of a host's clock has crossed the limit for timestamps.
+enum SkewChange {
+    Exceeded(Skew),
+    Recovered,
+}
+
 impl Hosts {
     /// The status of each host.
     fn statuses(&self, now: Mono) -> Vec<HostStatus> {
@@ -62,9 +68,9 @@ impl Hosts {
 
     /// Records a channel to an app of the host at `address`. Returns whether no host was known before.
     fn add(&self, address: String, channel: &Arc<AppChannel>, caller: Caller, now: Mono) -> bool {
-        let mut known = self.0.lock();
-        let first = known.is_empty();
-        if known.len() >= HOSTS_MAX && !known.contains_key(&address) {
+        let mut hosts = self.0.lock();
+        let is_first = hosts.is_empty();
+        if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&address) {
             return false;
         }
         let new = || Host {
@@ -73,41 +79,45 @@ impl Hosts {
             last_response: now,
             is_skewed: false,
         };
-        known.entry(address).or_insert_with(new).channels.push((Arc::downgrade(channel), caller));
-        first
+        hosts.entry(address).or_insert_with(new).channels.push((Arc::downgrade(channel), caller));
+        is_first
     }
 
     /// One channel to each host. Removes the hosts that have no channel left.
     fn channels(&self) -> Vec<(String, Arc<AppChannel>, Caller)> {
-        let mut known = self.0.lock();
+        let mut hosts = self.0.lock();
         let mut channels = Vec::new();
-        known.retain(|address, host| {
+        hosts.retain(|address, host| {
             host.channels.retain(|(channel, _)| channel.strong_count() > 0);
             let channel = host
                 .channels
                 .iter()
                 .find_map(|(channel, caller)| Some((channel.upgrade()?, caller.clone())));
-            let called = channel.is_some();
-            channels.extend(channel.map(|(channel, caller)| (address.clone(), channel, caller)));
-            called
+            let Some((channel, caller)) = channel else { return false };
+            channels.push((address.clone(), channel, caller));
+            true
         });
         channels
     }
 
-    /// Records a response of the host at `address`. Returns the new state and the skew when the skew crosses the limit.
+    /// Records a response of the host at `address`. Returns a change when its skew crosses the limit.
     fn record_response(
         &self,
         address: &str,
         exchange: Option<Exchange>,
         now: Mono,
-    ) -> Option<(bool, Skew)> {
-        let mut known = self.0.lock();
-        let host = known.get_mut(address)?;
+    ) -> Option<SkewChange> {
+        let mut hosts = self.0.lock();
+        let host = hosts.get_mut(address)?;
         host.last_response = now;
         host.exchanges.record(exchange?);
         let skew = host.exchanges.skew()?;
-        let before = std::mem::replace(&mut host.is_skewed, skew.exceeds(SKEW_ALLOWED));
-        (before != host.is_skewed).then_some((host.is_skewed, skew))
+        let was_skewed = std::mem::replace(&mut host.is_skewed, skew.exceeds(SKEW_ALLOWED));
+        match (was_skewed, host.is_skewed) {
+            (false, true) => Some(SkewChange::Exceeded(skew)),
+            (true, false) => Some(SkewChange::Recovered),
+            _ => None,
+        }
     }
 }
 
@@ -135,8 +145,8 @@ impl Probes {
         channel: &Arc<AppChannel>,
         caller: Caller,
     ) -> Result<(), CallError> {
-        let first = self.hosts.add(address.clone(), channel, caller.clone(), self.world.mono());
-        if first {
+        let is_first = self.hosts.add(address.clone(), channel, caller.clone(), self.world.mono());
+        if is_first {
             let probes = Arc::clone(self);
             self.tasks
                 .spawn("heartbeats of hosts", async move { probes.probe_periodically().await });
@@ -172,12 +182,12 @@ impl Probes {
         let exchange =
             response.clock.map(|clock| Exchange { sent, came: clock, left: clock, back });
         match self.hosts.record_response(address, exchange, self.world.mono()) {
-            Some((true, Skew { ahead_ms, .. })) => tracing::warn!(
+            Some(SkewChange::Exceeded(Skew { ahead_ms, .. })) => tracing::warn!(
                 host = address,
                 ahead_ms,
                 "the clocks of that host and this one are too far apart: time stamps of the host that is ahead are not trusted; synchronise both with NTP"
             ),
-            Some((false, _)) => {
+            Some(SkewChange::Recovered) => {
                 tracing::info!(host = address, "the clocks of that host and this one agree again")
             }
             None => {}
@@ -188,7 +198,7 @@ impl Probes {
 
 #[cfg(test)]
 mod tests {
-    use super::{HOSTS_MAX, Hosts};
+    use super::{HOSTS_MAX, Hosts, SkewChange};
     use outrigger_calls::{AppChannel, AppTarget, Caller, ChannelSettings};
     use outrigger_coordination::nodes::Exchange;
     use outrigger_kernel::{Mono, Wall};
@@ -238,7 +248,9 @@ mod tests {
             let sent = Wall(9_990);
             let back = Wall(10_010);
             let exchange = Exchange { sent, came: there, left: there, back };
-            hosts.record_response("far:1", Some(exchange), Mono(1)).map(|(is_skewed, _)| is_skewed)
+            hosts
+                .record_response("far:1", Some(exchange), Mono(1))
+                .map(|change| matches!(change, SkewChange::Exceeded(_)))
         };
         let reported = [400, 505, 900, 950, 20].map(response);
         assert_eq!(reported, [None, None, Some(true), None, Some(false)]);

@@ -90,15 +90,15 @@ impl Renewal {
         loop {
             let due = self.until_due(workload);
             tokio::select! {
-                () = self.world.sleep(due) => {}
-                _ = watch.changed() => {
-                    let now = roots_of(authority).await;
-                    if now == roots {
-                        continue;
-                    }
-                    roots = now;
-                }
-            }
+                           () = self.world.sleep(due) => {}
+                           _ = watch.changed() => {
+                               let latest_roots = roots_of(authority).await;
+            if latest_roots == roots {
+                                   continue;
+                               }
+                               roots = latest_roots;
+                           }
+                       }
             let identity = workload.identity();
             loop {
                 let issued = authority.issue(identity.namespace(), identity.app_id()).await;
@@ -161,23 +161,23 @@ impl Renewal {
         backoff: &mut LoopBackoff,
     ) {
         let left = workload.expires().since(self.world.wall()).as_secs();
-        let app = workload.identity();
-        tracing::warn!(%error, "the certificate of {app}, which expires in {left} s, was not renewed");
+        let identity = workload.identity();
+        tracing::warn!(%error, "the certificate of {identity}, which expires in {left} s, was not renewed");
         backoff.wait(&*self.world).await;
     }
 
     /// Reloads the certificate of `workload` when its files change.
     async fn reread(&self, folder: &Path, skew: Duration, workload: &Workload) {
         let identity = workload.identity();
-        let place = files::folder_of_app(folder, identity.app_id());
-        let mut used = files::read(&place).ok();
+        let app_folder = files::folder_of_app(folder, identity.app_id());
+        let mut used = files::read(&app_folder).ok();
         let mut reported = None;
         loop {
             self.world.sleep(FILES_EVERY).await;
-            let Ok(read) = files::read(&place) else { continue };
-            if used.as_ref() == Some(&read) {
-                if workload.renew_at() < self.world.wall() && reported.as_ref() != Some(&read) {
-                    reported = Some(read);
+            let Ok(texts) = files::read(&app_folder) else { continue };
+            if used.as_ref() == Some(&texts) {
+                if workload.renew_at() < self.world.wall() && reported.as_ref() != Some(&texts) {
+                    reported = Some(texts);
                     let left = workload.expires().since(self.world.wall()).as_secs();
                     tracing::warn!(
                         "the certificate of {identity} expires in {left} s, and its files have not changed"
@@ -185,16 +185,16 @@ impl Renewal {
                 }
                 continue;
             }
-            let new = credentials_of_app(&read, skew, identity.namespace(), identity.app_id());
+            let new = credentials_of_app(&texts, skew, identity.namespace(), identity.app_id());
             // Rejected files are retried: key and certificate may be written one after the other, and clocks differ.
             match new.and_then(|new| workload.replace(new).map_err(CertificateError::Key)) {
                 Ok(()) => {
-                    used = Some(read);
+                    used = Some(texts);
                     log_certificate(workload);
                 }
-                Err(error) if reported.as_ref() != Some(&read) => {
+                Err(error) if reported.as_ref() != Some(&texts) => {
                     tracing::warn!(%error, "new files of {identity} are not used");
-                    reported = Some(read);
+                    reported = Some(texts);
                 }
                 Err(_) => {}
             }

@@ -53,7 +53,7 @@ impl Admission {
         let reviews = Reviews::new(find_api_server, store.world()).map_err(|error| {
             io::Error::other(format!("--admit-pods needs the Kubernetes API: {error}"))
         })?;
-        let signer = Signer::new(&secret.0, previous_secret.map(|it| &*it.0))?;
+        let signer = Signer::new(&secret.0, previous_secret.map(|previous| &*previous.0))?;
         Ok(Self { settings, signer, reviews, store, blocks, with_data: Mutex::default() })
     }
 

@@ -55,13 +55,15 @@ pub(super) async fn ask(
             messages::receive::<Response>(&mut *stream).await
         };
         let response = within(world, Deadline::after(world, RESPONSE_TIMEOUT), exchange).await;
-        reasons.insert(match response.map_err(io::Error::other).flatten().map(|it| it.outcome) {
+        let outcome = response.map_err(io::Error::other).flatten().map(|response| response.outcome);
+        let reason = match outcome {
             Ok(Some(Outcome::Refused(why))) => return Err(Denial::Refused(why)),
             Ok(Some(Outcome::Unavailable(why))) => why,
             Ok(Some(outcome)) => return Ok(outcome),
             Ok(None) => format!("{node} gave a response that this release does not know"),
             Err(error) => explained(&node, &error),
-        });
+        };
+        reasons.insert(reason);
         untried.remove(&node);
     }
     Err(Denial::Unavailable(Vec::from_iter(reasons).join("; ")))

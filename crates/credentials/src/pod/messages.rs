@@ -97,7 +97,8 @@ impl From<Refusal> for Denial {
 
 impl From<NamespaceError> for Denial {
     fn from(error: NamespaceError) -> Self {
-        let why = error.remedy().map_or_else(|| error.to_string(), |it| format!("{error}; {it}"));
+        let why =
+            error.remedy().map_or_else(|| error.to_string(), |remedy| format!("{error}; {remedy}"));
         match error {
             NamespaceError::Store(_) | NamespaceError::Creating(_) => Self::Unavailable(why),
             _ => Self::Refused(why),

@@ -40,7 +40,7 @@ use std::{io, sync::Arc};
 /// When the system has no random numbers.
 pub fn store_root(secret: &str, previous: Option<&str>) -> io::Result<String> {
     // Nodes read their settings without the white space, such as the last line break of a Secret.
-    let previous = previous.map(str::trim).filter(|it| !it.is_empty());
+    let previous = previous.map(str::trim).filter(|secret| !secret.is_empty());
     Ok(pod::write_roots(Signer::new(secret.trim(), previous)?.node_roots()))
 }
 

@@ -123,5 +123,5 @@ pub fn client(node_roots: &[Vec<u8>]) -> io::Result<ClientConfig> {
 }
 
 fn bytes_of(certificates: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
-    certificates.iter().map(|it| it.to_vec()).collect()
+    certificates.iter().map(|der| der.to_vec()).collect()
 }

@@ -16,7 +16,8 @@ type Response = (String, io::Result<Option<NodeStatus>>);
 
 /// The search of a new node for its cluster.
 pub(super) struct Search {
-    given: Vec<String>,
+    /// The other nodes that the settings name.
+    configured: Vec<String>,
     /// The members that the folder knew before `cluster rejoin`. They count if none of the given nodes answers.
     remembered: Vec<String>,
     may_found: bool,
@@ -34,7 +35,11 @@ impl Search {
         let is_founder = has_list && place.is_some_and(|at| at == 0 || has_data);
         let mut remembered = saved.map(|saved| saved.others()).unwrap_or_default();
         remembered.retain(|node| *node != file.address && !file.nodes.contains(node));
-        Self { given: file.others(), remembered, may_found: file.nodes.is_empty() || is_founder }
+        Self {
+            configured: file.others(),
+            remembered,
+            may_found: file.nodes.is_empty() || is_founder,
+        }
     }
 
     /// The status of a node of the cluster to join. `None` if this node may found a cluster and all others respond that they
@@ -45,14 +50,14 @@ impl Search {
         until: Deadline,
         world: &dyn World,
     ) -> io::Result<Option<NodeStatus>> {
-        if self.given.is_empty() && self.remembered.is_empty() && !self.may_found {
+        if self.configured.is_empty() && self.remembered.is_empty() && !self.may_found {
             return Err(io::Error::other(
                 "no other node is known to join through; give --join with a new token",
             ));
         }
         let mut reported = String::new();
         loop {
-            let mut responses = ask(client, &self.given, world).await;
+            let mut responses = ask(client, &self.configured, world).await;
             if self.may_found && responses.iter().all(|(_, status)| matches!(status, Ok(None))) {
                 return Ok(None);
             }
@@ -90,8 +95,9 @@ pub async fn status_of(
 }
 
 async fn ask(client: &tls::Client, addresses: &[String], world: &dyn World) -> Vec<Response> {
-    let one = async |address: &String| (address.clone(), status_of(client, address, world).await);
-    join_all(addresses.iter().map(one)).await
+    let ask_one =
+        async |address: &String| (address.clone(), status_of(client, address, world).await);
+    join_all(addresses.iter().map(ask_one)).await
 }
 
 /// The status of a node whose cluster has a leader, unless there are several such clusters. A node that is listed at the
@@ -157,7 +163,9 @@ pub(super) async fn wait_for_data(
         loop {
             world.sleep(STATUS_TIMEOUT).await;
             let responses = ask(client, others, world).await;
-            if admitting(&responses).is_some_and(|it| it.cluster != node.node_status().cluster) {
+            if admitting(&responses)
+                .is_some_and(|status| status.cluster != node.node_status().cluster)
+            {
                 return "another cluster has replaced the one that this node was joining";
             }
         }

@@ -54,8 +54,8 @@ pub(super) struct DirectCalls {
     /// `None` until the port is needed; then its number, if it could be opened.
     port: Option<io::Result<u16>>,
     held_port: Option<Socket>,
-    /// By process: its address, and the route there, which is probed until it is removed.
-    routes: HashMap<String, (String, Arc<DirectRoute>, DropGuard)>,
+    /// By process.
+    routes: HashMap<String, ProbedRoute>,
     /// The hosts that are no longer admitted, neither as callers nor as callees.
     revocations: Arc<Revocations>,
     is_following: bool,
@@ -63,6 +63,13 @@ pub(super) struct DirectCalls {
     stop: CancellationToken,
     serving: TaskTracker,
     world: Arc<dyn World>,
+}
+
+/// A route that is probed until it is dropped.
+struct ProbedRoute {
+    address: String,
+    route: Arc<DirectRoute>,
+    _probing: DropGuard,
 }
 
 impl DirectCalls {
@@ -99,8 +106,8 @@ impl DirectCalls {
     ) {
         self.follow_revocations(store);
         let listen = self.settings.listen;
-        let given = listen.filter(|address| !address.is_unspecified());
-        let Some(host) = given.map(|it| it.to_string()).or_else(|| store.own_host()) else {
+        let configured = listen.filter(|address| !address.is_unspecified());
+        let Some(host) = configured.map(|ip| ip.to_string()).or_else(|| store.own_host()) else {
             return;
         };
         if self.port.is_none() {
@@ -131,7 +138,7 @@ impl DirectCalls {
         own.node = store.node.clone();
         if let Some(Ok(port)) = self.port {
             own.direct_address = match &self.settings.address {
-                Some(given) => given.clone(),
+                Some(address) => address.clone(),
                 None if host.contains(':') => format!("[{host}]:{port}"),
                 None => format!("{host}:{port}"),
             };
@@ -142,8 +149,9 @@ impl DirectCalls {
         if std::mem::replace(&mut self.is_following, true) {
             return;
         }
-        let own = store.direct.callers.workload.clone();
-        let roots = own.map(|own| Arc::clone(&self.revocations).follow_roots(own).boxed());
+        let workload = store.direct.callers.workload.clone();
+        let roots =
+            workload.map(|workload| Arc::clone(&self.revocations).follow_roots(workload).boxed());
         for work in roots.into_iter().chain([Arc::clone(&self.revocations).follow().boxed()]) {
             let work = self.stop.clone().run_until_cancelled_owned(work);
             drop(self.world.spawn("revoked hosts", Box::pin(work.map(drop))));
@@ -152,7 +160,7 @@ impl DirectCalls {
 
     /// Keeps a route to each of `processes` that has an app to call, and another data folder.
     pub(super) fn follow(&mut self, processes: &[RegisteredProcess], store: &RemoteStore) {
-        let mut known = std::mem::take(&mut self.routes);
+        let mut old_routes = std::mem::take(&mut self.routes);
         for RegisteredProcess { instance, apps, .. } in processes {
             let Instance { id, direct_address: address, node, .. } = instance;
             let shares_folder = !node.is_empty() && *node == store.node;
@@ -160,24 +168,19 @@ impl DirectCalls {
             {
                 continue;
             }
-            let route = known.remove(id).filter(|(known, ..)| known == address);
+            let route = old_routes.remove(id).filter(|route| route.address == *address);
             let route = route.unwrap_or_else(|| self.open_route(id, address, store));
             self.routes.insert(id.clone(), route);
         }
     }
 
     pub(super) fn route(&self, process: &str) -> Option<&Arc<DirectRoute>> {
-        self.routes.get(process).map(|(_, route, _)| route)
+        self.routes.get(process).map(|probed| &probed.route)
     }
 
-    fn open_route(
-        &self,
-        process: &str,
-        address: &str,
-        store: &RemoteStore,
-    ) -> (String, Arc<DirectRoute>, DropGuard) {
+    fn open_route(&self, process: &str, address: &str, store: &RemoteStore) -> ProbedRoute {
         let revocations = Arc::clone(&self.revocations);
-        let own = store.direct.callers.workload.clone();
+        let workload = store.direct.callers.workload.clone();
         let callee = process.to_owned();
         let tls = store.direct.client.until(move |chain| {
             // On Kubernetes, the address of a pod that is gone passes to a pod of any namespace.
@@ -187,7 +190,7 @@ impl DirectCalls {
             {
                 return ready(format!("a host of the namespace {bound} has that address")).boxed();
             }
-            revocations.refused(chain, own.as_ref()).map(|refused| refused.to_string()).boxed()
+            revocations.refused(chain, workload.as_ref()).map(|refused| refused.to_string()).boxed()
         });
         let (host, port) = host_and_port(address);
         let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));
@@ -199,7 +202,7 @@ impl DirectCalls {
         drop(
             self.world.spawn("direct route", Box::pin(async { until_removed.await.unwrap_or(()) })),
         );
-        (address.to_owned(), route, removed.drop_guard())
+        ProbedRoute { address: address.to_owned(), route, _probing: removed.drop_guard() }
     }
 }
 

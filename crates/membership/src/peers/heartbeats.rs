@@ -107,14 +107,15 @@ impl Heartbeats {
         let incarnation = membership.incarnation();
         drop(membership);
         let instance = self.own.clone();
-        let mut all = vec![RegisteredNode { instance, incarnation, apps, status: None, own: true }];
+        let mut nodes =
+            vec![RegisteredNode { instance, incarnation, apps, status: None, own: true }];
         let others = self.others.lock();
         for RegisteredProcess { instance, incarnation, apps, .. } in others.iter().cloned() {
-            let found = statuses.iter().position(|status| status.id == instance.id);
-            let status = found.map(|found| statuses.swap_remove(found));
-            all.push(RegisteredNode { instance, incarnation, apps, status, own: false });
+            let position = statuses.iter().position(|status| status.id == instance.id);
+            let status = position.map(|position| statuses.swap_remove(position));
+            nodes.push(RegisteredNode { instance, incarnation, apps, status, own: false });
         }
-        all
+        nodes
     }
 
     /// The membership status, for metrics.
@@ -124,7 +125,7 @@ impl Heartbeats {
         NodesReport {
             incarnation: membership.incarnation(),
             others: statuses.len(),
-            suspected: statuses.iter().filter(|one| one.suspected).count(),
+            suspected: statuses.iter().filter(|status| status.suspected).count(),
             suspicions: membership.suspicions(),
             doubts: membership.faults(),
             stamps_refused: self.world.hybrid().map_or(0, SharedClock::refused),
@@ -138,12 +139,12 @@ impl Heartbeats {
         Arc::clone(self.suspicions.lock().entry(process.to_owned()).or_default())
     }
 
-    /// Updates the membership: this process with the incarnation `own`, and the `others`.
-    pub(super) fn follow(&self, own: u64, others: &[RegisteredProcess]) {
+    /// Updates the membership: this process with its `incarnation`, and the `others`.
+    pub(super) fn follow(&self, incarnation: u64, others: &[RegisteredProcess]) {
         *self.others.lock() = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
         let mut membership = self.membership.lock();
-        membership.set_nodes(others.chain([(self.routes.own(), own)]), self.world.mono());
+        membership.set_nodes(others.chain([(self.routes.own(), incarnation)]), self.world.mono());
         let statuses = membership.nodes(self.world.mono());
         let has_peers = !membership.is_alone();
         drop(membership);
@@ -202,7 +203,9 @@ impl Heartbeats {
         let Some(heartbeat) = Heartbeat::read(bytes) else { return };
         let change =
             self.membership.lock().receive(&heartbeat, self.world.host_wall(), self.world.mono());
-        change.iter().for_each(|change| self.log_change(change));
+        if let Some(change) = &change {
+            self.apply_change(change);
+        }
     }
 
     /// Runs failure detection on the other processes, and sends them heartbeats.
@@ -210,9 +213,9 @@ impl Heartbeats {
         let wall = self.world.host_wall();
         let now = self.world.mono();
         let mut membership = self.membership.lock();
-        let before = membership.faults();
+        let faults_before = membership.faults();
         let changes = membership.check(wall, now);
-        let fault = membership.fault().filter(|_| membership.faults() > before);
+        let fault = if membership.faults() > faults_before { membership.fault() } else { None };
         let heartbeats = membership.heartbeats(wall);
         self.liveness.record_silence(membership.nodes(now));
         drop(membership);
@@ -226,7 +229,7 @@ impl Heartbeats {
                 apps.on_own_fault();
             }
         }
-        changes.iter().for_each(|change| self.log_change(change));
+        changes.iter().for_each(|change| self.apply_change(change));
         // A node without a majority still reaches the others. It must look silent, so that its work passes on.
         if self.routes.remote().is_some() && self.store.get().is_some_and(Space::is_unavailable) {
             return;
@@ -241,7 +244,7 @@ impl Heartbeats {
         }
     }
 
-    fn log_change(&self, SuspicionChange { id, suspected, silence }: &SuspicionChange) {
+    fn apply_change(&self, SuspicionChange { id, suspected, silence }: &SuspicionChange) {
         self.suspicion_of(id).store(*suspected, Ordering::Relaxed);
         if let Some(apps) = self.apps() {
             apps.on_peers_changed();

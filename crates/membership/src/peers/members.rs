@@ -44,7 +44,7 @@ struct ChannelKey {
     direct_address: String,
     is_registered: bool,
     namespace: String,
-    app: String,
+    app_id: String,
     protocol: String,
 }
 
@@ -67,7 +67,8 @@ pub(super) struct Parts {
 pub(super) struct Members {
     parts: Parts,
     registry: Registry,
-    own: Instance,
+    /// The registry entry of this process.
+    own_instance: Instance,
     /// The processes of this range whose apps are callable.
     published: Vec<RegisteredProcess>,
     channels: HashMap<ChannelKey, Arc<AppChannel>>,
@@ -85,7 +86,7 @@ const REPROBE_DELAY: Duration = Duration::from_secs(1);
 impl Members {
     pub(super) fn new(parts: Parts, registry: Registry, direct: DirectCalls) -> Self {
         Self {
-            own: parts.heartbeats.own().clone(),
+            own_instance: parts.heartbeats.own().clone(),
             parts,
             registry,
             direct,
@@ -104,7 +105,7 @@ impl Members {
         let refused_sockets = Arc::clone(&self.parts.routes.refused);
         let mut backoff = BACKOFF;
         let mut changes = self.parts.engine.changes();
-        let mut once_more: Option<BoxFuture<'static, ()>> = None;
+        let mut reprobe: Option<BoxFuture<'static, ()>> = None;
         let placement = self.parts.range.placement.clone();
         let watch_neighbours =
             || Placement::watch_neighbours(placement.clone(), |_| Registry::range());
@@ -112,7 +113,7 @@ impl Members {
         // Catch up on changes between the first reconciliation and the start of the watch.
         let mut result = self.reconcile().await;
         loop {
-            let again = async {
+            let retry = async {
                 match &result {
                     Ok(()) => std::future::pending().await,
                     Err(_) => backoff.wait(&*self.parts.process.world).await,
@@ -128,14 +129,14 @@ impl Members {
                 change = changes.next() => {
                     if self.must_probe(change) {
                         self.probe_all = true;
-                        once_more = Some(self.parts.process.world.sleep(REPROBE_DELAY));
+                        reprobe = Some(self.parts.process.world.sleep(REPROBE_DELAY));
                     } else if self.parts.routes.remote().is_none() {
                         // Otherwise this host may have come back with another address.
                         continue;
                     }
                 }
-                () = finished(&mut once_more) => self.probe_all = true,
-                () = again => {}
+                () = finished(&mut reprobe) => self.probe_all = true,
+                () = retry => {}
             }
             result = tokio::select! {
                 () = stop.cancelled() => return,
@@ -155,7 +156,8 @@ impl Members {
             let processes = self.parts.liveness.until_any_given_up().await;
             self.parts.process.world.sleep(REPROBE_DELAY).await;
             for process in processes {
-                let is_registered = self.published.iter().any(|it| it.instance.id == process);
+                let is_registered =
+                    self.published.iter().any(|published| published.instance.id == process);
                 if is_registered && self.parts.liveness.is_gone(&process).await {
                     return process;
                 }
@@ -177,11 +179,11 @@ impl Members {
     pub(super) async fn reconcile(&mut self) -> Result<(), RegistryError> {
         let Some(local) = self.parts.process.apps.upgrade() else { return Ok(()) };
         if let Some(store) = self.parts.routes.remote() {
-            self.direct.describe(&mut self.own, &self.parts.process, store).await;
+            self.direct.describe(&mut self.own_instance, &self.parts.process, store).await;
         }
         let apps = local.listings();
         drop(local);
-        let announced = self.registry.announce(&self.own, &apps).await;
+        let announced = self.registry.announce(&self.own_instance, &apps).await;
         match &announced {
             // The apps of the others can still be found and called.
             Err(full @ RegistryError::Store(StoreFault::Full(_))) => {
@@ -198,33 +200,34 @@ impl Members {
             Ok(()) => {}
         }
         let mut processes = self.registry.processes().await?;
-        processes.retain(|it| self.parts.range.may_have(&it.instance.id));
+        processes.retain(|process| self.parts.range.may_have(&process.instance.id));
         let neighbours = self.parts.range.placement.borrow().neighbours.clone();
         let neighbours_read = self.neighbours.refresh(&neighbours).await;
         self.parts.routes.reach_cluster();
-        let own = processes.extract_if(.., |process| process.instance.id == self.own.id);
-        let own = own.map(|process| process.incarnation).max().unwrap_or_default();
+        let own_rows =
+            processes.extract_if(.., |process| process.instance.id == self.own_instance.id);
+        let incarnation = own_rows.map(|process| process.incarnation).max().unwrap_or_default();
         let mut refused_sockets = self.parts.routes.refused.take();
         // Drop the channels to sockets that refused; a reopened socket gets a new channel.
         self.channels.retain(|key, _| !refused_sockets.contains(&key.process));
         if self.probe_all && self.published.is_empty() && self.parts.routes.remote().is_some() {
             // Probes of other hosts can take seconds, and a runtime that has just started must be able to call meanwhile.
-            self.parts.heartbeats.follow(own, &processes);
+            self.parts.heartbeats.follow(incarnation, &processes);
             self.publish(processes.clone());
         }
         if self.probe_all {
             refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
             refused_sockets.extend(self.parts.routes.local.all());
-            refused_sockets.remove(&self.own.id);
+            refused_sockets.remove(&self.own_instance.id);
         }
         // Probe concurrently: each probe may wait for an unreachable host.
         let liveness = &self.parts.liveness;
-        let tried = stream::iter(refused_sockets)
+        let probes = stream::iter(refused_sockets)
             .map(|process| async move { liveness.is_gone(&process).await.then_some(process) });
         let gone: BTreeSet<String> =
-            tried.buffer_unordered(CONCURRENT_PROBES_MAX).filter_map(ready).collect().await;
+            probes.buffer_unordered(CONCURRENT_PROBES_MAX).filter_map(ready).collect().await;
         processes.retain(|process| !gone.contains(&process.instance.id));
-        self.parts.heartbeats.follow(own, &processes);
+        self.parts.heartbeats.follow(incarnation, &processes);
         self.publish(processes);
         if let Some(local) = self.parts.process.apps.upgrade() {
             local.on_peers_changed();
@@ -257,23 +260,30 @@ impl Members {
     /// Makes the apps of the registered `processes` callable here, and keeps those that answer directly.
     fn publish(&mut self, mut processes: Vec<RegisteredProcess>) {
         let neighbours = self.neighbours.all();
-        let registered: BTreeSet<_> =
-            processes.iter().chain(&neighbours).map(|it| it.instance.id.clone()).collect();
-        for known in self.published.drain(..).filter(|it| !registered.contains(&it.instance.id)) {
-            match self.direct.route(&known.instance.id) {
-                Some(route) if route.is_open() => processes.push(known),
-                _ => self.parts.routes.remote().iter().for_each(|it| it.forget(&known.instance.id)),
+        let registered: BTreeSet<_> = processes
+            .iter()
+            .chain(&neighbours)
+            .map(|process| process.instance.id.clone())
+            .collect();
+        for process in self.published.drain(..) {
+            let id = &process.instance.id;
+            if registered.contains(id) {
+                continue;
+            }
+            if self.direct.route(id).is_some_and(|route| route.is_open()) {
+                processes.push(process);
+            } else if let Some(store) = self.parts.routes.remote() {
+                store.forget(id);
             }
         }
         self.published.clone_from(&processes);
         processes.extend(neighbours);
         if let Some(store) = self.parts.routes.remote() {
-            for left in self
-                .channels
-                .keys()
-                .filter(|key| processes.iter().all(|it| it.instance.id != key.process))
-            {
-                store.forget(&left.process);
+            for key in self.channels.keys() {
+                let has_left = processes.iter().all(|process| process.instance.id != key.process);
+                if has_left {
+                    store.forget(&key.process);
+                }
             }
             self.direct.follow(&processes, store);
         }
@@ -281,22 +291,24 @@ impl Members {
         let mut apps = Vec::new();
         let mut runtimes = HashMap::new();
         for RegisteredProcess { instance, apps: hosted, .. } in &processes {
-            let mut channel_to = |namespace: &str, app: &str, protocol: &str| {
-                let known = ChannelKey {
+            let mut channel_to = |namespace: &str, app_id: &str, protocol: &str| {
+                let key = ChannelKey {
                     process: instance.id.clone(),
                     direct_address: instance.direct_address.clone(),
                     is_registered: registered.contains(&instance.id),
                     namespace: namespace.to_owned(),
-                    app: app.to_owned(),
+                    app_id: app_id.to_owned(),
                     protocol: protocol.to_owned(),
                 };
                 let channel =
-                    self.channels.get(&known).cloned().or_else(|| self.open_channel(&known))?;
-                channels.insert(known, Arc::clone(&channel));
+                    self.channels.get(&key).cloned().or_else(|| self.open_channel(&key))?;
+                channels.insert(key, Arc::clone(&channel));
                 Some(channel)
             };
-            if self.parts.range.may_have(&instance.id) {
-                runtimes.extend(channel_to("", "", "http").map(|it| (instance.id.clone(), it)));
+            if self.parts.range.may_have(&instance.id)
+                && let Some(channel) = channel_to("", "", "http")
+            {
+                runtimes.insert(instance.id.clone(), channel);
             }
             for App { id, namespace, protocol, profile, .. } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
@@ -323,7 +335,7 @@ impl Members {
 
     fn open_channel(
         &self,
-        ChannelKey { process, is_registered, namespace, app, protocol, .. }: &ChannelKey,
+        ChannelKey { process, is_registered, namespace, app_id, protocol, .. }: &ChannelKey,
     ) -> Option<Arc<AppChannel>> {
         let protocol = protocol.parse().ok()?;
         let socket = self.parts.routes.http_of(process).ok()?;
@@ -334,7 +346,7 @@ impl Members {
             false => Arc::new(AtomicBool::new(true)),
         };
         let space = self.parts.space.clone();
-        let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
+        let peer = PeerApp::new(app_id, namespace, move || refused_sockets.add(&name))
             .suspected_by(suspicion)
             .outdated_while(move || space.is_unavailable())
             .tunnelled(self.parts.routes.local.is_proxy(&socket))

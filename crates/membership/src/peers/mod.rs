@@ -128,8 +128,8 @@ impl PeerProcesses {
         settings: PeerSettings,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let own = process_name::new(range.sole_namespace.as_deref(), world.random());
-        let routes = Routes::new(data, own, settings.credentials, Arc::clone(&world));
+        let name = process_name::new(range.sole_namespace.as_deref(), world.random());
+        let routes = Routes::new(data, name, settings.credentials, Arc::clone(&world));
         let liveness = Liveness::new(Arc::clone(&routes), Arc::clone(&world));
         Arc::new(Self {
             heartbeats: Heartbeats::new(
@@ -204,7 +204,9 @@ impl PeerProcesses {
 
     /// Disconnects from other hosts. The last step in closing the folder.
     pub fn leave_host(&self) {
-        self.routes.remote().iter().for_each(|store| store.close());
+        if let Some(store) = self.routes.remote() {
+            store.close();
+        }
     }
 
     /// The handler for runtimes of other hosts that use the data folder `folder`; serves until `stop`.
@@ -375,9 +377,9 @@ impl PeerProcesses {
                 return;
             }
             match self.routes.local.open() {
-                Ok(again) => {
+                Ok(sockets) => {
                     tracing::info!("a socket in the data folder was removed, and put back");
-                    std::mem::replace(&mut open, self.serve(&server, again)).cancel();
+                    std::mem::replace(&mut open, self.serve(&server, sockets)).cancel();
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut reported, true) {

@@ -14,7 +14,9 @@ pub(super) struct NeighbourProcesses(BTreeMap<String, Vec<RegisteredProcess>>);
 impl NeighbourProcesses {
     /// Reads the registries of `neighbours`. One that fails does not keep the others from being read.
     pub(super) async fn refresh(&mut self, neighbours: &[Neighbour]) -> Result<(), RegistryError> {
-        self.0.retain(|known, _| neighbours.iter().any(|it| it.namespace == *known));
+        self.0.retain(|namespace, _| {
+            neighbours.iter().any(|neighbour| neighbour.namespace == *namespace)
+        });
         let mut result = Ok(());
         for neighbour in neighbours {
             match granted_processes(neighbour).await {
@@ -27,13 +29,14 @@ impl NeighbourProcesses {
 
     /// All of them. A process of the common range may have apps of several neighbours.
     pub(super) fn all(&self) -> Vec<RegisteredProcess> {
-        let mut all = BTreeMap::<_, RegisteredProcess>::new();
+        let mut by_id = BTreeMap::<_, RegisteredProcess>::new();
         for process in self.0.values().flatten() {
-            all.entry(&process.instance.id)
-                .and_modify(|known| known.apps.extend(process.apps.clone()))
+            by_id
+                .entry(&process.instance.id)
+                .and_modify(|merged| merged.apps.extend(process.apps.clone()))
                 .or_insert_with(|| process.clone());
         }
-        all.into_values().collect()
+        by_id.into_values().collect()
     }
 }
 

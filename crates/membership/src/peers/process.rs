@@ -74,6 +74,9 @@ impl OwnRange {
     /// Whether `process` can be one of this range. What is stored in an isolated range may name any, since bound hosts write it.
     pub(super) fn may_have(&self, process: &str) -> bool {
         !self.placement.borrow().is_isolated()
-            || self.sole_namespace.as_ref().is_some_and(|own| process_name::is_of(process, own))
+            || self
+                .sole_namespace
+                .as_ref()
+                .is_some_and(|namespace| process_name::is_of(process, namespace))
     }
 }

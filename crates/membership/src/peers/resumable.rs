@@ -132,7 +132,8 @@ impl Incoming {
             progress.send_modify(|progress| {
                 *progress = Progress { received: progress.received + data.len() as u64, confirmed };
             });
-            (self.waiting, self.heard_at) = (data.into(), Some(world.mono()));
+            self.waiting = data.into();
+            self.heard_at = Some(world.mono());
         }
     }
 }
@@ -151,7 +152,7 @@ impl Outgoing {
             let Progress { received, confirmed } = *progress.borrow();
             sent = sent.saturating_sub(self.confirm(confirmed)?);
             let data = &self.unconfirmed[sent..self.unconfirmed.len().min(sent + RECORD_BYTES_MAX)];
-            let length = u32::try_from(data.len()).ok().filter(|_| !has_ended).unwrap_or(END);
+            let length = if has_ended { END } else { u32::try_from(data.len()).unwrap_or(END) };
             to.write_all(&[&received.to_be_bytes()[..], &length.to_be_bytes(), data].concat())
                 .await?;
             sent += data.len();
@@ -162,8 +163,9 @@ impl Outgoing {
                 continue;
             }
             let is_full = sent >= UNCONFIRMED_BYTES_MAX;
-            let is_due = |now: &Progress| {
-                now.received - received >= CONFIRM_BYTES || is_full && now.confirmed > confirmed
+            let is_due = |latest: &Progress| {
+                latest.received - received >= CONFIRM_BYTES
+                    || is_full && latest.confirmed > confirmed
             };
             self.unconfirmed.reserve(RECORD_BYTES_MAX / 4);
             tokio::select! {

@@ -48,6 +48,13 @@ const GONE_AFTER_OUTAGE_FOR: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// Whether a connection begins a stream, or carries on one whose connection broke.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Opening {
+    New,
+    Resumed,
+}
+
 #[derive(Clone)]
 pub(super) struct Subscriptions {
     routes: Arc<Routes>,
@@ -82,7 +89,7 @@ impl Subscriptions {
     async fn open(&self, process: &str) -> io::Result<Box<dyn Connection>> {
         if self.routes.remote().is_some() {
             let number = self.world.random();
-            match self.dial(process, number, true).await {
+            match self.dial(process, number, Opening::New).await {
                 Ok(first) => return Ok(Box::new(self.keep_dialling(process, number, first))),
                 // 0.2 cannot resume.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
@@ -97,9 +104,10 @@ impl Subscriptions {
         &self,
         process: &str,
         number: u64,
-        is_new: bool,
+        opening: Opening,
     ) -> io::Result<Box<dyn Connection>> {
         let mut connection = connect(&self.routes.http_of(process)?, RESUMABLE_EVENTS).await?;
+        let is_new = opening == Opening::New;
         let head = [self.own().as_bytes(), &number.to_be_bytes(), &[u8::from(is_new)]].concat();
         connection.write_all(&head).await?;
         match connection.read_u8().await? {
@@ -125,7 +133,9 @@ impl Subscriptions {
                 let dialling = async {
                     loop {
                         this.world.sleep(RETRY_DELAY).await;
-                        match promptly(&*this.world, this.dial(&process, number, false)).await {
+                        match promptly(&*this.world, this.dial(&process, number, Opening::Resumed))
+                            .await
+                        {
                             Err(error) if error.kind() != io::ErrorKind::NotFound => {}
                             dialled => return dialled.ok(),
                         }
@@ -152,10 +162,10 @@ impl Subscriptions {
         let (number, is_new) = promptly(&*self.world, head).await?;
         let process = str::from_utf8(&process).ok().filter(|name| is_process(name));
         let process = process.ok_or(io::ErrorKind::InvalidData)?;
-        let known = self.served.lock().get(&number).cloned();
-        connection.write_u8(u8::from(is_new || known.is_some())).await?;
-        if let Some(known) = known {
-            return known.send(connection).await.map_err(io::Error::other);
+        let handover = self.served.lock().get(&number).cloned();
+        connection.write_u8(u8::from(is_new || handover.is_some())).await?;
+        if let Some(handover) = handover {
+            return handover.send(connection).await.map_err(io::Error::other);
         }
         if is_new {
             let (end, stream) = Resumable::new();

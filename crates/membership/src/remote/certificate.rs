@@ -49,29 +49,31 @@ pub(super) async fn obtain(
     let Some(token) = host.token.as_deref() else {
         return stored().ok_or(ObtainError::NoToken);
     };
-    let tried = host.folder.join(TRIED_TOKEN);
+    let hash_file = host.folder.join(TRIED_TOKEN);
     let hash = fingerprint(token.trim().as_bytes());
-    let kept = stored();
-    if let Some(kept) = kept.clone().filter(|_| fs::read(&tried).is_ok_and(|tried| tried == hash)) {
-        return Ok(kept);
+    let workload = stored();
+    if let Some(workload) = &workload
+        && fs::read(&hash_file).is_ok_and(|tried_hash| tried_hash == hash)
+    {
+        return Ok(Arc::clone(workload));
     }
     // The stored certificate may be revoked, which only the store can tell; but it saves waiting for the store.
-    let timeout = if kept.is_some() { Duration::ZERO } else { JOIN_TIMEOUT };
+    let timeout = if workload.is_some() { Duration::ZERO } else { JOIN_TIMEOUT };
     let joined = join(host, token, timeout, world).await;
     if let Ok(credentials) = &joined {
         files::write(&host.folder, credentials).map_err(ObtainError::NotSaved)?;
     }
     if !matches!(joined, Err(JoinError::Unreachable(_))) {
         // Without the file the token is tried again, and refused as used.
-        drop(fs::write(tried, hash));
+        drop(fs::write(hash_file, hash));
     }
     match joined {
         Ok(new) => Workload::new(new, Arc::clone(world)).map_err(ObtainError::Invalid),
         Err(error) => {
             // Another process of this host may have used the token meanwhile.
-            let Some(kept) = stored() else { return Err(ObtainError::Join(error)) };
+            let Some(workload) = stored() else { return Err(ObtainError::Join(error)) };
             tracing::info!(%error, "the join token is not used; the stored certificate is");
-            Ok(kept)
+            Ok(workload)
         }
     }
 }

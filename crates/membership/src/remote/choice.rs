@@ -10,9 +10,9 @@ use std::{
 /// The file with the id of the cluster that was used last.
 const FILE: &str = "cluster-id";
 
-/// The answers of the given addresses so far.
+/// The answers of the configured addresses so far.
 pub(super) struct Choice<'a> {
-    given: &'a [String],
+    configured: &'a [String],
     file: Option<PathBuf>,
     /// The cluster of the last start.
     last: Option<u64>,
@@ -21,35 +21,43 @@ pub(super) struct Choice<'a> {
 
 impl<'a> Choice<'a> {
     /// A choice that is remembered in `folder`, if there is one.
-    pub(super) fn new(given: &'a [String], folder: Option<&Path>) -> Self {
+    pub(super) fn new(configured: &'a [String], folder: Option<&Path>) -> Self {
         let file = folder.map(|folder| folder.join(FILE));
         let text = file.as_ref().and_then(|file| fs::read_to_string(file).ok());
         let last = text.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        Self { given, file, last, answers: Vec::new() }
+        Self { configured, file, last, answers: Vec::new() }
     }
 
     /// A working cluster that most addresses lead to. No further answer changes that.
     pub(super) fn by_majority(&self) -> Option<u64> {
-        let count = |cluster| self.answers.iter().filter(|(_, it)| it.cluster == cluster).count();
-        self.serving().find(|cluster| count(*cluster) * 2 > self.given.len())
+        let count =
+            |cluster| self.answers.iter().filter(|(_, nodes)| nodes.cluster == cluster).count();
+        self.serving().find(|cluster| count(*cluster) * 2 > self.configured.len())
     }
 
     fn serving(&self) -> impl Iterator<Item = u64> {
-        self.answers.iter().filter(|(_, it)| it.can_serve).map(|(_, it)| it.cluster)
+        self.answers.iter().filter(|(_, nodes)| nodes.can_serve).map(|(_, nodes)| nodes.cluster)
     }
 
     /// Decides, and returns the best answer of the chosen cluster; `None` if there is no answer.
     pub(super) fn finish(mut self) -> io::Result<Option<(String, Nodes)>> {
         let Some((_, first)) = self.answers.first() else { return Ok(None) };
-        let is_unanimous = self.answers.iter().all(|(_, it)| it.cluster == first.cluster);
+        let is_unanimous = self.answers.iter().all(|(_, nodes)| nodes.cluster == first.cluster);
         let is_expected = self.last.is_none_or(|last| last == first.cluster)
-            || self.answers.len() * 2 > self.given.len()
-            || first.addresses.iter().any(|member| self.given.contains(member));
-        let chosen = (self.by_majority())
-            .or_else(|| self.serving().find(|cluster| Some(*cluster) == self.last))
-            .or((is_unanimous && is_expected).then_some(first.cluster));
-        let each = self.answers.iter().map(|(host, it)| format!("{host} in {:016x}", it.cluster));
-        let found = each.collect::<Vec<_>>().join(", ");
+            || self.answers.len() * 2 > self.configured.len()
+            || first.addresses.iter().any(|member| self.configured.contains(member));
+        let chosen = if let Some(cluster) = self.by_majority() {
+            Some(cluster)
+        } else if self.serving().any(|cluster| Some(cluster) == self.last) {
+            self.last
+        } else if is_unanimous && is_expected {
+            Some(first.cluster)
+        } else {
+            None
+        };
+        let descriptions =
+            self.answers.iter().map(|(host, nodes)| format!("{host} in {:016x}", nodes.cluster));
+        let listing = descriptions.collect::<Vec<_>>().join(", ");
         let Some(chosen) = chosen else {
             let why = match is_unanimous {
                 true => {
@@ -60,22 +68,25 @@ impl<'a> Choice<'a> {
             return Err(io::Error::new(
                 OTHER_CLUSTER,
                 format!(
-                    "the addresses in --store lead to {why} ({found}); correct them, or after a recovery stop the old survivors"
+                    "the addresses in --store lead to {why} ({listing}); correct them, or after a recovery stop the old survivors"
                 ),
             ));
         };
         if !is_unanimous {
             tracing::warn!(
-                "the addresses in --store lead to different clusters ({found}); {chosen:016x} is used"
+                "the addresses in --store lead to different clusters ({listing}); {chosen:016x} is used"
             );
         }
         self.remember(chosen);
-        self.answers.retain(|(_, it)| it.cluster == chosen);
-        Ok(self.answers.into_iter().min_by_key(|(_, it)| !it.can_serve))
+        self.answers.retain(|(_, nodes)| nodes.cluster == chosen);
+        Ok(self.answers.into_iter().min_by_key(|(_, nodes)| !nodes.can_serve))
     }
 
     fn remember(&self, chosen: u64) {
-        let Some(file) = self.file.as_ref().filter(|_| self.last != Some(chosen)) else { return };
+        let Some(file) = &self.file else { return };
+        if self.last == Some(chosen) {
+            return;
+        }
         if let Some(last) = self.last {
             tracing::warn!(
                 "the store is the cluster {chosen:016x}, and was {last:016x} at the last start; that is right only after a recovery, a restore or a new set-up"
@@ -93,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_node_of_another_cluster_is_not_taken_for_the_store() {
-        let given = ["a", "b", "c"].map(str::to_owned);
+        let configured = ["a", "b", "c"].map(str::to_owned);
         let folder = tempfile::tempdir().unwrap();
         // Each answer: the cluster, whether it can serve, and a member. Each start follows the one before.
         for (what, answers, expected) in [
@@ -107,8 +118,8 @@ mod tests {
             ("the successor", &[(3, true, "b")], Some(3)),
             ("a restore behind aliases", &[(4, true, "x"), (4, true, "x")], Some(4)),
         ] {
-            let mut choice = Choice::new(&given, Some(folder.path()));
-            for (host, &(cluster, can_serve, member)) in given.iter().zip(answers) {
+            let mut choice = Choice::new(&configured, Some(folder.path()));
+            for (host, &(cluster, can_serve, member)) in configured.iter().zip(answers) {
                 let nodes = Nodes {
                     cluster,
                     can_serve,

@@ -137,7 +137,7 @@ impl RemoteStore {
         Ok(Self::new(hosts, direct, file.address.clone(), None, folder, refused_sockets, world))
     }
 
-    /// Joins the store at `host` as the process with the sockets `own`, and opens a proxy for the engine in `folder`. A host
+    /// Joins the store at `host` as the process with the sockets `own_sockets`, and opens a proxy for the engine in `folder`. A host
     /// that cannot be reached is joined in the background.
     ///
     /// # Errors
@@ -146,64 +146,64 @@ impl RemoteStore {
         host: &StoreHost,
         pod: Option<&Arc<PodIdentity>>,
         folder: &Path,
-        own: &Arc<PeerSockets>,
+        own_sockets: &Arc<PeerSockets>,
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
-        let given = host.addresses.clone();
-        let mut renewing = None;
-        let expiry = token::of_cluster(host);
+        let addresses = host.addresses.clone();
+        let mut renewal = None;
+        let credential = token::of_cluster(host);
         let (mut hosts, direct) = if let Some(secret) = &host.secret {
             (
-                StoreHosts::cluster(given, secret, Arc::clone(&world))?,
+                StoreHosts::cluster(addresses, secret, Arc::clone(&world))?,
                 DirectTls::of_cluster(secret)?,
             )
         } else if let Some(pod) = pod {
             let (client, server) = pod.tls.configs()?;
-            let hosts = StoreHosts::cluster_with(given, client.clone(), Arc::clone(&world))?;
+            let hosts = StoreHosts::cluster_with(addresses, client.clone(), Arc::clone(&world))?;
             (hosts, DirectTls::new(client, server)?)
         } else {
             let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
             host.link_folder();
             let direct = DirectTls::of_store(&workload)?;
-            renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
-            (StoreHosts::one(given, Arc::clone(&direct.client), Arc::clone(&world)), direct)
+            renewal = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
+            (StoreHosts::one(addresses, Arc::clone(&direct.client), Arc::clone(&world)), direct)
         };
         hosts.folder = Some(host.folder.clone());
         let store = Self::new(
             hosts,
             direct,
             String::new(),
-            expiry.clone(),
-            own.proxies(),
+            credential.clone(),
+            own_sockets.proxies(),
             refused_sockets,
             world,
         );
-        binding::check_own(store.host().as_ref(), own.own())?;
+        binding::check_own(store.host().as_ref(), own_sockets.own())?;
         if let Some(pod) = pod {
             store.keep_renewed(Arc::clone(pod));
         }
-        let attached = store.attach_at_start(host, own).await?;
+        let attached = store.attach_at_start(host, own_sockets).await?;
         let engine = SocketPath::of_folder(folder).listen()?;
         let stop = &store.stop;
         store.spawn(
             "store of another host",
             stop,
-            Arc::clone(&store).stay_attached(attached, Arc::clone(own)),
+            Arc::clone(&store).stay_attached(attached, Arc::clone(own_sockets)),
         );
         store.spawn(
             "expiry of a token",
             stop,
-            token::warn_of_expiry(expiry, Arc::clone(&store.world)),
+            token::warn_of_expiry(credential, Arc::clone(&store.world)),
         );
         let following = Arc::clone(&store);
         store.spawn("moves of nodes", stop, async move {
             moves::follow(&following.hosts, &*following.world).await
         });
         store.spawn("engine of another host", stop, Arc::clone(&store).proxy(engine, None));
-        renewing
-            .into_iter()
-            .for_each(|renewing| store.spawn("certificate for a store", stop, renewing));
+        if let Some(renewal) = renewal {
+            store.spawn("certificate for a store", stop, renewal);
+        }
         Ok(store)
     }
 
@@ -212,7 +212,8 @@ impl RemoteStore {
         let store = Arc::clone(self);
         let attempts = self.last_attempt.subscribe();
         self.spawn("certificate of a pod", &self.stop, async move {
-            let attached_to = || store.attachment.load_full().map(|it| it.host.clone());
+            let attached_to =
+                || store.attachment.load_full().map(|attachment| attachment.host.clone());
             renewal::keep_renewed(&pod, &store.hosts, attached_to, attempts, &*store.world).await;
         });
     }
@@ -221,12 +222,12 @@ impl RemoteStore {
     async fn attach_at_start(
         self: &Arc<Self>,
         host: &StoreHost,
-        own: &Arc<PeerSockets>,
+        own_sockets: &Arc<PeerSockets>,
     ) -> io::Result<Option<(Body, Arc<Attachment>)>> {
         let begun = self.world.mono();
         let mut reported = false;
         loop {
-            let error = match self.attach(own).await {
+            let error = match self.attach(own_sockets).await {
                 Ok(attached) => return Ok(Some(attached)),
                 Err(error) if Refusal::is_cause_of(&error) => return Err(error),
                 Err(error) => error,
@@ -288,11 +289,11 @@ impl RemoteStore {
 
     async fn attach(
         self: &Arc<Self>,
-        own: &Arc<PeerSockets>,
+        own_sockets: &Arc<PeerSockets>,
     ) -> io::Result<(Body, Arc<Attachment>)> {
         let host = self.hosts.any().await?;
         let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
-        let path = format!("attach/{}", own.own());
+        let path = format!("attach/{}", own_sockets.own());
         let response =
             self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
         let own_ip = resolve(&host, &*self.world).await.into_iter().flatten().find_map(own_ip);
@@ -305,7 +306,8 @@ impl RemoteStore {
             engine_closed: self.stop.child_token(),
         });
         for _ in 0..ACCEPTING {
-            let accepting = Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own));
+            let accepting =
+                Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own_sockets));
             self.spawn("connections from another host", &attachment.detached, accepting);
         }
         self.attachment.store(Some(Arc::clone(&attachment)));
@@ -317,12 +319,15 @@ impl RemoteStore {
     async fn stay_attached(
         self: Arc<Self>,
         mut attached: Option<(Body, Arc<Attachment>)>,
-        own: Arc<PeerSockets>,
+        own_sockets: Arc<PeerSockets>,
     ) {
         let sender = UnixDatagram::unbound()
             .and_then(|sender| sender.set_nonblocking(true).map(|()| sender));
         let on_heartbeat = |_: &str, heartbeat: &[u8]| {
-            let (Ok(sender), Ok(to)) = (&sender, own.heartbeats_of(own.own())) else { return };
+            let (Ok(sender), Ok(to)) = (&sender, own_sockets.heartbeats_of(own_sockets.own()))
+            else {
+                return;
+            };
             if let Err(error) = sender.send_to(heartbeat, to) {
                 tracing::debug!(%error, "a heartbeat of another host could not be forwarded");
             }
@@ -335,7 +340,7 @@ impl RemoteStore {
         loop {
             let (from, attachment) = match attached.take() {
                 Some(attached) => attached,
-                None => self.attach_again(&own).await,
+                None => self.attach_again(&own_sockets).await,
             };
             let Attachment { host, outgoing, detached, .. } = &*attachment;
             tokio::select! {
@@ -376,14 +381,17 @@ impl RemoteStore {
             .unwrap_or_default();
     }
 
-    async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {
+    async fn attach_again(
+        self: &Arc<Self>,
+        own_sockets: &Arc<PeerSockets>,
+    ) -> (Body, Arc<Attachment>) {
         loop {
-            let attached = self.attach(own).await;
+            let attached = self.attach(own_sockets).await;
             let absence = |error| Absence::after(error, self.host().as_ref(), self.world.wall());
             self.last_attempt.set(attached.as_ref().err().map(absence));
-            if let Ok(attached) = attached {
-                tracing::info!(host = attached.1.host, "the host of the store answers again");
-                return attached;
+            if let Ok((heartbeats, attachment)) = attached {
+                tracing::info!(host = attachment.host, "the host of the store answers again");
+                return (heartbeats, attachment);
             }
             self.world.sleep(RETRY_DELAY).await;
         }
@@ -424,7 +432,7 @@ impl RemoteStore {
         let mut out = streams::read(out, &self.stop).boxed().peekable();
         if let Some(process) = process {
             let confirm = Pin::new(&mut out)
-                .next_if(|first| first.as_ref().is_ok_and(|it| **it == [PeerApp::CONFIRM]));
+                .next_if(|first| first.as_ref().is_ok_and(|bytes| **bytes == [PeerApp::CONFIRM]));
             let wants_confirmation = confirm.await.is_some();
             let response = self.locator.post_to(PROCESSES, process, streams::body_of(out)).await?;
             if wants_confirmation {
@@ -444,8 +452,8 @@ impl RemoteStore {
     }
 
     /// Accepts, one at a time, the connections that processes on `host` make to this process.
-    async fn accept(self: Arc<Self>, host: String, own: Arc<PeerSockets>) {
-        let path = format!("accept/{}", own.own());
+    async fn accept(self: Arc<Self>, host: String, own_sockets: Arc<PeerSockets>) {
+        let path = format!("accept/{}", own_sockets.own());
         loop {
             let (give, take) = oneshot::channel();
             let stop = self.stop.clone();
@@ -470,7 +478,7 @@ impl RemoteStore {
                     continue;
                 }
             };
-            let socket = own.http_of(own.own());
+            let socket = own_sockets.http_of(own_sockets.own());
             let world = Arc::clone(&self.world);
             self.spawn("connection from another host", &self.stop, async move {
                 let joined = async {
@@ -479,7 +487,10 @@ impl RemoteStore {
                     drop(give.send(out));
                     let mut from = accepted.into_body();
                     let written = streams::write(&mut from, into, Ok).await;
-                    if written.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::BrokenPipe) {
+                    if written
+                        .as_ref()
+                        .is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+                    {
                         // Dropping the body would cancel the other direction too.
                         world.sleep(streams::LINGER).await;
                     }

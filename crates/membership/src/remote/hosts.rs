@@ -38,10 +38,10 @@ pub(crate) struct StoreHosts {
     tls: Arc<ClientTls>,
     /// The configured addresses. They are used even if the cluster does not list them, since one may be a load
     /// balancer.
-    given: Vec<String>,
+    configured: Vec<String>,
     /// Where the cluster is remembered for the next start.
     pub(super) folder: Option<PathBuf>,
-    known: Mutex<HostCache>,
+    cache: Mutex<HostCache>,
     world: Arc<dyn World>,
 }
 
@@ -54,43 +54,49 @@ struct HostCache {
     channels: HashMap<String, (Option<SocketAddr>, Arc<AppChannel>)>,
 }
 
+/// A host that has answered.
+struct ReachedHost {
+    address: String,
+    can_serve: bool,
+}
+
 impl StoreHosts {
-    pub(super) fn one(given: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
-        Self { is_cluster: false, tls, given, folder: None, known: Mutex::default(), world }
+    pub(super) fn one(configured: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
+        Self { is_cluster: false, tls, configured, folder: None, cache: Mutex::default(), world }
     }
 
     pub(crate) fn cluster(
-        given: Vec<String>,
+        configured: Vec<String>,
         secret: &tls::Credentials,
         world: Arc<dyn World>,
     ) -> io::Result<Self> {
-        Self::cluster_with(given, secret.for_nodes()?.0, world)
+        Self::cluster_with(configured, secret.for_nodes()?.0, world)
     }
 
     pub(super) fn cluster_with(
-        given: Vec<String>,
+        configured: Vec<String>,
         mut config: rustls::ClientConfig,
         world: Arc<dyn World>,
     ) -> io::Result<Self> {
         config.alpn_protocols = vec![b"h2".to_vec()];
         let tls = ClientTls::mutual(config, tls::SERVER_NAME).map_err(io::Error::other)?;
-        Ok(Self { is_cluster: true, ..Self::one(given, tls, world) })
+        Ok(Self { is_cluster: true, ..Self::one(configured, tls, world) })
     }
 
     /// Whether another host can take the place of one that fails.
     pub(super) fn has_several(&self) -> bool {
-        self.is_cluster || self.given.len() > 1
+        self.is_cluster || self.configured.len() > 1
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
-        let known = self.known.lock();
-        let learnt = known.members.iter().filter(|member| !self.given.contains(member));
-        self.given.iter().chain(learnt).cloned().collect()
+        let cache = self.cache.lock();
+        let learnt = cache.members.iter().filter(|member| !self.configured.contains(member));
+        self.configured.iter().chain(learnt).cloned().collect()
     }
 
     /// The addresses of the cluster's nodes, as it lists them.
     pub(super) fn members(&self) -> Vec<String> {
-        self.known.lock().members.clone()
+        self.cache.lock().members.clone()
     }
 
     /// A client with the same credentials that shares no connection with this one.
@@ -113,9 +119,9 @@ impl StoreHosts {
         path: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let within = if self.has_several() { RESPONSE_TIMEOUT } else { SOLE_HOST_TIMEOUT };
+        let timeout = if self.has_several() { RESPONSE_TIMEOUT } else { SOLE_HOST_TIMEOUT };
         let timeouts =
-            Timeouts::stream(Duration::MAX).answer_by(Deadline::after(&*self.world, within));
+            Timeouts::stream(Duration::MAX).answer_by(Deadline::after(&*self.world, timeout));
         self.send_with_timeouts(host, method, path, body, timeouts).await
     }
 
@@ -155,8 +161,8 @@ impl StoreHosts {
     /// The channel to where `address` is now. Requests in progress stay on the channel that they have.
     fn channel_to(&self, address: &str) -> Arc<AppChannel> {
         let location = LOCATIONS.of(address);
-        let mut known = self.known.lock();
-        if let Some((made_for, channel)) = known.channels.get(address)
+        let mut cache = self.cache.lock();
+        if let Some((made_for, channel)) = cache.channels.get(address)
             && *made_for == location
         {
             return Arc::clone(channel);
@@ -167,13 +173,13 @@ impl StoreHosts {
         };
         let peer = PeerAddress { host, port };
         let channel = AppChannel::secured(peer, Arc::clone(&self.tls), Arc::clone(&self.world));
-        known.channels.insert(address.to_owned(), (location, Arc::clone(&channel)));
+        cache.channels.insert(address.to_owned(), (location, Arc::clone(&channel)));
         channel
     }
 
     /// Makes new connections to `host` from now on, since the open ones may be dead without being closed.
     pub(super) fn reconnect(&self, host: &str) {
-        self.known.lock().channels.remove(host);
+        self.cache.lock().channels.remove(host);
     }
 
     /// Sends a GET to `hosts` concurrently, and yields the responses as they arrive.
@@ -201,20 +207,20 @@ impl StoreHosts {
 
     /// Picks a reachable host, preferably one that can serve. Also updates the list of members.
     pub(super) async fn any(&self) -> io::Result<String> {
-        match self.given.first() {
+        match self.configured.first() {
             Some(only) if !self.has_several() => Ok(only.clone()),
-            _ if self.is_cluster && self.known.lock().cluster.is_none() => {
+            _ if self.is_cluster && self.cache.lock().cluster.is_none() => {
                 self.choose_cluster().await
             }
-            _ => Ok(self.best_of(self.addresses()).await?.0),
+            _ => Ok(self.best_of(self.addresses()).await?.address),
         }
     }
 
     /// Decides which cluster this process uses for as long as it runs, and returns one of its nodes.
     async fn choose_cluster(&self) -> io::Result<String> {
-        let mut choice = Choice::new(&self.given, self.folder.as_deref());
+        let mut choice = Choice::new(&self.configured, self.folder.as_deref());
         let mut errors = Vec::new();
-        let mut responses = self.get_from(self.given.clone(), "nodes");
+        let mut responses = self.get_from(self.configured.clone(), "nodes");
         while choice.by_majority().is_none()
             && let Some((host, response)) = responses.next().await
         {
@@ -224,42 +230,49 @@ impl StoreHosts {
             }
         }
         let (host, nodes) = choice.finish()?.ok_or_else(|| joined(errors))?;
-        let mut known = self.known.lock();
+        let mut cache = self.cache.lock();
         // Another task may have chosen meanwhile.
-        if *known.cluster.get_or_insert(nodes.cluster) != nodes.cluster {
+        if *cache.cluster.get_or_insert(nodes.cluster) != nodes.cluster {
             return Err(other_cluster(&host));
         }
         self.note_locations(&nodes);
-        known.members = nodes.addresses;
+        cache.members = nodes.addresses;
         Ok(host)
     }
 
-    /// The first of `hosts` that can serve, or else one that answers; and whether it can.
-    async fn best_of(&self, hosts: Vec<String>) -> io::Result<(String, bool)> {
-        let mut found = None;
+    /// The first of `hosts` that can serve, or else one that answers.
+    async fn best_of(&self, hosts: Vec<String>) -> io::Result<ReachedHost> {
+        let mut best = None;
         let mut errors = Vec::new();
         let mut responses = self.get_from(hosts, "nodes");
         while let Some((host, response)) = responses.next().await {
             match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
-                Ok(nodes) if self.known.lock().cluster.is_some_and(|own| own != nodes.cluster) => {
+                Ok(nodes)
+                    if self
+                        .cache
+                        .lock()
+                        .cluster
+                        .is_some_and(|cluster| cluster != nodes.cluster) =>
+                {
                     errors.push(other_cluster(&host));
                 }
-                Ok(nodes) => found = Some((host, nodes)),
+                Ok(nodes) => best = Some((host, nodes)),
                 // 0.2 does not describe a store that is no cluster.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    found = Some((host, Nodes { can_serve: true, ..Nodes::default() }));
+                    best = Some((host, Nodes { can_serve: true, ..Nodes::default() }));
                 }
                 Err(error) => errors.push(error),
             }
-            if found.as_ref().is_some_and(|(_, nodes)| nodes.can_serve) {
+            if best.as_ref().is_some_and(|(_, nodes)| nodes.can_serve) {
                 break;
             }
         }
-        let (host, nodes) = found.ok_or_else(|| joined(errors))?;
-        let mut known = self.known.lock();
+        let (host, nodes) = best.ok_or_else(|| joined(errors))?;
+        let mut cache = self.cache.lock();
         self.note_locations(&nodes);
-        (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
-        Ok((host, nodes.can_serve))
+        cache.cluster = Some(nodes.cluster);
+        cache.members = nodes.addresses;
+        Ok(ReachedHost { address: host, can_serve: nodes.can_serve })
     }
 
     /// Waits until `host` has twice in a row been unable to serve, which an election does not cause, and another host can.
@@ -267,7 +280,8 @@ impl StoreHosts {
         let mut failures = 0;
         while self.has_several() {
             self.world.sleep(CHECK_INTERVAL).await;
-            let can_serve = matches!(self.best_of(vec![host.to_owned()]).await, Ok((_, true)));
+            let can_serve =
+                self.best_of(vec![host.to_owned()]).await.is_ok_and(|host| host.can_serve);
             failures = if can_serve { 0 } else { failures + 1 };
             if failures >= 2 && self.has_better_than(host).await {
                 return;
@@ -278,7 +292,10 @@ impl StoreHosts {
 
     pub(super) async fn has_better_than(&self, host: &str) -> bool {
         self.has_several()
-            && matches!(self.best_of(self.addresses()).await, Ok((best, true)) if best != host)
+            && self
+                .best_of(self.addresses())
+                .await
+                .is_ok_and(|best| best.can_serve && best.address != host)
     }
 }
 

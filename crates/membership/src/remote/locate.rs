@@ -64,7 +64,7 @@ impl Locator {
                 has_failed.cancel();
                 detour.await.ok_or(error)?
             }
-            Either::Left((found, _)) => found?,
+            Either::Left((direct, _)) => direct?,
             Either::Right((Some(route), _)) => route,
             Either::Right((None, direct)) => direct.await?,
         };
@@ -84,9 +84,13 @@ impl Locator {
                 Ok(None) => break,
                 // The process may be moving from the host that is silent to one that has answered.
                 Err(_) => {
-                    let all: Vec<_> = self.hosts.get_from(reachable.clone(), path).collect().await;
-                    let Some(found) = all.into_iter().find(|(_, it)| it.is_ok()) else { continue };
-                    found
+                    let answers: Vec<_> =
+                        self.hosts.get_from(reachable.clone(), path).collect().await;
+                    let Some(answer) = answers.into_iter().find(|(_, response)| response.is_ok())
+                    else {
+                        continue;
+                    };
+                    answer
                 }
             };
             match response {
@@ -130,7 +134,9 @@ impl Locator {
                 self.hosts.send(other, Method::GET, &format!("leads/{node}"), body::empty()).await
             };
             if leads(other).await.is_ok() {
-                return leads(node).await.is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+                return leads(node)
+                    .await
+                    .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
             }
         }
         false
@@ -153,8 +159,8 @@ impl Locator {
         process: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let known = self.routes.lock().get(process).cloned();
-        let route = match known {
+        let cached = self.routes.lock().get(process).cloned();
+        let route = match cached {
             Some(route) => route,
             None => Box::pin(self.locate(process)).await?,
         };

@@ -146,10 +146,10 @@ impl StoreServer {
     ) -> Response<Body> {
         let path = request.uri().path().strip_prefix(BASE).unwrap_or_default();
         let bound = host.as_ref().and_then(HostCredential::namespace);
-        let path = bound.map_or_else(
-            || Some(path.to_owned()),
-            |it| binding::confine(it, request.method(), path),
-        );
+        let path = match bound {
+            Some(namespace) => binding::confine(namespace, request.method(), path),
+            None => Some(path.to_owned()),
+        };
         match path {
             Some(path) => self.answer(bound, &path, request).await,
             None => status(StatusCode::FORBIDDEN),
@@ -162,8 +162,8 @@ impl StoreServer {
         path: &str,
         request: Request<Incoming>,
     ) -> Response<Body> {
-        let (what, process) = path.split_once('/').unwrap_or((path, ""));
-        match (what, &self.store) {
+        let (operation, process) = path.split_once('/').unwrap_or((path, ""));
+        match (operation, &self.store) {
             ("nodes", _) => {
                 let nodes = json!(self.nodes().await);
                 return Response::new(body::full(Bytes::from(nodes.to_string())));
@@ -177,12 +177,12 @@ impl StoreServer {
             ("guests", _) => return self.guest(process, request).await.unwrap_or_else(failed),
             _ => {}
         }
-        if what != "engine" && !is_process(process) {
+        if operation != "engine" && !is_process(process) {
             return status(StatusCode::NOT_FOUND);
         }
         let is_read = request.method() == Method::GET;
         let body = body::streamed(request.into_body());
-        let result = match what {
+        let result = match operation {
             "engine" => self.engine(bound, body).await,
             "processes" if is_read => {
                 let gone = self.sockets.is_closed(process).await;
@@ -311,8 +311,9 @@ impl StoreServer {
         let detached = self.stop.child_token();
         let new = Attached { listener: Arc::new(http), detached: detached.clone() };
         // Replace an earlier attachment, whose broken connection may not have been detected yet.
-        let earlier = attached.insert(process.to_owned(), new);
-        earlier.iter().for_each(|earlier| earlier.detached.cancel());
+        if let Some(earlier) = attached.insert(process.to_owned(), new) {
+            earlier.detached.cancel();
+        }
         self.is_cut_off.send_replace(false);
         drop(attached);
         tracing::info!(process, "a runtime of another host uses the data folder");

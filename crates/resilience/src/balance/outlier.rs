@@ -132,7 +132,7 @@ pub(super) fn find_outliers(
     if evaluated.len() < settings.endpoints_min.max(2) {
         return Vec::new();
     }
-    let mut bad: Vec<(f64, usize, Cause)> = Vec::new();
+    let mut outliers: Vec<(f64, usize, Cause)> = Vec::new();
 
     let middle = median(evaluated.iter().map(|report| report.failure_share()));
     let deviation = median(evaluated.iter().map(|report| (report.failure_share() - middle).abs()));
@@ -140,23 +140,25 @@ pub(super) fn find_outliers(
     for report in &evaluated {
         let share = report.failure_share_lower_bound();
         if share > limit {
-            bad.push((1.0 + share, report.index, Cause::Failing));
+            outliers.push((1.0 + share, report.index, Cause::Failing));
         }
     }
 
     let latency = |report: &&IntervalReport| report.p90.map(|p90| p90.as_secs_f64());
     let usual = median(evaluated.iter().filter_map(latency));
     let limit = (usual * settings.latency_factor).max(0.005);
-    for report in evaluated.iter().filter(|_| settings.latency_factor > 0.0) {
-        let slow = latency(report).filter(|latency| *latency > limit);
-        if let Some(latency) = slow
-            && !bad.iter().any(|(_, index, _)| *index == report.index)
+    let ejects_slow = settings.latency_factor > 0.0;
+    for report in &evaluated {
+        if ejects_slow
+            && let Some(latency) = latency(report)
+            && latency > limit
+            && !outliers.iter().any(|(_, index, _)| *index == report.index)
         {
-            bad.push((1.0 - limit / latency, report.index, Cause::Slow));
+            outliers.push((1.0 - limit / latency, report.index, Cause::Slow));
         }
     }
-    bad.sort_by(|a, b| b.0.total_cmp(&a.0));
-    bad.into_iter().map(|(_, index, cause)| (index, cause)).collect()
+    outliers.sort_by(|(severity, ..), (other, ..)| other.total_cmp(severity));
+    outliers.into_iter().map(|(_, index, cause)| (index, cause)).collect()
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {

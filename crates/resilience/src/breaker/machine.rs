@@ -10,7 +10,7 @@ use super::{
 };
 use crate::rng::{mixed, unit};
 use outrigger_kernel::{Mono, whole_nanos};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     sync::atomic::{
         AtomicU64,
@@ -100,7 +100,7 @@ impl Core {
 
     #[cold]
     fn admit_locked(&self, now: Mono) -> Result<Admitted, Open> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.generation == 0 {
             self.enter(&mut state, Phase::Closed, now);
         }
@@ -134,7 +134,7 @@ impl Core {
 
     #[cold]
     fn settle_locked(&self, admitted: Admitted, outcome: Outcome, slow: bool, now: Mono) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.advance(&mut state, now);
         if admitted.generation != state.generation || state.forced == Some(Forced::Disabled) {
             return;
@@ -158,8 +158,11 @@ impl Core {
     }
 
     fn count(&self, state: &mut BreakerState, outcome: Outcome, slow: bool, now: Mono) {
-        let mark = Mark::new(outcome != Outcome::Success, slow);
-        if let Some(window) = self.window.as_ref().filter(|_| state.phase == Phase::Closed) {
+        let failed = outcome != Outcome::Success;
+        let mark = Mark::new(failed, slow);
+        if state.phase == Phase::Closed
+            && let Some(window) = &self.window
+        {
             window.add(mark, now);
         }
         state.last.iter_mut().for_each(|last| last.add(mark));
@@ -277,13 +280,13 @@ impl Core {
 
     pub(super) fn peek(&self, at: Mono) -> Result<(), Open> {
         match self.fast_path.load(Acquire) {
-            0 => self.refusal(&self.state(), at).map_or(Ok(()), Err),
+            0 => self.refusal(&self.state.lock(), at).map_or(Ok(()), Err),
             _ => Ok(()),
         }
     }
 
     pub(super) fn status(&self, now: Mono) -> BreakerStatus {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.advance(&mut state, now);
         BreakerStatus {
             phase: match state.forced {
@@ -321,7 +324,7 @@ impl Core {
     }
 
     pub(super) fn force(&self, forced: Option<Forced>, now: Mono) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.forced == forced {
             return;
         }
@@ -352,20 +355,15 @@ impl Core {
     }
 
     pub(super) fn release(&self, admitted: Admitted) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if admitted.generation == state.generation {
             state.admitted = state.admitted.saturating_sub(1);
         }
     }
 
     pub(super) fn phase_and_generation(&self) -> (Phase, u64) {
-        let state = self.state();
+        let state = self.state.lock();
         (state.phase, state.generation)
-    }
-
-    fn state(&self) -> MutexGuard<'_, BreakerState> {
-        // A panic in a custom trip condition leaves the state consistent, so a poisoned lock is safe to use.
-        self.state.lock()
     }
 
     /// How many calls in a thousand are admitted at `now`, while ramping.

@@ -28,7 +28,10 @@ pub struct BulkheadPermit {
 impl BulkheadPermit {
     /// Releases the permit and reports the call's outcome, from which an adaptive bulkhead adjusts its limit.
     pub fn finish(mut self, ended: Ended, now: Mono) {
-        let Some(bulkhead) = self.bulkhead.take().filter(|_| self.counted) else { return };
+        let Some(bulkhead) = self.bulkhead.take() else { return };
+        if !self.counted {
+            return;
+        }
         let core = &bulkhead.0;
         let before = core.taken.fetch_sub(1, AcqRel);
         core.record_call(now.since(self.since), ended, before, now);
@@ -40,7 +43,9 @@ impl BulkheadPermit {
 
 impl Drop for BulkheadPermit {
     fn drop(&mut self) {
-        if let Some(bulkhead) = self.bulkhead.take().filter(|_| self.counted) {
+        if self.counted
+            && let Some(bulkhead) = self.bulkhead.take()
+        {
             bulkhead.0.release();
         }
     }

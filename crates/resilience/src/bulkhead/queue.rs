@@ -60,6 +60,23 @@ fn lanes(class: usize) -> Range<usize> {
     class * LANES_PER_CLASS..(class + 1) * LANES_PER_CLASS
 }
 
+/// The result of [`Queue::grant`].
+pub(super) struct GrantOutcome {
+    /// Whether a call got the permit.
+    pub(super) granted: bool,
+    /// How many calls were rejected on the way.
+    pub(super) refused: usize,
+}
+
+/// Which call of a criticality is served next.
+#[derive(Clone, Copy)]
+enum Order {
+    /// The oldest of all lanes, while there is no pressure.
+    Arrival,
+    OldestOfHighestLane,
+    NewestOfHighestLane,
+}
+
 impl Queue {
     pub(super) fn new(max: u32, target: Duration, interval: Duration) -> Self {
         Self {
@@ -116,9 +133,9 @@ impl Queue {
         below.find_map(|lane| std::iter::from_fn(|| lane.pop_front()).find(Waiting::is_waiting))
     }
 
-    /// Grants a permit to the next call and rejects expired calls on the way. Returns whether a permit was granted, and
-    /// the number rejected. `shedding` counts as pressure; `service` is the typical duration of a call.
-    pub(super) fn grant(&mut self, now: Mono, shedding: bool, service: Duration) -> (bool, usize) {
+    /// Grants a permit to the next call and rejects expired calls on the way. `shedding` counts as pressure;
+    /// `service` is the typical duration of a call.
+    pub(super) fn grant(&mut self, now: Mono, shedding: bool, service: Duration) -> GrantOutcome {
         let pressure_limit =
             (shedding || self.under_pressure(now)).then(|| self.target.max(service));
         let mut refused = 0;
@@ -136,31 +153,37 @@ impl Queue {
                     self.settle(call, Err(RefusalReason::Waited));
                 }
             }
-            while let Some(call) = self.take(class, shedding && !exempt, pressure_limit.is_some()) {
+            let order = match pressure_limit {
+                None => Order::Arrival,
+                Some(_) if shedding && !exempt => Order::OldestOfHighestLane,
+                Some(_) => Order::NewestOfHighestLane,
+            };
+            while let Some(call) = self.take(class, order) {
                 if !call.is_waiting() {
                     continue;
                 }
                 let late = is_late(&call);
                 self.settle(call, if late { Err(RefusalReason::Waited) } else { Ok(()) });
                 if !late {
-                    return (true, refused);
+                    return GrantOutcome { granted: true, refused };
                 }
                 refused += 1;
             }
         }
-        (false, refused)
+        GrantOutcome { granted: false, refused }
     }
 
-    /// Removes the next call of a criticality. Under pressure: the newest of the highest non-empty lane, or the oldest
-    /// if `in_order`. Otherwise: the oldest of all its lanes.
-    fn take(&mut self, class: usize, in_order: bool, under_pressure: bool) -> Option<Waiting> {
-        let lanes = &mut self.lanes[lanes(class)];
-        if under_pressure {
-            let next = if in_order { VecDeque::pop_front } else { VecDeque::pop_back };
-            return lanes.iter_mut().rev().find_map(next);
+    /// Removes the next call of a criticality.
+    fn take(&mut self, class: usize, order: Order) -> Option<Waiting> {
+        let lanes = self.lanes[lanes(class)].iter_mut();
+        match order {
+            Order::OldestOfHighestLane => lanes.rev().find_map(VecDeque::pop_front),
+            Order::NewestOfHighestLane => lanes.rev().find_map(VecDeque::pop_back),
+            Order::Arrival => {
+                let queued = lanes.filter(|lane| !lane.is_empty());
+                queued.min_by_key(|lane| lane.front().map(|call| call.since))?.pop_front()
+            }
         }
-        let queued = lanes.iter_mut().filter(|lane| !lane.is_empty());
-        queued.min_by_key(|lane| lane.front().map(|call| call.since))?.pop_front()
     }
 
     /// Sends a dequeued call its result. A cancelled call was already counted when it left.

@@ -1,6 +1,9 @@
 //! The state that the clones of a bulkhead share: permits in use, waiters, and the hand-over of a released permit.
 
-use super::{BulkheadSettings, PermitRequest, queue::Queue};
+use super::{
+    BulkheadSettings, PermitRequest,
+    queue::{GrantOutcome, Queue},
+};
 use crate::{AdaptiveLimit, Ended, shed::Shedder};
 use outrigger_kernel::Mono;
 use parking_lot::{Mutex, MutexGuard};
@@ -94,7 +97,7 @@ impl BulkheadCore {
         let shedding = self.shedder.as_ref().is_some_and(|shedder| shedder.level() > 0);
         let service = self.limit.service(now);
         while queue.waiting() > 0 && in_use(self.taken.load(Acquire)) < u64::from(self.capacity()) {
-            let (granted, refused) = queue.grant(now, shedding, service);
+            let GrantOutcome { granted, refused } = queue.grant(now, shedding, service);
             self.count_rejected(refused);
             if granted {
                 // One waiter less and one permit more in use, in one step.

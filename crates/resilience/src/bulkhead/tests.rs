@@ -172,7 +172,8 @@ fn while_shedding_the_oldest_waiter_is_served_unless_critical_plus() {
         let mut queue = Queue::new(10, Duration::from_millis(5), Duration::from_millis(100));
         let rank = Rank::new(class, 64);
         let mut answers = [0, 1].map(|ms| queue.push(rank, at(ms), at(50)).unwrap().0);
-        assert_eq!(queue.grant(at(2), true, Duration::ZERO), (true, 0));
+        let outcome = queue.grant(at(2), true, Duration::ZERO);
+        assert_eq!((outcome.granted, outcome.refused), (true, 0));
         assert_eq!(answers[next].try_recv(), Ok(Some(Ok(()))), "{class}");
     }
 }

@@ -181,8 +181,8 @@ where
     {
         let now = world.mono();
         if let Some(entry) = self.0.store.get(&key) {
-            let found = self.0.usable(&entry, now, world.random());
-            if let Some((result, is_due)) = found {
+            let hit = self.0.usable(&entry, now, world.random());
+            if let Some(CacheHit { result, is_due }) = hit {
                 if is_due {
                     self.refresh(world, key, load);
                 }
@@ -204,7 +204,7 @@ where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
     {
-        let (result, is_due) =
+        let CacheHit { result, is_due } =
             self.0.usable(&*self.0.store.get(key)?, world.mono(), world.random())?;
         if is_due {
             self.refresh(world, key.clone(), load());
@@ -264,19 +264,21 @@ where
     }
 }
 
+/// What an entry serves.
+struct CacheHit<V, E> {
+    result: LoadResult<V, E>,
+    /// Whether a refresh is due.
+    is_due: bool,
+}
+
 impl<K, V, E> ReadThroughInner<K, V, E>
 where
     K: Clone + Eq + Hash,
     V: Clone,
     E: Clone,
 {
-    /// The result that `entry` can serve, if any, and whether a refresh is due.
-    fn usable(
-        &self,
-        entry: &CacheEntry<V, E>,
-        now: Mono,
-        random: u64,
-    ) -> Option<(LoadResult<V, E>, bool)> {
+    /// The result that `entry` can serve, if any.
+    fn usable(&self, entry: &CacheEntry<V, E>, now: Mono, random: u64) -> Option<CacheHit<V, E>> {
         match entry {
             CacheEntry::Value(CachedValue { value, lifetime, .. }) => {
                 let entry_state = lifetime.state(now, self.settings.early, random);
@@ -287,14 +289,14 @@ where
                     EntryState::Stale => (Freshness::Stale(staleness), true),
                     EntryState::OnError | EntryState::Gone => return None,
                 };
-                Some((Ok(Served { value: value.clone(), freshness }), is_due))
+                Some(CacheHit { result: Ok(Served { value: value.clone(), freshness }), is_due })
             }
             CacheEntry::Error { error, until, previous } => {
                 if now >= *until {
                     return None;
                 }
                 let previous = previous.as_ref().and_then(|previous| stale_on_error(previous, now));
-                Some((previous.ok_or_else(|| error.clone()), false))
+                Some(CacheHit { result: previous.ok_or_else(|| error.clone()), is_due: false })
             }
         }
     }
@@ -314,7 +316,7 @@ where
         // Another flight may have ended between this caller's first lookup and its joining. A random value of 0 makes a
         // refresh due whenever one can be, because this load may be such a refresh.
         if let Some(entry) = &entry
-            && let Some((result, false)) = self.usable(entry, begun, 0)
+            && let Some(CacheHit { result, is_due: false }) = self.usable(entry, begun, 0)
         {
             return result;
         }

@@ -80,13 +80,8 @@ impl<K, V> Table<K, V> {
     }
 
     pub(super) fn shard(&self, at: usize) -> MutexGuard<'_, Shard<K, V>> {
-        locked(&self.shards[at % SHARDS])
+        self.shards[at % SHARDS].lock()
     }
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Only creating a load and cloning a result can panic under these locks, and both happen before any change.
-    mutex.lock()
 }
 
 impl<K, V> Default for Shard<K, V> {

@@ -156,7 +156,9 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
         if matches!(end, AttemptEnd::TimedOut) && self.more_time {
             self.stack.activated(crate::Part::Timeout);
         }
-        if let Some(watched) = self.watched.filter(|_| !matches!(end, AttemptEnd::Cancelled)) {
+        if !matches!(end, AttemptEnd::Cancelled)
+            && let Some(watched) = self.watched
+        {
             watched.end(now);
         }
         self.attempt
