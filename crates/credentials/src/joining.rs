@@ -49,7 +49,7 @@ pub async fn join(
 ) -> Result<Credentials, JoinError> {
     let token = JoinToken::parse(token)?;
     let tls = joining(&token, Arc::clone(world))?;
-    enrol(at, tls, (token.secret().to_vec(), key), app, world).await
+    enrol(at, tls, token.secret().to_vec(), key, app, world).await
 }
 
 /// Joins with a new key, for callers that do not retry.
@@ -70,20 +70,21 @@ pub async fn renew(
 ) -> Result<Credentials, JoinError> {
     let identity = workload.identity();
     let app = (identity.namespace(), identity.app_id());
-    enrol(at, workload.renewing()?, (Vec::new(), KeyRequest::new()?), app, world).await
+    enrol(at, workload.renewing()?, Vec::new(), KeyRequest::new()?, app, world).await
 }
 
 async fn enrol(
     (host, port): &AuthorityAddress,
     tls: ClientConfig,
-    (secret, key): (Vec<u8>, KeyRequest),
+    secret: Vec<u8>,
+    key: KeyRequest,
     (namespace, app_id): (&str, &str),
     world: &Arc<dyn World>,
 ) -> Result<Credentials, JoinError> {
     let unreachable = |error: &dyn std::fmt::Display| JoinError::Unreachable(error.to_string());
     let tls = ClientTls::mutual(tls, AUTHORITY_NAME).map_err(|error| unreachable(&error))?;
-    let place = PeerAddress { host: host.clone(), port: *port };
-    let channel = AppChannel::secured(place, tls, Arc::clone(world));
+    let peer = PeerAddress { host: host.clone(), port: *port };
+    let channel = AppChannel::secured(peer, tls, Arc::clone(world));
     let message = EnrolRequest {
         secret,
         key_request: key.request().to_vec(),
@@ -99,12 +100,13 @@ async fn enrol(
         // An identity error means that the responding host is not the authority.
         if text.contains("ERR_IDENTITY_") { JoinError::Refused(text) } else { unreachable(&error) }
     })?;
-    let read = body::collect(response.into_body(), MESSAGE_BYTES_MAX);
-    let read = within(&**world, deadline, read).await;
-    let read =
-        read.map_err(|_| unreachable(&"it took too long"))?.map_err(|error| unreachable(&error))?;
-    let response = EnrolAnswer::decode(read);
-    let response = response.map_err(|_| unreachable(&"its response cannot be decoded"))?;
+    let collect = body::collect(response.into_body(), MESSAGE_BYTES_MAX);
+    let bytes = within(&**world, deadline, collect)
+        .await
+        .map_err(|_| unreachable(&"it took too long"))?
+        .map_err(|error| unreachable(&error))?;
+    let response =
+        EnrolAnswer::decode(bytes).map_err(|_| unreachable(&"its response cannot be decoded"))?;
     match response.code.as_str() {
         "" => Ok(key.answered(response, namespace, app_id)?),
         "ERR_IDENTITY_UNAVAILABLE" => Err(unreachable(&response.message)),

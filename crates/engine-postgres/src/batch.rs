@@ -40,7 +40,9 @@ impl Batch {
 
     pub(crate) fn add(&mut self, plan: &Plan) {
         for clear in &plan.clears {
-            in_range(&self.rows, clear).iter().for_each(|key| drop(self.rows.remove(key)));
+            for key in in_range(&self.rows, clear) {
+                self.rows.remove(&key);
+            }
             self.clears.push(clear.clone());
         }
         for change in &plan.changes {
@@ -81,14 +83,13 @@ impl Batch {
             Box::pin(async { client.query_typed(schema::ADVANCE_HEAD, &head).await.map(drop) }),
         ];
         for clear in &self.clears {
-            for table in
-                ["outrigger_entry", "outrigger_long_entry"].iter().take(1 + usize::from(has_long))
-            {
-                steps.push(Box::pin(delete_range(client, table, clear)));
+            steps.push(Box::pin(delete_range(client, "outrigger_entry", clear)));
+            if has_long {
+                steps.push(Box::pin(delete_range(client, "outrigger_long_entry", clear)));
             }
         }
         steps.extend(tables.iter().flat_map(|table| table.steps(client)));
-        let old = commit_id_cutoff(self.last.time);
+        let cutoff = commit_id_cutoff(self.last.time);
         if !self.commit_ids.is_empty() {
             let commit_ids = [
                 (&revision as _, Type::INT8),
@@ -102,7 +103,7 @@ impl Batch {
             if self.last.revision % 256 < self.last.revision - self.before.revision {
                 steps.push(Box::pin(async move {
                     client
-                        .execute_typed(schema::PRUNE_COMMIT_IDS, &[(&old, Type::INT8)])
+                        .execute_typed(schema::PRUNE_COMMIT_IDS, &[(&cutoff, Type::INT8)])
                         .await
                         .map(drop)
                 }));
@@ -149,16 +150,16 @@ impl<'a> Rows<'a> {
             .map(|statements| Self { statements, ..Self::default() });
         for (key, value) in rows {
             let is_long = key.len() > INDEXED_BYTES_MAX;
-            let all = &mut tables[usize::from(is_long)];
+            let table = &mut tables[usize::from(is_long)];
             // Long keys have no unique index for an upsert, so the old row is deleted first.
             if value.is_none() || is_long {
-                all.deleted.push(key);
+                table.deleted.push(key);
             }
             if let Some(value) = value {
-                all.keys.push(key);
-                all.values.push(&value.bytes);
-                all.revisions.push(signed(value.revision));
-                all.expiries.push(value.expires_at.map(ms));
+                table.keys.push(key);
+                table.values.push(&value.bytes);
+                table.revisions.push(signed(value.revision));
+                table.expiries.push(value.expires_at.map(ms));
             }
         }
         tables

@@ -56,18 +56,18 @@ pub(crate) struct Committer {
     is_stale: bool,
     /// The batch that was sent and not confirmed. It is only ever resent unchanged, since the first copy may still
     /// arrive.
-    unconfirmed: Option<Decided>,
+    unconfirmed: Option<SequencedBatch>,
     /// The revision at which this holder began.
     first_revision: u64,
     /// The last commit in the database.
     last: Committed,
-    renewed: Mono,
-    clock_read: Mono,
+    renewed_at: Mono,
+    clock_read_at: Mono,
     shared: Arc<Shared>,
 }
 
 /// A batch, with the plans to publish and the results to return once it is written.
-struct Decided {
+struct SequencedBatch {
     batch: Batch,
     plans: Vec<Plan>,
     /// One result for each commit; `None` once the callers have received an unknown outcome.
@@ -94,7 +94,7 @@ impl Committer {
         let Held { client, epoch, last, sequencer, .. } = held;
         let client = Some(client);
         let name = name.to_owned();
-        let renewed = shared.world.mono();
+        let renewed_at = shared.world.mono();
         Self {
             connect,
             readers,
@@ -106,8 +106,8 @@ impl Committer {
             unconfirmed: None,
             first_revision: last.revision,
             last,
-            renewed,
-            clock_read: renewed,
+            renewed_at,
+            clock_read_at: renewed_at,
             shared,
         }
     }
@@ -122,7 +122,7 @@ impl Committer {
                 let due = self.sequencer.next_due().map(|due| due.since(self.now()));
                 // After a slow commit the claim is renewed at once, but after a failed one there is a pause.
                 let age =
-                    self.client.as_ref().map(|_| self.shared.world.mono().since(self.renewed));
+                    self.client.as_ref().map(|_| self.shared.world.mono().since(self.renewed_at));
                 let renewal = (CLAIM_TTL / 3).saturating_sub(age.unwrap_or_default());
                 let idle_for = due.unwrap_or(Duration::MAX).min(renewal);
                 tokio::select! {
@@ -134,7 +134,7 @@ impl Committer {
                     () = self.shared.world.sleep(idle_for) => {}
                 }
             }
-            let (commits, advances, closing) = take(&mut pending);
+            let Round { commits, advances, closing } = take_round(&mut pending);
             let results = self.commit_batch(&commits, &mut watch).await;
             self.publish_next_expiry();
             for ((_, reply), result) in commits.into_iter().zip(results) {
@@ -172,7 +172,7 @@ impl Committer {
     ) -> Vec<CommitResult> {
         let deadline = Deadline::after(&*self.shared.world, RETRY_TIMEOUT);
         let mut logged = String::new();
-        let failed = loop {
+        let failure = loop {
             let attempted = tokio::select! {
                 biased;
                 attempted = self.attempt(commits) => attempted,
@@ -201,13 +201,15 @@ impl Committer {
             }
         };
         let were_sent = self.unconfirmed.as_mut().and_then(|sent| sent.results.take()).is_some();
-        let full = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
-        let error = match &failed {
+        let full_codes = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
+        let to_error = match &failure {
             _ if were_sent => CommitError::Unknown,
-            AttemptFailure::Database(error) if full.contains(&error.code()) => CommitError::Full,
+            AttemptFailure::Database(error) if full_codes.contains(&error.code()) => {
+                CommitError::Full
+            }
             _ => CommitError::Unavailable,
         };
-        vec![Err(error(failed.to_string())); commits.len()]
+        vec![Err(to_error(failure.to_string())); commits.len()]
     }
 
     /// Writes the unconfirmed batch, or else a new one of `commits`. `None` if the batch was that of an earlier round.
@@ -216,7 +218,7 @@ impl Committer {
         &mut self,
         commits: &Commits,
     ) -> Result<Option<Vec<CommitResult>>, AttemptFailure> {
-        let (client, found) = match self.client.take() {
+        let (client, stored_revision) = match self.client.take() {
             Some(client) => (client, self.last.revision),
             None => self.reconnect().await?,
         };
@@ -224,32 +226,40 @@ impl Committer {
             Some(decided) => decided,
             None => self.decide(&client, commits).await?,
         };
-        let Decided { batch, plans, results } = self.unconfirmed.insert(decided);
+        let SequencedBatch { batch, plans, results } = self.unconfirmed.insert(decided);
         let now = self.shared.world.mono();
-        if batch.last.revision != found
-            || (plans.is_empty() && now.since(self.renewed) >= CLAIM_TTL / 3)
-        {
+        // After a lost connection, the database may have this batch already.
+        let is_written = batch.last.revision == stored_revision;
+        let is_renewal_due = plans.is_empty() && now.since(self.renewed_at) >= CLAIM_TTL / 3;
+        if !is_written || is_renewal_due {
             let adds_long = batch.has_long();
             let has_long = self.shared.has_long.fetch_or(adds_long, Ordering::AcqRel) || adds_long;
             if let Err(error) = batch.write(&client, self.epoch, has_long).await {
                 self.is_stale = !is_transient(&error);
-                self.unconfirmed.take_if(|_| !is_transient(&error));
+                if self.is_stale {
+                    self.unconfirmed = None;
+                }
                 return Err(error.into());
             }
-            self.renewed = now;
+            self.renewed_at = now;
         }
         let plans = std::mem::take(plans);
         let results = results.take();
-        (self.client, self.last) = (Some(client), batch.last);
+        self.client = Some(client);
+        self.last = batch.last;
         self.unconfirmed = None;
         self.publish(&plans);
         Ok(results)
     }
 
-    async fn decide(&mut self, client: &Client, commits: &Commits) -> Result<Decided, Error> {
-        if self.shared.world.mono().since(self.clock_read) >= CLOCK_INTERVAL {
+    async fn decide(
+        &mut self,
+        client: &Client,
+        commits: &Commits,
+    ) -> Result<SequencedBatch, Error> {
+        if self.shared.world.mono().since(self.clock_read_at) >= CLOCK_INTERVAL {
             self.shared.clock.refresh(client, &*self.shared.world).await?;
-            self.clock_read = self.shared.world.mono();
+            self.clock_read_at = self.shared.world.mono();
         }
         // Stale until the end, since any query below may fail halfway.
         if std::mem::replace(&mut self.is_stale, true) {
@@ -286,7 +296,7 @@ impl Committer {
         });
         let results = Some(results.collect());
         self.is_stale = false;
-        Ok(Decided { batch, plans, results })
+        Ok(SequencedBatch { batch, plans, results })
     }
 
     /// A new connection, or else one of the readers', which may have all that the server allows.
@@ -295,8 +305,8 @@ impl Committer {
         match connection::open(&self.connect, world).await {
             Err(error) if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) => {
                 let due = Deadline::after(world, CLAIM_TTL / 3);
-                let given = within(world, due, self.readers.give_up_connection()).await;
-                given.ok().flatten().ok_or(error)
+                let client = within(world, due, self.readers.give_up_connection()).await;
+                client.ok().flatten().ok_or(error)
             }
             opened => opened,
         }
@@ -313,15 +323,21 @@ impl Committer {
                 .await;
             return Err(AttemptFailure::Replaced);
         };
-        let found = unsigned(head.get(0));
+        let stored_revision = unsigned(head.get(0));
         let timeline = holder::timeline(&client).await?;
-        if found < self.last.revision {
-            replication::report_loss(&client, found, self.last.revision).await;
+        if stored_revision < self.last.revision {
+            replication::report_loss(&client, stored_revision, self.last.revision).await;
         }
-        let is_intact = found == self.last.revision
-            || self.unconfirmed.as_ref().is_some_and(|sent| sent.batch.last.revision == found);
-        let revision =
-            if is_intact { found } else { found.max(self.last.revision) + schema::REVISION_GAP };
+        let is_intact = stored_revision == self.last.revision
+            || self
+                .unconfirmed
+                .as_ref()
+                .is_some_and(|sent| sent.batch.last.revision == stored_revision);
+        let revision = if is_intact {
+            stored_revision
+        } else {
+            stored_revision.max(self.last.revision) + schema::REVISION_GAP
+        };
         if !is_intact || timeline != head.get::<_, &str>(1) {
             let moved: [Parameter<'_>; 3] = [
                 (&signed(revision), Type::INT8),
@@ -331,7 +347,9 @@ impl Committer {
             client.execute_typed(schema::SET_TIMELINE, &moved).await?;
         }
         if !is_intact {
-            (self.unconfirmed, self.is_stale, self.last.revision) = (None, true, revision);
+            self.unconfirmed = None;
+            self.is_stale = true;
+            self.last.revision = revision;
             self.shared.history().clear();
             // Any key may have changed back.
             self.shared.has_long.fetch_or(head.get(2), Ordering::AcqRel);
@@ -353,9 +371,9 @@ impl Committer {
 
     async fn release_claim(&self) {
         if let Some(client) = &self.client {
-            let left =
+            let released =
                 client.execute_typed(schema::RELEASE_CLAIM, &[(&self.epoch, Type::INT8)]).await;
-            if let Err(error) = left {
+            if let Err(error) = released {
                 tracing::debug!(%error, "the claim to the database could not be released; it will expire");
             }
         }
@@ -364,10 +382,15 @@ impl Committer {
 
 type Commits = Vec<(Box<Transaction>, Reply)>;
 
+/// The requests that one SQL transaction answers.
+struct Round {
+    commits: Commits,
+    advances: Vec<oneshot::Sender<()>>,
+    closing: Option<oneshot::Sender<()>>,
+}
+
 /// Takes as many requests as fit into one SQL transaction.
-fn take(
-    requests: &mut Vec<Request>,
-) -> (Commits, Vec<oneshot::Sender<()>>, Option<oneshot::Sender<()>>) {
+fn take_round(requests: &mut Vec<Request>) -> Round {
     let mut commits = Vec::new();
     let mut advances = Vec::new();
     let mut closing = None;
@@ -389,7 +412,7 @@ fn take(
             Request::Close(done) => closing = Some(done),
         }
     }
-    (commits, advances, closing)
+    Round { commits, advances, closing }
 }
 
 fn accept(plan: Plan, cache: &mut LatestCache, batch: &mut Batch, plans: &mut Vec<Plan>) {

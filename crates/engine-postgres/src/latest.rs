@@ -48,9 +48,9 @@ impl LatestCache {
         let sql = schema::find(true);
         let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
         let values: [Parameter<'_>; 1] = [(&slices, Type::BYTEA_ARRAY)];
-        let found = client.query_typed(&sql, &values).await?;
+        let rows = client.query_typed(&sql, &values).await?;
         self.values.extend(keys.into_iter().map(|key| (key, None)));
-        for row in &found {
+        for row in &rows {
             self.values.insert(Bytes::copy_from_slice(row.get(0)), Some(value(row)));
         }
         Ok(())
@@ -62,9 +62,9 @@ impl LatestCache {
         let entries = schema::entries(true);
         let sql = format!("SELECT key, expires_ms FROM {entries} WHERE key = ANY($1)");
         let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let found = client.query_typed(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
+        let rows = client.query_typed(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
         self.expiries.extend(keys.into_iter().map(|key| (key, None)));
-        for row in found {
+        for row in rows {
             let at = row.get::<_, Option<i64>>(1).map(|at| Wall(unsigned(at)));
             self.expiries.insert(Bytes::copy_from_slice(row.get(0)), at);
         }
@@ -74,7 +74,9 @@ impl LatestCache {
     /// Applies the changes of `plan` to the cache.
     pub(crate) fn apply(&mut self, plan: &Plan) {
         for clear in &plan.clears {
-            in_range(&self.values, clear).iter().for_each(|key| drop(self.values.remove(key)));
+            for key in in_range(&self.values, clear) {
+                self.values.remove(&key);
+            }
             self.cleared.push(clear.clone());
         }
         for change in &plan.changes {
@@ -82,9 +84,12 @@ impl LatestCache {
         }
     }
 
+    /// `None` if the cache does not know the key, and `Some(None)` if it knows that the key has no value.
     fn find(&self, key: &[u8]) -> Option<Option<Value>> {
-        let cleared = || self.cleared.iter().any(|range| range.contains(key)).then_some(None);
-        self.values.get(key).cloned().or_else(cleared)
+        if let Some(value) = self.values.get(key) {
+            return Some(value.clone());
+        }
+        self.cleared.iter().any(|range| range.contains(key)).then_some(None)
     }
 }
 

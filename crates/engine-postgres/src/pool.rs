@@ -82,9 +82,17 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) fn new(connect: Connect, epoch: i64, shared: Arc<Shared>) -> Arc<Self> {
-        let (idle, open, seen, abandoned) = Default::default();
-        let [permits, parking] = [CONNECTIONS, PARKED].map(|count| Arc::new(Semaphore::new(count)));
-        Arc::new(Self { connect, epoch, idle, open, seen, abandoned, permits, parking, shared })
+        Arc::new(Self {
+            connect,
+            epoch,
+            idle: Mutex::default(),
+            open: watch::Sender::default(),
+            seen: AtomicU64::new(0),
+            abandoned: Notify::new(),
+            permits: Arc::new(Semaphore::new(CONNECTIONS)),
+            parking: Arc::new(Semaphore::new(PARKED)),
+            shared,
+        })
     }
 
     pub(crate) fn world(&self) -> &dyn World {
@@ -181,8 +189,9 @@ impl Pool {
         }
         self.seen.fetch_max(revision, Ordering::AcqRel);
         let pool = Arc::clone(self);
-        let used = Mutex::new(self.world().mono());
-        let lease = Mutex::new(Some(Arc::new(Lease { pool, used, held: Some((client, permit)) })));
+        let last_used = Mutex::new(self.world().mono());
+        let lease =
+            Mutex::new(Some(Arc::new(Lease { pool, last_used, held: Some((client, permit)) })));
         let pinned = Arc::new(Pinned { revision, begun, lease });
         self.open.send_modify(|open| {
             open.retain(|other| other.upgrade().is_some_and(|other| other.lease.lock().is_some()));
@@ -196,7 +205,7 @@ impl Pool {
         for pinned in self.open.borrow().iter().filter_map(Weak::upgrade) {
             let mut lease = pinned.lease.lock();
             // A query under way has a reference of its own.
-            let Some(Lease { used, held: Some((_, permit)), .. }) =
+            let Some(Lease { last_used, held: Some((_, permit)), .. }) =
                 lease.as_mut().and_then(Arc::get_mut)
             else {
                 continue;
@@ -206,7 +215,7 @@ impl Pool {
             }
             if let Ok(parked) = Arc::clone(&self.parking).try_acquire_owned() {
                 *permit = parked;
-            } else if now.since(*lock(used)) >= IDLE_MAX {
+            } else if now.since(*last_used.lock()) >= IDLE_MAX {
                 *lease = None;
             }
         }
@@ -234,7 +243,7 @@ impl Pinned {
         let lease = self.lease.lock().clone().ok_or(ReadFailure::Ended)?;
         let (client, _) = lease.held.as_ref().ok_or(ReadFailure::Ended)?;
         let rows = client.query_typed(sql, values).await;
-        *lease.used.lock() = lease.pool.world().mono();
+        *lease.last_used.lock() = lease.pool.world().mono();
         Ok(rows.inspect_err(|_| *self.lease.lock() = None)?)
     }
 }
@@ -242,7 +251,7 @@ impl Pinned {
 /// A connection in a transaction. On drop it returns to the pool, unless it was parked.
 struct Lease {
     pool: Arc<Pool>,
-    used: Mutex<Mono>,
+    last_used: Mutex<Mono>,
     held: Option<(Client, OwnedSemaphorePermit)>,
 }
 

@@ -32,14 +32,14 @@ impl View {
     }
 
     async fn rows(&self, sql: &str, values: &[Parameter<'_>]) -> Result<Vec<Row>, ReadError> {
-        let mut first = None;
+        let mut first_rows = None;
         let pin = async {
             let (pinned, rows) = self.pin(sql, values).await?;
-            first = Some(rows);
+            first_rows = Some(rows);
             Ok::<_, ReadFailure>(pinned)
         };
         let pinned = self.pinned.get_or_try_init(|| pin).await?;
-        match first {
+        match first_rows {
             Some(rows) => Ok(rows),
             None => Ok(pinned.rows(sql, values).await?),
         }
@@ -53,7 +53,7 @@ impl View {
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let world = self.pool.world();
         let deadline = Deadline::after(world, self.timeout);
-        let mut last = ReadFailure::TimedOut;
+        let mut last_failure = ReadFailure::TimedOut;
         while !deadline.expired(world.mono()) {
             let read = async {
                 tokio::select! {
@@ -63,13 +63,13 @@ impl View {
                 }
             };
             match within(world, deadline, read).await {
-                Ok(Err(failed)) if failed.is_transient() => last = failed,
+                Ok(Err(failed)) if failed.is_transient() => last_failure = failed,
                 Ok(read) => return read,
                 Err(_) => break,
             }
             world.sleep(RETRY_DELAY).await;
         }
-        Err(last)
+        Err(last_failure)
     }
 }
 
@@ -94,8 +94,8 @@ impl Snapshot for View {
             let sql = schema::find(self.pool.has_long());
             let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             let rows = self.rows(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
-            let found: HashMap<&[u8], &Row> = rows.iter().map(|row| (row.get(0), row)).collect();
-            Ok(keys.iter().map(|key| found.get(&key[..]).map(|row| value(row))).collect())
+            let by_key: HashMap<&[u8], &Row> = rows.iter().map(|row| (row.get(0), row)).collect();
+            Ok(keys.iter().map(|key| by_key.get(&key[..]).map(|row| value(row))).collect())
         })
     }
 
@@ -133,7 +133,7 @@ impl Snapshot for View {
             let entry =
                 |row: &Row| Entry { key: Bytes::copy_from_slice(row.get(0)), value: value(row) };
             let entries: Vec<Entry> = rows.iter().take(limit).map(entry).collect();
-            let more = u64::try_from(entries.len()).is_ok_and(|here| here < total);
+            let more = u64::try_from(entries.len()).is_ok_and(|count| count < total);
             Ok(Page { entries, more })
         })
     }

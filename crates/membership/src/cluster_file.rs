@@ -81,7 +81,8 @@ impl ClusterFile {
         let ClusterSettings { address, join, secret, election_timeout, .. } = settings.clone();
         file.address = address.unwrap_or(file.address);
         if let Some(secret) = secret {
-            (file.secret, file.previous_secret) = (secret, settings.previous_secret.clone());
+            file.secret = secret;
+            file.previous_secret = settings.previous_secret.clone();
         }
         file.nodes = if join.is_empty() { file.nodes } else { join };
         let millis = election_timeout.and_then(|time| u64::try_from(time.as_millis()).ok());

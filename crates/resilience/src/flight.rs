@@ -232,11 +232,11 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         let mut shard = self.table.shard(self.shard_at);
         let Some(flight) = shard.flight(self.at) else { return };
         flight.waiting -= 1;
-        let own = flight.others.remove(&self.number);
+        let own_waker = flight.others.remove(&self.number);
         if flight.waiting == 0 {
             let load = shard.clear(self.at);
             drop(shard);
-            drop((own, load));
+            drop((own_waker, load));
             return;
         }
         let mut next_driver = None;
@@ -246,8 +246,10 @@ impl<K: Eq + Hash, V> Joined<K, V> {
             next_driver = flight.others.values().next().cloned();
         }
         drop(shard);
-        drop(own);
-        next_driver.into_iter().for_each(Waker::wake);
+        drop(own_waker);
+        if let Some(waker) = next_driver {
+            waker.wake();
+        }
     }
 }
 

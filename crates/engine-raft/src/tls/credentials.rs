@@ -33,14 +33,29 @@ pub const SERVER_NAME: &str = "cluster.outrigger.internal";
 /// The name in the certificates of all runtimes, also those with a [`HostKey`].
 pub const RUNTIME_NAME: &str = "runtime.outrigger.internal";
 
-/// The roots of a secret: the purpose for which each key is derived, and its common name.
-pub(super) const NODE_ROOT: (&str, &str) = ("outrigger cluster root", "Outrigger cluster");
-pub(super) const HOST_ROOT: (&str, &str) =
-    ("outrigger cluster host root", "Outrigger cluster hosts");
+pub(super) const NODE_ROOT: RootKind =
+    RootKind { purpose: "outrigger cluster root", common_name: "Outrigger cluster" };
+pub(super) const HOST_ROOT: RootKind =
+    RootKind { purpose: "outrigger cluster host root", common_name: "Outrigger cluster hosts" };
 /// The last second that a certificate can name, in the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
 pub(super) type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// One of the two roots of a secret.
+#[derive(Clone, Copy)]
+pub(super) struct RootKind {
+    /// What its key is [derived](derive()) for.
+    purpose: &'static str,
+    common_name: &'static str,
+}
+
+/// Whom a client accepts as the server.
+#[derive(Clone, Copy)]
+enum Callees {
+    Nodes,
+    NodesAndHosts,
+}
 
 /// The credentials of a process in a cluster. `Debug` shows none of them.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,7 +111,7 @@ impl Credentials {
     /// # Errors
     /// When the system has no random numbers, or a [`HostKey`] is damaged.
     pub fn for_nodes(&self) -> io::Result<(ClientConfig, ServerConfig)> {
-        self.configs(PROTOCOL, false).map_err(io::Error::other)
+        self.configs(PROTOCOL, Callees::Nodes).map_err(io::Error::other)
     }
 
     /// The settings for HTTP/2 between two runtimes, either of which may be a host. The client expects [`RUNTIME_NAME`].
@@ -104,22 +119,22 @@ impl Credentials {
     /// # Errors
     /// As [`Self::for_nodes`].
     pub fn for_calls(&self) -> io::Result<(ClientConfig, ServerConfig)> {
-        self.configs(b"h2", true).map_err(io::Error::other)
+        self.configs(b"h2", Callees::NodesAndHosts).map_err(io::Error::other)
     }
 
-    fn configs(
-        &self,
-        protocol: &[u8],
-        calls_hosts: bool,
-    ) -> Fallible<(ClientConfig, ServerConfig)> {
+    fn configs(&self, protocol: &[u8], callees: Callees) -> Fallible<(ClientConfig, ServerConfig)> {
         let Material { key, chain, node_roots, host_roots } = self.material()?;
         let roots = trusting(node_roots.iter().chain(&host_roots))?;
         let node_roots = trusting(&node_roots)?;
+        let callee_roots = match callees {
+            Callees::Nodes => node_roots,
+            Callees::NodesAndHosts => roots.clone(),
+        };
         let provider = provider();
         let key = || PrivatePkcs8KeyDer::from(key.clone()).into();
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
-            .with_root_certificates(if calls_hosts { roots.clone() } else { node_roots })
+            .with_root_certificates(callee_roots)
             .with_client_auth_cert(chain.clone(), key())?;
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
@@ -199,22 +214,22 @@ pub(super) struct Signing {
 }
 
 impl Signing {
-    pub(super) fn new(current: &str, previous: Option<&str>, kind: (&str, &str)) -> Fallible<Self> {
+    pub(super) fn new(current: &str, previous: Option<&str>, kind: RootKind) -> Fallible<Self> {
         let (current_root, issuer) = root(current, kind)?;
         let Some(previous) = previous else {
             return Ok(Self { roots: vec![current_root], intermediates: Vec::new(), issuer });
         };
         let (previous_root, previous_issuer) = root(previous, kind)?;
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        let mut both = authority("Outrigger");
-        both.not_before = rcgen::date_time_ymd(1970, 1, 1);
+        let mut intermediate = authority("Outrigger");
+        intermediate.not_before = rcgen::date_time_ymd(1970, 1, 1);
         Ok(Self {
             roots: vec![current_root, previous_root],
             intermediates: vec![
-                both.signed_by(&key, &issuer)?.into(),
-                both.signed_by(&key, &previous_issuer)?.into(),
+                intermediate.signed_by(&key, &issuer)?.into(),
+                intermediate.signed_by(&key, &previous_issuer)?.into(),
             ],
-            issuer: Issuer::new(both, key),
+            issuer: Issuer::new(intermediate, key),
         })
     }
 
@@ -244,19 +259,20 @@ pub(super) fn trusting(
 }
 
 pub(super) fn host_leaf(subject: &str, expires: Wall) -> Fallible<CertificateParams> {
-    let mut own = leaf(&[RUNTIME_NAME])?;
-    own.distinguished_name.push(DnType::CommonName, subject);
-    own.not_after = own.not_before + Duration::from_secs((expires.0 / 1_000).min(SECONDS_MAX));
-    Ok(own)
+    let mut params = leaf(&[RUNTIME_NAME])?;
+    params.distinguished_name.push(DnType::CommonName, subject);
+    params.not_after =
+        params.not_before + Duration::from_secs((expires.0 / 1_000).min(SECONDS_MAX));
+    Ok(params)
 }
 
 fn root(
     secret: &str,
-    (purpose, name): (&str, &str),
+    kind: RootKind,
 ) -> Fallible<(CertificateDer<'static>, Issuer<'static, KeyPair>)> {
-    let key = Ed25519KeyPair::from_seed_unchecked(&derive(secret, purpose))?;
+    let key = Ed25519KeyPair::from_seed_unchecked(&derive(secret, kind.purpose))?;
     let key = KeyPair::try_from(key.to_pkcs8v1()?.as_ref())?;
-    let root = authority(name);
+    let root = authority(kind.common_name);
     Ok((root.self_signed(&key)?.into(), Issuer::new(root, key)))
 }
 

@@ -64,11 +64,11 @@ impl Signer {
     /// When the system has no random numbers.
     pub fn new(current: &str, previous: Option<&str>) -> io::Result<Self> {
         let new = || -> Fallible<Self> {
-            let own = Material::of_secrets(current, previous)?;
+            let material = Material::of_secrets(current, previous)?;
             let mut server = ServerConfig::builder_with_provider(provider())
                 .with_protocol_versions(&[&TLS13])?
                 .with_no_client_auth()
-                .with_single_cert(own.chain, PrivatePkcs8KeyDer::from(own.key).into())?;
+                .with_single_cert(material.chain, PrivatePkcs8KeyDer::from(material.key).into())?;
             server.alpn_protocols = vec![PROTOCOL.to_vec()];
             Ok(Self {
                 hosts: Signing::new(current, previous, HOST_ROOT)?,

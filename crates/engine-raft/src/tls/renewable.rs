@@ -36,14 +36,14 @@ impl Current {
         let chain = issued.chain.iter().cloned().map(CertificateDer::from).collect();
         let key = PrivatePkcs8KeyDer::from(key.to_vec());
         let nodes = trusting(&issued.node_roots)?;
-        let all = trusting(issued.node_roots.iter().chain(&issued.host_roots))?;
+        let all_roots = trusting(issued.node_roots.iter().chain(&issued.host_roots))?;
         let servers =
             |roots| WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
         Ok(Self {
             key: Arc::new(CertifiedKey::from_der(chain, key.into(), &provider())?),
             nodes: servers(nodes)?,
-            callees: servers(Arc::clone(&all))?,
-            callers: WebPkiClientVerifier::builder_with_provider(all, provider()).build()?,
+            callees: servers(Arc::clone(&all_roots))?,
+            callers: WebPkiClientVerifier::builder_with_provider(all_roots, provider()).build()?,
         })
     }
 }

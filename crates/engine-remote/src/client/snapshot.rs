@@ -127,10 +127,10 @@ impl RemoteSnapshot {
             return Err(unavailable(&why));
         }
         self.follower.state.observe_revision(revision);
-        let here = connection.clone();
+        let answering = connection.clone();
         match self.pinned.get_or_init(|| Pinned::Remote { connection, revision }) {
             Pinned::Remote { connection, revision: pinned }
-                if Arc::ptr_eq(connection, &here) && *pinned == revision =>
+                if Arc::ptr_eq(connection, &answering) && *pinned == revision =>
             {
                 Ok(response)
             }
@@ -153,13 +153,15 @@ impl RemoteSnapshot {
             let chunk = remaining.iter().take(MANY_KEYS_MAX).take_while(fits);
             let chunk: Vec<Bytes> = chunk.map(|at| keys[*at].clone()).collect();
             let count = chunk.len();
-            let Response::Values { values: found, .. } = self.read(Read::Many(chunk)).await? else {
+            let Response::Values { values: chunk_values, .. } =
+                self.read(Read::Many(chunk)).await?
+            else {
                 return Err(holder_changed());
             };
-            if found.is_empty() || found.len() > count {
+            if chunk_values.is_empty() || chunk_values.len() > count {
                 return Err(holder_changed());
             }
-            for (at, value) in remaining.drain(..found.len()).zip(found) {
+            for (at, value) in remaining.drain(..chunk_values.len()).zip(chunk_values) {
                 values[at] = value;
             }
         }

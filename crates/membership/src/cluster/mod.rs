@@ -111,8 +111,9 @@ async fn start(
     let port = ClusterPort::open(&file, settings.listen, has_data, Arc::clone(world)).await?;
     let closes_port = port.stop.clone().drop_guard();
     if let Some(greeter) = greetings::greeter(&file, settings.listen, world)? {
-        let own = Arc::clone(&port);
-        let members = move || own.node.get().map(|node| node.members()).unwrap_or_default();
+        let greeting_port = Arc::clone(&port);
+        let members =
+            move || greeting_port.node.get().map(|node| node.members()).unwrap_or_default();
         let greeting = greetings::keep_greeting(greeter, file.others(), members, Arc::clone(world));
         port.spawn("greetings", greeting);
     }
@@ -247,7 +248,8 @@ async fn keep_saved(
 ) {
     loop {
         let nodes = node.members().into_iter().map(|member| member.address).collect();
-        let file = ClusterFile { nodes, ..if node.can_serve() { &in_use } else { &saved }.clone() };
+        let base = if node.can_serve() { &in_use } else { &saved };
+        let file = ClusterFile { nodes, ..base.clone() };
         if file != saved {
             if let Err(error) = file.write(&folder) {
                 tracing::warn!(%error, "the cluster's nodes and secret were not saved");

@@ -122,8 +122,10 @@ impl ClusterPort {
         let until = Deadline::after(&*self.world, tls::HANDSHAKE_TIMEOUT);
         let hello = Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream));
         let hello = within(&*self.world, until, hello).await.map_err(io::Error::other)??;
-        let is_enrolment =
-            hello.client_hello().alpn().is_some_and(|all| all.eq([tls::enrolment::PROTOCOL]));
+        let is_enrolment = hello
+            .client_hello()
+            .alpn()
+            .is_some_and(|protocols| protocols.eq([tls::enrolment::PROTOCOL]));
         if is_enrolment && let Some(admission) = self.admission.get() {
             return Box::pin(admission.serve(hello, permit)).await;
         }
@@ -131,9 +133,11 @@ impl ClusterPort {
             .await
             .map_err(io::Error::other)??;
         drop(permit);
-        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let is_greeting = stream.get_ref().1.alpn_protocol() == Some(greetings::PROTOCOL);
-        if is_greeting || stream.get_ref().1.alpn_protocol() == Some(tls::PROTOCOL) {
+        let (_, session) = stream.get_ref();
+        let chain = session.peer_certificates().unwrap_or_default();
+        let is_greeting = session.alpn_protocol() == Some(greetings::PROTOCOL);
+        if is_greeting || session.alpn_protocol() == Some(tls::PROTOCOL) {
+            // The handshake has admitted hosts too, but these protocols are for those who know the secret.
             if !tls::is_node(chain) {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
@@ -147,8 +151,8 @@ impl ClusterPort {
         if let Err(refused) = revocations.check(chain) {
             let until = Deadline::after(&*self.world, REFUSAL_CONNECTION_MAX);
             let why = refused.clone();
-            let told = serve_runtime(stream, move |_| ready(refuse_host(&why)));
-            drop(within(&*self.world, until, told).await);
+            let refusing = serve_runtime(stream, move |_| ready(refuse_host(&why)));
+            drop(within(&*self.world, until, refusing).await);
             return Err(io::Error::other(refused));
         }
         let refused = revocations.refused(chain, None);

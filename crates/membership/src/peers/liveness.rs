@@ -63,8 +63,8 @@ impl Liveness {
         for status in statuses {
             let is_given_up = status.is_silent_for(GIVE_UP_AFTER);
             let id = status.id;
-            let record = |all: &mut BTreeSet<String>| {
-                if is_given_up { all.insert(id) } else { all.remove(&id) }
+            let record = |processes: &mut BTreeSet<String>| {
+                if is_given_up { processes.insert(id) } else { processes.remove(&id) }
             };
             self.given_up.send_if_modified(record);
         }
@@ -72,12 +72,16 @@ impl Liveness {
 
     /// Returns while `process` is given up.
     pub(super) async fn until_given_up(&self, process: &str) {
-        drop(self.given_up.subscribe().wait_for(|all| all.contains(process)).await);
+        drop(self.given_up.subscribe().wait_for(|processes| processes.contains(process)).await);
     }
 
     /// Returns the processes that are given up, as soon as there are any.
     pub(super) async fn until_any_given_up(&self) -> BTreeSet<String> {
         let mut given_up = self.given_up.subscribe();
-        given_up.wait_for(|all| !all.is_empty()).await.map(|all| all.clone()).unwrap_or_default()
+        given_up
+            .wait_for(|processes| !processes.is_empty())
+            .await
+            .map(|processes| processes.clone())
+            .unwrap_or_default()
     }
 }

@@ -84,8 +84,8 @@ pub fn serve_commands(
     listener: UnixListener,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let own = process.clone();
-    serve(&process, move |protocol| handler(&own, protocol), listener, stop.clone(), stop)
+    let served = process.clone();
+    serve(&process, move |protocol| handler(&served, protocol), listener, stop.clone(), stop)
 }
 
 /// The handler of a protocol that needs no data folder.

@@ -9,8 +9,8 @@ use std::io;
 
 /// The path that is served when a host of `namespace` asks for `path`; `None` if it is refused, as every unknown request is.
 pub(super) fn confine(namespace: &str, method: &Method, path: &str) -> Option<String> {
-    let (what, rest) = path.split_once('/').unwrap_or((path, ""));
-    match what {
+    let (operation, rest) = path.split_once('/').unwrap_or((path, ""));
+    match operation {
         // The engine is confined by itself.
         "nodes" | "leads" | "engine" => Some(path.to_owned()),
         "attach" | "accept" | "heartbeat" | "processes" if process_name::is_of(rest, namespace) => {

@@ -99,7 +99,7 @@ impl Records {
     /// Appends `piece`, and returns the heartbeats that are now complete, each with its process.
     pub(super) fn take(&mut self, piece: &[u8]) -> io::Result<Vec<(String, Bytes)>> {
         self.0.extend_from_slice(piece);
-        let mut whole = Vec::new();
+        let mut complete = Vec::new();
         while let Some(head) = self.0.first_chunk::<HEAD_BYTES>() {
             let length = usize::from(u16::from_le_bytes([head[NAME_BYTES], head[NAME_BYTES + 1]]));
             let process = String::from_utf8_lossy(&head[..NAME_BYTES]).into_owned();
@@ -112,10 +112,10 @@ impl Records {
             self.0.advance(HEAD_BYTES);
             let heartbeat = self.0.split_to(length).freeze();
             if !heartbeat.is_empty() {
-                whole.push((process, heartbeat));
+                complete.push((process, heartbeat));
             }
         }
-        Ok(whole)
+        Ok(complete)
     }
 }
 
@@ -130,9 +130,9 @@ pub(super) async fn exchange_heartbeats(
     world: &dyn World,
     stop: &CancellationToken,
 ) -> Duration {
-    let mut heard = world.mono();
+    let mut heard_at = world.mono();
     let mut records = Records::default();
-    let nothing = record(&"0".repeat(NAME_BYTES), b"");
+    let keep_alive = record(&"0".repeat(NAME_BYTES), b"");
     let mut silent = world.sleep(timeout);
     let mut due = world.sleep(Duration::ZERO);
     loop {
@@ -142,19 +142,19 @@ pub(super) async fn exchange_heartbeats(
             () = &mut silent => break,
             () = &mut due => {
                 // If the queue is full, the queued heartbeats serve as keep-alives.
-                drop(outgoing.try_send(nothing.clone()));
+                drop(outgoing.try_send(keep_alive.clone()));
                 due = world.sleep(KEEP_ALIVE_INTERVAL);
             }
             piece = from.frame() => {
                 let Some(Ok(piece)) = piece else { break };
                 silent = world.sleep(timeout);
-                heard = world.mono();
+                heard_at = world.mono();
                 let Ok(received) = records.take(piece.data_ref().map_or(&[], |data| data)) else { break };
                 received.iter().for_each(|(process, heartbeat)| on_heartbeat(process, heartbeat));
             }
         }
     }
-    world.mono().since(heard)
+    world.mono().since(heard_at)
 }
 
 /// Forwards the heartbeats that arrive at the proxy socket of `process` to the queue that `outgoing` returns.

@@ -165,7 +165,9 @@ impl Core {
         {
             window.add(mark, now);
         }
-        state.last.iter_mut().for_each(|last| last.add(mark));
+        if let Some(last) = &mut state.last {
+            last.add(mark);
+        }
         match outcome {
             Outcome::Success => {
                 state.counts.total_successes += 1;
@@ -214,8 +216,12 @@ impl Core {
                     state.closed_since = now;
                     state.begin_ramp(now, ramp);
                 }
-                self.window.iter().for_each(LastTime::clear);
-                state.last.iter_mut().for_each(LastCalls::clear);
+                if let Some(window) = &self.window {
+                    window.clear();
+                }
+                if let Some(last) = &mut state.last {
+                    last.clear();
+                }
                 let forgets = !interval.is_zero() && !matches!(trip, Trip::Rates(_));
                 state.ends = forgets.then(|| now.plus(interval));
             }
@@ -223,7 +229,8 @@ impl Core {
         }
         state.phase = phase;
         state.generation += 1;
-        (state.admitted, state.counts) = (0, Counts::default());
+        state.admitted = 0;
+        state.counts = Counts::default();
         self.consecutive_failures.store(0, Relaxed);
         self.update_fast_path(state);
     }
@@ -269,9 +276,10 @@ impl Core {
         match state.phase {
             Phase::Closed => None,
             // Once the open time has passed, the breaker is half-open with all probes available.
-            Phase::Open => Some(state.wait(at))
-                .filter(|wait| !wait.is_zero())
-                .map(|wait| Open::Tripped { wait }),
+            Phase::Open => {
+                let wait = state.wait(at);
+                if wait.is_zero() { None } else { Some(Open::Tripped { wait }) }
+            }
             Phase::HalfOpen => {
                 (state.admitted >= self.settings.max_requests.into()).then_some(Open::Probing)
             }

@@ -179,14 +179,14 @@ impl Bulkhead {
     /// Like [`Self::try_acquire`], but the permit is owned and its call can be measured.
     #[must_use]
     pub fn try_acquire_owned(&self, now: Mono) -> Option<BulkheadPermit> {
-        self.0.try_take().then(|| self.new_permit(now, true))
+        self.0.try_take().then(|| self.new_permit(now))
     }
 
     /// Takes a permit even if none is free: for a response body that still streams after its call has ended. Take it
     /// before the call releases its own permit, so that no waiter gets that permit in between.
     pub fn force_acquire(&self) -> BulkheadPermit {
         self.0.taken.fetch_add(1, AcqRel);
-        self.new_permit(Mono(0), true)
+        self.new_permit(Mono(0))
     }
 
     /// Asks for a permit.
@@ -195,7 +195,11 @@ impl Bulkhead {
     /// [`Refused`] if the call gets no permit and cannot wait for one.
     pub fn enter(&self, permit_request: &PermitRequest, now: Mono) -> Result<Entry, Refused> {
         if permit_request.exempt {
-            return Ok(Entry::Seated(self.new_permit(now, false)));
+            return Ok(Entry::Seated(BulkheadPermit {
+                bulkhead: Some(self.clone()),
+                since: now,
+                counted: false,
+            }));
         }
         if let Some(shedder) = &self.0.shedder {
             let busy = self.0.full();
@@ -210,7 +214,7 @@ impl Bulkhead {
             if let Some(shedder) = &self.0.shedder {
                 shedder.served();
             }
-            return Ok(Entry::Seated(self.new_permit(now, true)));
+            return Ok(Entry::Seated(self.new_permit(now)));
         }
         self.enqueue(permit_request, now)
     }
@@ -256,8 +260,8 @@ impl Bulkhead {
         Refused { why, retry_after }
     }
 
-    fn new_permit(&self, now: Mono, counted: bool) -> BulkheadPermit {
-        BulkheadPermit { bulkhead: Some(self.clone()), since: now, counted }
+    fn new_permit(&self, now: Mono) -> BulkheadPermit {
+        BulkheadPermit { bulkhead: Some(self.clone()), since: now, counted: true }
     }
 
     fn enqueue(&self, permit_request: &PermitRequest, now: Mono) -> Result<Entry, Refused> {
@@ -267,8 +271,7 @@ impl Bulkhead {
         // Remove expired waiters before rejecting a call for a full queue.
         core.grant_waiting(&mut queue, now);
         let may_wait = until > now && core.settings.queue_max > 0;
-        let pushed = may_wait.then(|| queue.push(permit_request.rank, now, until)).flatten();
-        if let Some((answer, evicted)) = pushed {
+        if may_wait && let Some((answer, evicted)) = queue.push(permit_request.rank, now, until) {
             core.taken.fetch_add(WAITING, AcqRel);
             core.count_rejected(evicted);
             // A permit may have been released before the waiter became visible.
@@ -282,7 +285,7 @@ impl Bulkhead {
         drop(queue);
         // A permit may have been released in the meantime.
         if core.try_take() {
-            return Ok(Entry::Seated(self.new_permit(now, true)));
+            return Ok(Entry::Seated(self.new_permit(now)));
         }
         if let Some(shedder) = &core.shedder {
             shedder.refused();

@@ -116,14 +116,15 @@ impl BulkheadCore {
         if refused > 0 {
             self.taken.fetch_sub(WAITING * refused as u64, AcqRel);
             if let Some(shedder) = &self.shedder {
-                (0..refused).for_each(|_| shedder.refused());
+                for _ in 0..refused {
+                    shedder.refused();
+                }
             }
         }
     }
 
     pub(super) fn queue(&self, now: Mono) -> MutexGuard<'_, Queue> {
         self.latest_time.fetch_max(now.0, Relaxed);
-        // A waker that panics does so after the lock is released; nothing else in here does.
         self.queue.lock()
     }
 

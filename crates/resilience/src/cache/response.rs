@@ -148,7 +148,8 @@ impl<B: Clone> ResponseCache<B> {
         let headers = response.headers;
         let kept = headers.iter().filter(|(name, _)| rules::is_stored_header(name, headers));
         let headers: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let head_bytes: usize = headers.iter().map(|(n, v)| n.as_str().len() + v.len() + 32).sum();
+        let head_bytes: usize =
+            headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
         let stored = Arc::new(Stored {
             status: response.status,
             headers,
@@ -298,12 +299,12 @@ impl<B: Clone> ResponseCache<B> {
         ];
         let mut key = key(request);
         let removed = self.removed(&key).load(SeqCst);
-        let known = self.0.store.get(&key).and_then(|variants| variants.last().cloned());
-        let known = known.iter().flat_map(|stored| stored.varied.iter().map(|(name, _)| name));
+        let newest = self.0.store.get(&key).and_then(|variants| variants.last().cloned());
+        let varied = newest.iter().flat_map(|stored| stored.varied.iter().map(|(name, _)| name));
         // A request after a write must not join a flight from before it.
         key.push('\n');
         key.push_str(&removed.to_string());
-        for name in known.chain(&SELECTING).chain(crate::credentials::names(request.headers)) {
+        for name in varied.chain(&SELECTING).chain(crate::credentials::names(request.headers)) {
             for value in request.headers.get_all(name) {
                 // Names and values contain no line breaks, so the key is unambiguous.
                 key.push('\n');

@@ -147,8 +147,13 @@ impl<K: Eq, V> Shard<K, V> {
         let at = self.free.pop().unwrap_or(self.flights.len());
         if let Some(flight) = self.flights.get_mut(at) {
             // `others` is empty already. Writing the whole struct would add a tenth to the cost of a flight.
-            (flight.key, flight.hash, flight.started, flight.load) = (key, hash, started, load);
-            (flight.waiting, flight.next, flight.driver) = (1, 1, None);
+            flight.key = key;
+            flight.hash = hash;
+            flight.started = started;
+            flight.load = load;
+            flight.waiting = 1;
+            flight.next = 1;
+            flight.driver = None;
         } else {
             let others = BTreeMap::new();
             let waiting = 1;

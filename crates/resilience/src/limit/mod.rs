@@ -264,10 +264,16 @@ struct Search {
     base_us: f64,
     phase: SearchPhase,
     windows: u32,
-    /// The limit and the latency at which the current series of decreases began.
-    from: Option<(f64, f64)>,
+    decrease_start: Option<DecreaseStart>,
     /// Whether the estimated queue was too long in the previous window.
     exceeded: bool,
+}
+
+/// The limit and the latency at which the current series of decreases began.
+#[derive(Clone, Copy, Debug)]
+struct DecreaseStart {
+    limit: f64,
+    rtt_us: f64,
 }
 
 /// The phase of the search in the current window.
@@ -319,7 +325,7 @@ impl Search {
         if !saturated {
             let weight = if self.base_us == 0.0 || stats.rtt_us < self.base_us { 1.0 } else { 0.2 };
             self.base_us += (stats.rtt_us - self.base_us) * weight;
-            self.from = None;
+            self.decrease_start = None;
             return limit;
         }
         if self.base_us == 0.0 {
@@ -332,15 +338,15 @@ impl Search {
 
     fn balance(&mut self, limit: u32, stats: &WindowStats) -> u32 {
         let current = f64::from(limit);
-        if let Some((from, rtt_us)) = self.from
-            && current <= from * 0.75
+        if let Some(start) = self.decrease_start
+            && current <= start.limit * 0.75
         {
-            self.from = None;
-            if stats.rtt_us > rtt_us * 0.9 && stats.dropped < 0.1 {
+            self.decrease_start = None;
+            if stats.rtt_us > start.rtt_us * 0.9 && stats.dropped < 0.1 {
                 self.base_us = stats.rtt_us;
                 self.phase = SearchPhase::Steady;
                 self.windows = 0;
-                return rounded(from);
+                return rounded(start.limit);
             }
         }
         self.windows += 1;
@@ -359,11 +365,12 @@ impl Search {
             rounded(current * 0.9).min(limit.saturating_sub(1))
         } else if confirmed {
             self.phase = SearchPhase::Steady;
-            self.from.get_or_insert((current, stats.rtt_us));
+            self.decrease_start
+                .get_or_insert(DecreaseStart { limit: current, rtt_us: stats.rtt_us });
             let fair = current * self.base_us / stats.rtt_us + 1.0 + lg;
             rounded(fair.max(current * 0.67)).min(limit)
         } else if waiting < 1.0 + lg {
-            self.from = None;
+            self.decrease_start = None;
             let step = if let SearchPhase::Starting = self.phase { current * 0.5 } else { lg };
             rounded(current + step.max(1.0))
         } else {

@@ -39,14 +39,22 @@ pub(super) struct RunningAttempt<'a, T: Target> {
     permit: HeldPermit<'a>,
     pass: Option<Pass<'a>>,
     watched: Option<BreakerWatch<'a>>,
-    /// The attempt's withdrawals from the common and the hedge budget; none for a first attempt.
-    extra: [Option<BudgetPermit<'a>>; 2],
+    withdrawals: Withdrawals<'a>,
     /// The attempt's endpoint; `None` before it has begun, and once it is settled.
     endpoint: Option<T::Place>,
     attempt: Attempt,
     started: Mono,
     /// Whether the attempt's deadline is earlier than the call's.
-    more_time: bool,
+    ends_before_call: bool,
+}
+
+/// What an attempt has taken from the budgets; nothing for a first attempt.
+#[derive(Default)]
+pub(super) struct Withdrawals<'a> {
+    /// From the budget that retries and hedges share.
+    pub(super) common: Option<BudgetPermit<'a>>,
+    /// From the hedges' own budget.
+    pub(super) hedge: Option<BudgetPermit<'a>>,
 }
 
 /// A permit in the bulkhead, if there is one.
@@ -82,11 +90,11 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
             permit: HeldPermit::None,
             pass: None,
             watched: None,
-            extra: [None, None],
+            withdrawals: Withdrawals::default(),
             endpoint: None,
             attempt: Attempt::default(),
             started: Mono(0),
-            more_time: false,
+            ends_before_call: false,
         }
     }
 
@@ -132,7 +140,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
             }) => Some(!class.is_server_fault()),
             _ => verdict,
         };
-        report_to_endpoint::<T>(endpoint, end, (health, self.attempt.hedge), now);
+        report_to_endpoint::<T>(endpoint, end, health, self.attempt.hedge, now);
         let accepted = match end {
             AttemptEnd::Report(report) => Some(!report.overloaded()),
             AttemptEnd::TimedOut => Some(true),
@@ -144,7 +152,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
         if let HeldPermit::Owned(permit) = std::mem::replace(&mut self.permit, HeldPermit::None) {
             permit.finish(ended(end, verdict), now);
         }
-        self.extra = [None, None];
+        self.withdrawals = Withdrawals::default();
         if let Some(latencies) = state.latencies() {
             match end {
                 AttemptEnd::TimedOut => latencies.gave_up(now.since(self.started), now),
@@ -153,7 +161,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
                 _ => {}
             }
         }
-        if matches!(end, AttemptEnd::TimedOut) && self.more_time {
+        if matches!(end, AttemptEnd::TimedOut) && self.ends_before_call {
             self.stack.activated(crate::Part::Timeout);
         }
         if !matches!(end, AttemptEnd::Cancelled)
@@ -186,11 +194,8 @@ impl<'a, T: Target> CallState<'a, T> {
         let left = self.context.deadline.remaining(now);
         let usual = state.latencies().and_then(|latencies| latencies.usual(now));
         if left.is_zero() || usual.is_some_and(|usual| left < usual) {
-            self.stack.report_decision(if left.is_zero() {
-                reason::DEADLINE
-            } else {
-                reason::HOPELESS
-            });
+            let decision = if left.is_zero() { reason::DEADLINE } else { reason::HOPELESS };
+            self.stack.report_decision(decision);
             return Err(GaveUp::DeadlinePassed { attempts: self.attempts.made() });
         }
         let Some(bulkhead) = state.bulkhead() else { return Ok(None) };
@@ -242,7 +247,7 @@ impl<'a, T: Target> CallState<'a, T> {
         };
         let left = self.attempts.left(policy.retry.as_ref());
         let number = self.attempts.begin();
-        held.extra = [self.extra.take(), None];
+        held.withdrawals = Withdrawals { common: self.retry_withdrawal.take(), hedge: None };
         self.mark_running(held, endpoint, Attempt { number, ..self.limits(left, now) }, now);
         if let Some((hedge, latencies)) = policy.hedge.as_ref().zip(state.latencies()) {
             let delay = latencies.hedge_delay(hedge, now);
@@ -271,7 +276,7 @@ impl<'a, T: Target> CallState<'a, T> {
             no_capacity(&self.stack);
             return None;
         }
-        let Ok(extra) = self.pay_for_hedge(now) else {
+        let Ok(withdrawals) = self.pay_for_hedge(now) else {
             self.stack.report_decision(reason::HEDGE_BUDGET);
             return None;
         };
@@ -289,14 +294,17 @@ impl<'a, T: Target> CallState<'a, T> {
             }
         };
         let (Some(endpoint), Some(pass), Some(permit)) = (endpoint, pass, permit) else {
-            self.put_back(extra);
+            self.put_back(withdrawals);
             no_capacity(&self.stack);
             return None;
         };
         let number = self.attempts.begin_hedge();
         self.stack.report_decision(reason::HEDGE);
         let mut held = RunningAttempt::new(self.stack, self.rank);
-        (held.watched, held.pass, held.permit, held.extra) = (watched, pass, permit, extra);
+        held.watched = watched;
+        held.pass = pass;
+        held.permit = permit;
+        held.withdrawals = withdrawals;
         self.mark_running(
             &mut held,
             endpoint,
@@ -318,34 +326,33 @@ impl<'a, T: Target> CallState<'a, T> {
         if let Some(id) = T::id(&endpoint) {
             self.attempts.record_endpoint(id);
         }
-        held.more_time = attempt.deadline < self.context.deadline;
-        (held.endpoint, held.attempt, held.started) = (Some(endpoint), attempt, now);
+        held.ends_before_call = attempt.deadline < self.context.deadline;
+        held.endpoint = Some(endpoint);
+        held.attempt = attempt;
+        held.started = now;
     }
 
     /// Withdraws a token from the hedges' own budget and one from the common budget.
-    fn pay_for_hedge(
-        &self,
-        now: Mono,
-    ) -> Result<[Option<BudgetPermit<'a>>; 2], crate::BudgetExhausted> {
+    fn pay_for_hedge(&self, now: Mono) -> Result<Withdrawals<'a>, crate::BudgetExhausted> {
         let state = self.stack.state;
-        let own = state.hedges().map(|hedges| hedges.withdraw(now)).transpose()?;
+        let hedge = state.hedges().map(|hedges| hedges.withdraw(now)).transpose()?;
         match state.budget().map(|budget| budget.withdraw(now)).transpose() {
-            Ok(common) => Ok([common, own]),
+            Ok(common) => Ok(Withdrawals { common, hedge }),
             Err(spent) => {
-                self.put_back([None, own]);
+                self.put_back(Withdrawals { common: None, hedge });
                 Err(spent)
             }
         }
     }
 
     /// Refunds the tokens of an attempt that is not made.
-    pub(super) fn put_back(&self, [common, own]: [Option<BudgetPermit<'a>>; 2]) {
+    pub(super) fn put_back(&self, Withdrawals { common, hedge }: Withdrawals<'a>) {
         let state = self.stack.state;
-        if let Some((budget, extra)) = state.budget().zip(common) {
-            budget.put_back(extra);
+        if let Some((budget, permit)) = state.budget().zip(common) {
+            budget.put_back(permit);
         }
-        if let Some((budget, extra)) = state.hedges().zip(own) {
-            budget.put_back(extra);
+        if let Some((budget, permit)) = state.hedges().zip(hedge) {
+            budget.put_back(permit);
         }
     }
 
@@ -354,7 +361,7 @@ impl<'a, T: Target> CallState<'a, T> {
     fn limits(&self, count: u32, now: Mono) -> Attempt {
         let Stack { policy, state, .. } = self.stack;
         let adaptive = policy.adaptive.as_ref().zip(state.latencies());
-        let adaptive = adaptive.and_then(|(settings, known)| known.limit(settings, now));
+        let adaptive = adaptive.and_then(|(settings, latencies)| latencies.limit(settings, now));
         let mut limit = adaptive.or(policy.fixed_timeout()).unwrap_or(Duration::MAX);
         if policy.progressive {
             limit = limit.min(share_of(self.context.deadline.remaining(now), count));
@@ -394,14 +401,12 @@ fn report_to_breaker(
         (AttemptEnd::Report(report), Some(false)) => {
             let retry_after = report.retry_after();
             let refused = report.overloaded() && policy.restraint.is_some();
-            pass.report(
-                if refused {
-                    Outcome::Refused { retry_after }
-                } else {
-                    Outcome::Failure { retry_after }
-                },
-                now,
-            );
+            let outcome = if refused {
+                Outcome::Refused { retry_after }
+            } else {
+                Outcome::Failure { retry_after }
+            };
+            pass.report(outcome, now);
         }
         // Release the permit without an outcome.
         (AttemptEnd::Report(_), None) => drop(pass),
@@ -428,7 +433,8 @@ fn ended(end: AttemptEnd, verdict: Option<bool>) -> Ended {
 fn report_to_endpoint<T: Target>(
     endpoint: T::Place,
     end: AttemptEnd,
-    (verdict, is_hedge): (Option<bool>, bool),
+    verdict: Option<bool>,
+    is_hedge: bool,
     now: Mono,
 ) {
     match (end, verdict) {

@@ -54,6 +54,7 @@ use crate::{
     InFlightGuard, Part, Policy, PolicyState, Pushback, Rank, Report, Rules, reason, timer::Timer,
     watch,
 };
+use attempt::Withdrawals;
 use call::Call;
 use outrigger_kernel::{Deadline, Mono, World};
 use std::{
@@ -97,7 +98,7 @@ struct CallState<'a, T: Target> {
     /// Counts the call as in flight in the budget.
     in_flight: Option<InFlightGuard<'a>>,
     /// The budget withdrawal for the next attempt.
-    extra: Option<BudgetPermit<'a>>,
+    retry_withdrawal: Option<BudgetPermit<'a>>,
 }
 
 impl<'a> Stack<'a> {
@@ -220,7 +221,7 @@ impl<'a, T: Target> CallState<'a, T> {
             attempts: Attempts::NONE,
             timer: Timer::default(),
             in_flight: None,
-            extra: None,
+            retry_withdrawal: None,
         }
     }
 
@@ -286,9 +287,9 @@ impl<'a, T: Target> CallState<'a, T> {
         if state.breaker().is_some_and(|breaker| breaker.peek(at).is_err()) {
             return Err(reason::RETRY_BREAKER);
         }
-        self.extra = match state.budget().map(|budget| budget.withdraw(now)) {
+        self.retry_withdrawal = match state.budget().map(|budget| budget.withdraw(now)) {
             None => None,
-            Some(Ok(extra)) => Some(extra),
+            Some(Ok(permit)) => Some(permit),
             Some(Err(BudgetExhausted::Rate)) => return Err(reason::RETRY_BUDGET),
             Some(Err(BudgetExhausted::Concurrency)) => return Err(reason::RETRY_BUSY),
         };
@@ -299,8 +300,8 @@ impl<'a, T: Target> CallState<'a, T> {
     #[cold]
     fn refused<O>(&mut self, gave_up: GaveUp) -> Called<O> {
         // Refund the retry that is not made.
-        let paid = self.extra.take();
-        self.put_back([paid, None]);
+        let common = self.retry_withdrawal.take();
+        self.put_back(Withdrawals { common, hedge: None });
         self.done(Err(gave_up), None, true)
     }
 
