@@ -265,10 +265,8 @@ impl KeySpace for Cluster {
     }
 
     fn now(&self) -> Wall {
-        self.core
-            .machine
-            .known_time()
-            .unwrap_or_else(|| self.core.world.wall().max(self.core.machine.last().time))
+        let machine = &self.core.machine;
+        machine.known_time().unwrap_or_else(|| self.core.world.wall().max(machine.last().time))
     }
 
     fn knows_time(&self) -> bool {
@@ -277,10 +275,8 @@ impl KeySpace for Cluster {
 
     fn commits_after(&self, revision: u64) -> Option<Commits> {
         self.history.keep_after(revision);
-        self.core
-            .machine
-            .log
-            .commits(revision..self.core.machine.last().revision, self.history.erased_revision())
+        let machine = &self.core.machine;
+        machine.log.commits(revision..machine.last().revision, self.history.erased_revision())
     }
 
     fn status(&self) -> Status {

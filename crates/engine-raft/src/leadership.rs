@@ -146,22 +146,14 @@ impl Leadership {
             let fitness = Ranking::of(&self.observer).others;
             let mut voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             voters.retain(|node| to.is_none_or(|to| to == *node));
-            let others = self
-                .core
-                .responsive(&metrics, 1)
-                .into_iter()
-                .filter(|(node, _)| voters.contains(node));
+            let responsive = self.core.responsive(&metrics, 1);
+            let others = responsive.into_iter().filter(|(node, _)| voters.contains(node));
             let (node, _) = others
                 .max_by_key(|(node, matched)| (fitness.get(node), *matched))
                 .ok_or_else(|| io::Error::other("no other voter answers"))?;
             self.core.raft.trigger().transfer_leader(node).await.map_err(io::Error::other)?;
-            drop(
-                self.core
-                    .route
-                    .subscribe()
-                    .wait_for(|route| matches!(route, Route::To { .. }))
-                    .await,
-            );
+            let mut routes = self.core.route.subscribe();
+            drop(routes.wait_for(|route| matches!(route, Route::To { .. })).await);
             Ok(())
         };
         let until = Deadline::after(&*self.core.world, self.core.options.election_timeout * 4);

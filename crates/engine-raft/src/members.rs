@@ -72,10 +72,8 @@ impl Roster {
     ) -> io::Result<()> {
         let _guard = self.changing.lock().await;
         let Some(change) = choose(&Membership::of(&self.core))? else { return Ok(()) };
-        let changed = self
-            .core
-            .on_route(self.core.route(), self.core.raft.change_membership(change, false))
-            .await;
+        let changing = self.core.raft.change_membership(change, false);
+        let changed = self.core.on_route(self.core.route(), changing).await;
         changed
             .ok_or_else(|| io::Error::other("the leader changed meanwhile"))?
             .map_err(io::Error::other)?;
@@ -98,13 +96,8 @@ impl Roster {
             Route::Here { .. } => {}
             Route::To { node, .. } if forwarding == Forwarding::Allowed => {
                 let request = Request::Command { command };
-                return self
-                    .core
-                    .network
-                    .peer(node)
-                    .call_within(COMMAND_TIMEOUTS, request)
-                    .await
-                    .map(drop);
+                let leader = self.core.network.peer(node);
+                return leader.call_within(COMMAND_TIMEOUTS, request).await.map(drop);
             }
             Route::NoMajority => return Err(io::Error::other(self.observer.no_majority())),
             _ => return Err(refused("the cluster is electing a leader; try again")),
@@ -127,11 +120,9 @@ impl Roster {
                 .await
             }
             Command::Join { node, address } => {
-                let reached = self
-                    .core
-                    .network
-                    .call(&address, node, COMMAND_TIMEOUTS / 2, Request::Status)
-                    .await;
+                let network = &self.core.network;
+                let reached =
+                    network.call(&address, node, COMMAND_TIMEOUTS / 2, Request::Status).await;
                 let reply = reached.map_err(|error| {
                     refused(&format!("the leader does not reach it at {address}: {error}"))
                 })?;
@@ -173,13 +164,9 @@ impl Roster {
 
     /// The address with which this node is listed, as far as that is committed.
     fn listed_at(&self) -> Option<String> {
-        self.core
-            .machine
-            .applied()
-            .members
-            .addresses
-            .into_iter()
-            .find_map(|(node, address)| (node == self.core.id).then_some(address))
+        let addresses = self.core.machine.applied().members.addresses;
+        let (_, address) = addresses.into_iter().find(|(node, _)| *node == self.core.id)?;
+        Some(address)
     }
 
     /// See [`crate::Cluster::announce`].
@@ -197,12 +184,9 @@ impl Roster {
         let mut outcome = Ok(());
         for address in candidates {
             let command = Command::Join { node: self.core.id, address: own_address.clone() };
-            outcome = self
-                .core
-                .network
-                .call(address, ANY, COMMAND_TIMEOUTS, Request::Command { command })
-                .await
-                .map(drop);
+            let request = Request::Command { command };
+            outcome =
+                self.core.network.call(address, ANY, COMMAND_TIMEOUTS, request).await.map(drop);
             if outcome.is_ok() {
                 break;
             }

@@ -229,12 +229,18 @@ impl Observer {
                 Some(_) => {}
             }
         }
-        others.iter().zip(replies).find_map(|(Member { address, .. }, reply)| match Rejection::of(
-            reply.as_ref().err()?,
-        )? {
-            Rejection::OtherSecret(_) => Some(Exclusion::OtherSecret { address: address.clone() }),
-            Rejection::OtherCluster => Some(Exclusion::OtherCluster { address: address.clone() }),
-            Rejection::NewerRequest(_) | Rejection::Other(_) => None,
-        })
+        for (Member { address, .. }, reply) in others.iter().zip(replies) {
+            let Err(error) = reply else { continue };
+            match Rejection::of(error) {
+                Some(Rejection::OtherSecret(_)) => {
+                    return Some(Exclusion::OtherSecret { address: address.clone() });
+                }
+                Some(Rejection::OtherCluster) => {
+                    return Some(Exclusion::OtherCluster { address: address.clone() });
+                }
+                Some(Rejection::NewerRequest(_) | Rejection::Other(_)) | None => {}
+            }
+        }
+        None
     }
 }
