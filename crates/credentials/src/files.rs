@@ -43,8 +43,8 @@ pub struct PemFiles([Vec<u8>; 3]);
 
 /// The folder with the files of the app `app_id`.
 pub(crate) fn folder_of_app(folder: &Path, app_id: &str) -> PathBuf {
-    let own = folder.join(app_id);
-    if own.is_dir() { own } else { folder.to_owned() }
+    let subfolder = folder.join(app_id);
+    if subfolder.is_dir() { subfolder } else { folder.to_owned() }
 }
 
 /// Reads the files in `folder`.

@@ -153,8 +153,8 @@ pub fn seal_key(folder: &Path) -> Result<SealKey, Failure> {
 
 /// The address of a node on this machine that reaches `other`.
 fn own_address(other: &str) -> Option<String> {
-    let own = own_ip(other.to_socket_addrs().ok()?.next()?)?;
-    Some(SocketAddr::new(own, PORT).to_string())
+    let ip = own_ip(other.to_socket_addrs().ok()?.next()?)?;
+    Some(SocketAddr::new(ip, PORT).to_string())
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use std::fmt;
 pub struct Breakers {
     settings: BreakerSettings,
     seed: u64,
-    known: Mutex<LruMap<Breaker>>,
+    by_name: Mutex<LruMap<Breaker>>,
     /// The operator's override for all breakers, including future ones.
     forced: Mutex<Option<Forced>>,
 }
@@ -30,8 +30,8 @@ impl Breakers {
     /// At most `capacity` breakers (at least one) with these settings.
     #[must_use]
     pub fn new(settings: BreakerSettings, capacity: usize) -> Self {
-        let known = Mutex::new(LruMap::new(capacity));
-        Self { settings, seed: 0, known, forced: Mutex::default() }
+        let by_name = Mutex::new(LruMap::new(capacity));
+        Self { settings, seed: 0, by_name, forced: Mutex::default() }
     }
 
     /// Sets the seed for the jitter of the open times; see [`Breaker::seeded`].
@@ -44,8 +44,8 @@ impl Breakers {
     /// The breaker called `name`, created if it does not exist or was evicted.
     #[must_use]
     pub fn get(&self, name: &str) -> Breaker {
-        let mut known = self.known.lock();
-        if let Some(breaker) = known.find(name) {
+        let mut by_name = self.by_name.lock();
+        if let Some(breaker) = by_name.find(name) {
             return breaker.clone();
         }
         let seed = crate::shard::hash(self.seed, name.as_bytes());
@@ -53,7 +53,7 @@ impl Breakers {
         if let Some(forced) = self.forced() {
             breaker.force(Some(forced), Mono(0));
         }
-        known.insert(name, breaker.clone());
+        by_name.insert(name, breaker.clone());
         breaker
     }
 
@@ -70,9 +70,9 @@ impl Breakers {
     /// ```
     pub fn force(&self, forced: Option<Forced>, now: Mono) {
         // Hold the registry's lock, so that no breaker is created meanwhile and missed.
-        let known = self.known.lock();
+        let by_name = self.by_name.lock();
         *self.forced.lock() = forced;
-        for (_, breaker) in known.iter() {
+        for (_, breaker) in by_name.iter() {
             breaker.force(forced, now);
         }
     }
@@ -86,23 +86,23 @@ impl Breakers {
     /// The breaker called `name`, if it exists. Creates none.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<Breaker> {
-        self.known.lock().peek(name).cloned()
+        self.by_name.lock().peek(name).cloned()
     }
 
     /// All breakers, sorted by name.
     #[must_use]
     pub fn all(&self) -> Vec<(Box<str>, Breaker)> {
-        let known = self.known.lock();
-        let all = known.iter().map(|(name, breaker)| (Box::from(name), breaker.clone()));
-        let mut all: Vec<(Box<str>, Breaker)> = all.collect();
-        all.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        all
+        let by_name = self.by_name.lock();
+        let entries = by_name.iter().map(|(name, breaker)| (Box::from(name), breaker.clone()));
+        let mut breakers: Vec<(Box<str>, Breaker)> = entries.collect();
+        breakers.sort_unstable_by(|(name, _), (other, _)| name.cmp(other));
+        breakers
     }
 
     /// The number of breakers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.known.lock().len()
+        self.by_name.lock().len()
     }
 
     /// Whether there are no breakers.
@@ -114,8 +114,8 @@ impl Breakers {
 
 impl fmt::Debug for Breakers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = self.known.lock();
-        write!(f, "Breakers({} of {})", known.len(), known.capacity())
+        let by_name = self.by_name.lock();
+        write!(f, "Breakers({} of {})", by_name.len(), by_name.capacity())
     }
 }
 

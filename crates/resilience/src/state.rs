@@ -104,17 +104,17 @@ impl PolicyState {
         let fresh = Self::seeded(new, self.seed);
         let limit = |policy: &Policy| (policy.rate, policy.algorithm, policy.share.clone());
         let same_rate = limit(old) == limit(new);
-        let kept = |same: bool, own: &Self| if same { own.clone() } else { fresh.clone() };
+        let keep_if = |is_same: bool| if is_same { self.clone() } else { fresh.clone() };
         Self {
             seed: self.seed,
-            breaker: kept(old.breaker == new.breaker, self).breaker,
+            breaker: keep_if(old.breaker == new.breaker).breaker,
             watch: self.watch.clone(),
-            budget: kept(old.budget == new.budget, self).budget,
-            hedges: kept(old.hedge == new.hedge, self).hedges,
-            latencies: kept(old.measures() && new.measures(), self).latencies,
-            bulkhead: kept(old.bulkhead == new.bulkhead, self).bulkhead,
-            rate: kept(same_rate, self).rate,
-            throttle: kept(old.throttle == new.throttle, self).throttle,
+            budget: keep_if(old.budget == new.budget).budget,
+            hedges: keep_if(old.hedge == new.hedge).hedges,
+            latencies: keep_if(old.measures() && new.measures()).latencies,
+            bulkhead: keep_if(old.bulkhead == new.bulkhead).bulkhead,
+            rate: keep_if(same_rate).rate,
+            throttle: keep_if(old.throttle == new.throttle).throttle,
         }
     }
 
@@ -259,14 +259,14 @@ impl Latencies {
 /// ```
 pub struct PolicyStates {
     seed: u64,
-    known: Mutex<LruMap<(Policy, PolicyState)>>,
+    by_name: Mutex<LruMap<(Policy, PolicyState)>>,
 }
 
 impl PolicyStates {
     /// An empty registry for at most `capacity` states (at least one).
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        Self { seed: 0, known: Mutex::new(LruMap::new(capacity)) }
+        Self { seed: 0, by_name: Mutex::new(LruMap::new(capacity)) }
     }
 
     /// Sets the seed for the jitter of the breakers' open times; see [`Breaker::seeded`]. Each name gets its own
@@ -280,8 +280,8 @@ impl PolicyStates {
     /// The state of the policy called `name`, whose current settings are `policy`.
     #[must_use]
     pub fn get(&self, name: &str, policy: &Policy) -> PolicyState {
-        let mut known = self.known.lock();
-        if let Some((before, state)) = known.find(name) {
+        let mut by_name = self.by_name.lock();
+        if let Some((before, state)) = by_name.find(name) {
             if *before != *policy {
                 *state = state.carried_over(before, policy);
                 *before = policy.clone();
@@ -289,15 +289,15 @@ impl PolicyStates {
             return state.clone();
         }
         let state = PolicyState::seeded(policy, crate::shard::hash(self.seed, name.as_bytes()));
-        known.insert(name, (policy.clone(), state.clone()));
+        by_name.insert(name, (policy.clone(), state.clone()));
         state
     }
 }
 
 impl fmt::Debug for PolicyStates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = self.known.lock();
-        write!(f, "PolicyStates({} of {})", known.len(), known.capacity())
+        let by_name = self.by_name.lock();
+        write!(f, "PolicyStates({} of {})", by_name.len(), by_name.capacity())
     }
 }
 

@@ -77,7 +77,7 @@ impl SniResolver for Certificates {
                 requests: requests.clone(),
             })));
         }
-        let found = self.apps.iter().find(|hosted| hosted.name == name).map(|hosted| {
+        let target = self.apps.iter().find(|hosted| hosted.name == name).map(|hosted| {
             let identity = hosted.workload.identity();
             SniTarget::App {
                 tls: Arc::clone(&hosted.tls),
@@ -87,7 +87,7 @@ impl SniResolver for Certificates {
                 skew: hosted.workload.credentials().skew(),
             }
         });
-        Box::pin(std::future::ready(found))
+        Box::pin(std::future::ready(target))
     }
 }
 
@@ -110,8 +110,9 @@ impl Certificates {
 
     /// The certificate of the app `app_id` in `namespace`, if it has one.
     fn of(&self, namespace: &str, app_id: &str) -> Option<Arc<Workload>> {
-        let own = self.apps.iter().find(|one| one.workload.identity().is_app(namespace, app_id));
-        own.map(|one| Arc::clone(&one.workload))
+        let hosted =
+            self.apps.iter().find(|hosted| hosted.workload.identity().is_app(namespace, app_id))?;
+        Some(Arc::clone(&hosted.workload))
     }
 
     async fn authority(&self) -> Option<SniTarget> {
@@ -126,16 +127,16 @@ impl Certificates {
     }
 
     async fn tls_of(&self, authority: &Authority) -> Result<Arc<ServerConfig>, AuthorityError> {
-        let mut known = self.authority_tls.lock().await;
+        let mut cached = self.authority_tls.lock().await;
         let roots = roots_of(authority).await?;
-        if let Some(known) = &*known
-            && known.roots == roots
-            && self.world.wall() < known.stale
+        if let Some(cached) = &*cached
+            && cached.roots == roots
+            && self.world.wall() < cached.stale
         {
-            return Ok(Arc::clone(&known.tls));
+            return Ok(Arc::clone(&cached.tls));
         }
         let (tls, stale) = authority.server().await?;
-        *known = Some(AuthorityTls { tls: Arc::clone(&tls), roots, stale });
+        *cached = Some(AuthorityTls { tls: Arc::clone(&tls), roots, stale });
         Ok(tls)
     }
 }

@@ -58,7 +58,7 @@ impl Source {
     async fn notified_or_taken_over(&mut self, seen: u64) -> u64 {
         let mut engine = self.follower.engine();
         let is_own = |engine: &Engine| matches!(engine, Engine::At(Route::Own(_)));
-        let own = tokio::select! {
+        let location = tokio::select! {
             biased;
             // The sender belongs to the follower, which `self` keeps alive.
             changed = self.latest.wait_for(|latest| *latest > seen) => {
@@ -66,7 +66,7 @@ impl Source {
             }
             Ok(engine) = engine.wait_for(is_own) => engine.clone(),
         };
-        if let Engine::At(Route::Own(engine)) = own {
+        if let Engine::At(Route::Own(engine)) = location {
             self.own = Some(engine.watch(self.range.clone()));
             self.catch_up = Some(engine);
         }

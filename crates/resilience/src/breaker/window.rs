@@ -133,12 +133,12 @@ impl LastTime {
         if now.0 >= self.ends.load(Relaxed) {
             self.rotate(now);
         }
-        self.cells.iter().fold(Sums::default(), |all, cell| {
-            let own = Sums::unpacked(cell.load(Relaxed));
+        self.cells.iter().fold(Sums::default(), |total, cell| {
+            let bucket = Sums::unpacked(cell.load(Relaxed));
             Sums {
-                calls: all.calls + own.calls,
-                failed: all.failed + own.failed,
-                slow: all.slow + own.slow,
+                calls: total.calls + bucket.calls,
+                failed: total.failed + bucket.failed,
+                slow: total.slow + bucket.slow,
             }
         })
     }

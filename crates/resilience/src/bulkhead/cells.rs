@@ -111,8 +111,8 @@ impl CellBulkhead {
             (u64::from(status.seated) + u64::from(status.waiting)) * 1_000
                 / u64::from(status.seats.max(1))
         };
-        let own = || hand.as_slice().iter().filter_map(|cell| self.cell(*cell));
+        let cells = hand.as_slice().iter().filter_map(|cell| self.cell(*cell));
         // `new` makes at least one cell and a hand has at least one.
-        own().min_by_key(load).or(self.cells.first())
+        cells.min_by_key(load).or(self.cells.first())
     }
 }

@@ -108,9 +108,9 @@ impl Queue {
         let lane = rank.index() * LANES / Rank::COUNT;
         let mut evicted = 0;
         if self.waiting >= self.max {
-            let own =
+            let evictable_lanes =
                 if self.under_pressure(now) { lane + 1 } else { lane - lane % LANES_PER_CLASS };
-            let victim = self.oldest_below(own)?;
+            let victim = self.oldest_below(evictable_lanes)?;
             self.settle(victim, Err(RefusalReason::Full));
             evicted = 1;
         }

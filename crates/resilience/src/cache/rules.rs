@@ -253,9 +253,9 @@ pub(super) fn is_not_modified(request: &HeaderMap, stored: &HeaderMap) -> bool {
     let tag = |value: &str| value.trim().trim_start_matches("W/").to_owned();
     let mut tags = request.get_all(header::IF_NONE_MATCH).iter().peekable();
     if tags.peek().is_some() {
-        let own = stored.get(header::ETAG).and_then(|value| value.to_str().ok()).map(tag);
+        let etag = stored.get(header::ETAG).and_then(|value| value.to_str().ok()).map(tag);
         return tags.filter_map(|value| value.to_str().ok()).any(|listed| {
-            listed.trim() == "*" || listed.split(',').any(|item| Some(tag(item)) == own)
+            listed.trim() == "*" || listed.split(',').any(|item| Some(tag(item)) == etag)
         });
     }
     let since = time(request, &header::IF_MODIFIED_SINCE);

@@ -143,8 +143,9 @@ impl KeyedRateLimiter {
             return work(self.algorithm, self.quota, &mut debt);
         };
         let places = set[0].iter().enumerate();
-        let known = places.fold(SET, |at, (slot, known)| if *known == key { slot } else { at });
-        let slot = if known < SET { known } else { self.vacate(set, key, now) };
+        let position =
+            places.fold(SET, |at, (slot, stored)| if *stored == key { slot } else { at });
+        let slot = if position < SET { position } else { self.vacate(set, key, now) };
         debt = [set[1][slot], set[2][slot]];
         let result = work(self.algorithm, self.quota, &mut debt);
         [set[1][slot], set[2][slot]] = debt;

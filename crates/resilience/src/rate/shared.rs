@@ -293,10 +293,10 @@ impl ShareHolder {
 
     /// The decision after the lease has expired; `None` if the bucket decides.
     fn after_lease(&self, held: &mut HeldShare, now: Mono) -> Option<Decision> {
-        let known = held.counted_from.is_some() && held.share_milli > 0;
+        let has_share = held.counted_from.is_some() && held.share_milli > 0;
         let even = match self.on_loss {
             OnLoss::Open => return Some(self.fixed_decision(true)),
-            OnLoss::LastShare if known => return None,
+            OnLoss::LastShare if has_share => return None,
             OnLoss::Even(nodes) => self.terms.rate_milli / u64::from(nodes.max(1)),
             // Nothing to fall back on: the first share is still to come.
             OnLoss::LastShare | OnLoss::Closed => return Some(self.fixed_decision(false)),
