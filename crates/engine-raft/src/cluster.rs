@@ -42,7 +42,7 @@ pub struct Cluster {
     pub(crate) roster: Arc<Roster>,
     history: Arc<History>,
     maintenance: Arc<Maintenance>,
-    server: Server,
+    pub(crate) server: Server,
     failure: OnceLock<String>,
 }
 

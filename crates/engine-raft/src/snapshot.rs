@@ -10,7 +10,7 @@ use crate::{
     messages::{Reply, Request, SnapshotHead},
     network::Peer,
     planted::{self, Bug},
-    records::{Applied, Types, Vote},
+    records::{Types, Vote},
 };
 use futures_util::{Stream, TryStreamExt};
 use openraft::{

@@ -235,7 +235,7 @@ fn a_follower_that_hears_its_leader_but_lacks_its_data_cannot_serve() {
     hosts.write(0, vec![put("a", 100_000, None)]).unwrap();
     hosts.pass(2);
     let node = hosts.node(2);
-    let slow_copy = node.receiver.try_lock().unwrap();
+    let slow_copy = node.server.receiver.try_lock().unwrap();
     hosts.simulation.network().heal();
     hosts.pass(5);
     assert!(node.node_status().leader.is_some() && !node.can_serve());

@@ -141,7 +141,7 @@ impl rustls::client::danger::ServerCertVerifier for TrustsAll {
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        crate::tls::algorithms().supported_schemes()
+        crate::crypto::algorithms().supported_schemes()
     }
 }
 

@@ -192,7 +192,7 @@ fn what_an_app_cannot_use_is_refused_before_it_is_used() {
     assert_eq!(own(&key, vec![certificate.clone()], vec![]), "ERR_IDENTITY_UNTRUSTED");
     let (ca, ca_key) = written(&root, day(), named(&["spiffe://public/ca"]));
     assert_eq!(own(&ca_key, vec![ca], bundle()), "ERR_IDENTITY_NOT_AN_APP");
-    let pem = |text: &str| crate::workload::pem(text, b"x");
+    let pem = |text: &str| crate::crypto::pem(text, b"x");
     let read = Credentials::from_pem(b"no key", b"", b"", SKEW).unwrap_err();
     assert_eq!(read.code(), "ERR_IDENTITY_UNREADABLE");
     let read = Credentials::from_pem(pem("PRIVATE KEY").as_bytes(), b"", b"", SKEW).unwrap_err();

@@ -122,7 +122,7 @@ impl Waiter {
                 core.release();
                 Err(self.bulkhead.refused(RefusalReason::Waited))
             }
-            Ok(()) => Ok(self.bulkhead.new_permit(now, true)),
+            Ok(()) => Ok(self.bulkhead.new_permit(now)),
             Err(why) => Err(self.bulkhead.refused(why)),
         })
     }

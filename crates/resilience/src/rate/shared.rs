@@ -350,7 +350,7 @@ impl ShareHolder {
         };
         held.renew_at = now.plus(lease / 4);
         let counted_ns = whole_nanos(now.since(from));
-        if counted_ns >= whole_nanos((lease / 4)) {
+        if counted_ns >= whole_nanos(lease / 4) {
             let requested = self.requested.swap(0, Relaxed);
             held.counted_from = Some(now);
             let milli = u128::from(requested) * 1_000_000_000_000 / u128::from(counted_ns.max(1));

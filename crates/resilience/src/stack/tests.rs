@@ -75,7 +75,7 @@ async fn scripted(
         }
     });
     let called = called.await;
-    (called, made.into_inner().unwrap())
+    (called, made.into_inner())
 }
 
 #[tokio::test(start_paused = true)]
