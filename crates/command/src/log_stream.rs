@@ -4,11 +4,8 @@ use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, poll},
 };
-use std::{
-    io::{self, Write},
-    os::fd::{AsFd, BorrowedFd},
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{io::{self, Write}, os::fd::{AsFd, BorrowedFd}};
 
 /// How long a line waits for a reader that has not stalled before, in milliseconds.
 const WRITE_TIMEOUT_MS: u16 = 2_000;
@@ -29,7 +26,7 @@ static LOST: [Mutex<u64>; 2] = [const { Mutex::new(0) }; 2];
 
 impl Write for LogStream {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let lost = &mut *LOST[*self as usize].lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = &mut *LOST[*self as usize].lock();
         match self {
             Self::Stdout => write_line(io::stdout().as_fd(), line, lost),
             Self::Stderr => write_line(io::stderr().as_fd(), line, lost),

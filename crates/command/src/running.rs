@@ -8,11 +8,8 @@ use crate::{Environment, client::Address};
 use outrigger_kernel::AppName;
 use outrigger_platform as platform;
 use serde::{Deserialize, Serialize};
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{fs, io, path::{Path, PathBuf}};
 
 /// A running runtime.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +147,7 @@ impl Announcement {
 
     /// Changes the record and rewrites the file.
     pub fn update(&self, change: impl FnOnce(&mut Running)) {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         change(&mut running);
         // A write error leaves the old file: a stale port in `list` does little harm.
         drop(write(&self.folder, &running));
@@ -159,7 +156,7 @@ impl Announcement {
 
 impl Drop for Announcement {
     fn drop(&mut self) {
-        let pid = self.running.lock().unwrap_or_else(PoisonError::into_inner).pid;
+        let pid = self.running.lock().pid;
         // A file that stays behind is removed by the next reader.
         drop(fs::remove_file(self.folder.join(format!("{pid}.json"))));
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod open_spans;
 
+use outrigger_kernel::whole_micros;
 use crate::{
     grpc::Call,
     host::Host,
@@ -66,7 +67,7 @@ pub(crate) fn http(
             operation = matched.route.name,
             code = status.as_u16(),
             error,
-            duration_us = micros(took),
+            duration_us = whole_micros(took),
             "HTTP API called"
         );
     }
@@ -98,7 +99,7 @@ pub(crate) fn grpc(x: &Call, operation: &'static str, took: Duration, code: Code
             method = operation,
             code = code_label(code),
             error = if code == Code::Ok { None } else { Some(message) },
-            duration_us = micros(took),
+            duration_us = whole_micros(took),
             "gRPC API called"
         );
     }
@@ -126,7 +127,7 @@ pub(crate) fn passed(
             trace_id = %format_args!("{:032x}", x.trace.context.trace_id),
             method = path,
             target = target,
-            duration_us = micros(took),
+            duration_us = whole_micros(took),
             "gRPC call passed on"
         );
     }
@@ -171,8 +172,4 @@ fn span(
         };
         OpenSpans::export(open, host, span, started);
     }
-}
-
-fn micros(took: Duration) -> u64 {
-    u64::try_from(took.as_micros()).unwrap_or(u64::MAX)
 }

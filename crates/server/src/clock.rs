@@ -2,7 +2,7 @@
 
 use crate::errors::{Fault, malformed};
 use jiff::{Timestamp, fmt::temporal::Pieces};
-use outrigger_kernel::{Wall, World};
+use outrigger_kernel::{Wall, World, whole_millis};
 use outrigger_resources::spellings;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub fn past(world: &dyn World, text: &str) -> Result<Wall, Fault> {
         let wanted = "a time such as 2026-01-31T12:00:00Z, or how long ago it was, such as 1h30m";
         malformed(&format!("{text:?} is not {wanted}"))
     })?;
-    let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+    let ago = whole_millis(ago);
     Ok(Wall(world.wall().0.saturating_sub(ago)))
 }
 

@@ -4,20 +4,14 @@
 //! Probes and calls report every result here, and only a change is logged. Reporting a success costs one atomic load
 //! while nothing is unavailable.
 
-use outrigger_kernel::{Mono, Wall, World, markers::Marker};
+use outrigger_kernel::{Mono, Wall, World, markers::Marker, whole_millis};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use std::{
-    fmt,
-    sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{fmt, sync::{Arc, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
 
 /// The most callees of an app that are listed, and the most breakers: apps choose their names.
 const PER_KIND_MAX: usize = 100;
@@ -126,7 +120,7 @@ impl Outages {
     ) {
         let now = world.mono();
         let (app_id, kind, name) = key;
-        let ago_ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
+        let ago_ms = whole_millis(now.since(began));
         let since = (Wall(world.wall().0.saturating_sub(ago_ms)), began);
         let begins = self.change(|entries| {
             let of_kind = |one: &&Entry| one.kind == kind && one.app_id == app_id;
@@ -172,7 +166,7 @@ impl Outages {
     /// Records that a dependency has answered a read, which ends its outage unless that is about writes.
     pub(crate) fn reads(&self, world: &dyn World, key: Dependency<'_>) {
         let is_read_only = || {
-            let entries = self.entries();
+            let entries = self.0.entries.read();
             find(&entries, key).is_ok_and(|at| Marker::ReadOnly.is_in(&entries[at].cause))
         };
         if self.has_trouble() && !is_read_only() {
@@ -221,14 +215,14 @@ impl Outages {
     }
 
     pub(crate) fn state(&self, key: Dependency<'_>) -> Option<State> {
-        let entries = self.entries();
+        let entries = self.0.entries.read();
         find(&entries, key).ok().map(|at| entries[at].state)
     }
 
     /// The dependencies of an app, those of its process included, that are not known to be up.
     pub(crate) fn troubles(&self, app_id: &str) -> Vec<Entry> {
         let concerns = |one: &&Entry| one.app_id.is_empty() || one.app_id == app_id;
-        self.entries()
+        self.0.entries.read()
             .iter()
             .filter(concerns)
             .filter(|one| one.state != State::Up)
@@ -236,12 +230,8 @@ impl Outages {
             .collect()
     }
 
-    fn entries(&self) -> RwLockReadGuard<'_, Vec<Entry>> {
-        self.0.entries.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change<T>(&self, change: impl FnOnce(&mut Vec<Entry>) -> T) -> T {
-        let mut entries = self.0.entries.write().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.entries.write();
         let result = change(&mut entries);
         self.0.has_trouble.store(entries.iter().any(|one| one.state != State::Up), Relaxed);
         result
@@ -294,7 +284,7 @@ impl Collector for Outages {
         let help = "1 while the store, its disk, a component or a callee is away, or a circuit breaker is open.";
         let mut family =
             encoder.encode_descriptor("outrigger_outage", help, None, MetricType::Gauge)?;
-        for Entry { app_id, kind, name, state, .. } in self.entries().iter() {
+        for Entry { app_id, kind, name, state, .. } in self.0.entries.read().iter() {
             let name = name.replace(['"', '\\', '\n'], "_");
             let labels = [("app_id", app_id.as_str()), ("kind", kind.word()), ("name", &name)];
             ConstGauge::new(i64::from(*state == State::Unavailable))

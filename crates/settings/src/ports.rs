@@ -7,12 +7,8 @@ use crate::{
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_platform as platform;
 use socket2::{Domain, Protocol, Socket, Type};
-use std::{
-    collections::BTreeSet,
-    io::ErrorKind,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, io::ErrorKind, net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener}};
 
 /// How many ports after a taken one are tried.
 const FORWARD_MAX: u16 = 200;
@@ -32,17 +28,13 @@ pub enum WhenTaken {
 pub struct ReservedPorts(Mutex<BTreeSet<u16>>);
 
 impl ReservedPorts {
-    fn ports(&self) -> MutexGuard<'_, BTreeSet<u16>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reserves the ports that `app` configures: its own and those of its APIs.
     pub fn reserve(&self, app: &AppSettings) {
         let PortSettings { http, grpc, public, metrics, .. } = &app.ports;
         let served = [Some(http), Some(grpc), public.as_ref(), metrics.as_ref()];
         let served = served.into_iter().flatten().filter(|port| port.explicit);
         let own = app.channel.as_ref().and_then(|channel| channel.port);
-        self.ports().extend(served.map(|port| port.number).chain(own));
+        self.0.lock().extend(served.map(|port| port.number).chain(own));
     }
 }
 
@@ -81,7 +73,7 @@ pub fn bind(
     ours: &ReservedPorts,
 ) -> Result<Bound, Failure> {
     let may_move = when_taken == WhenTaken::Forward && !port.explicit && port.number != 0;
-    let mut ours = ours.ports();
+    let mut ours = ours.0.lock();
     let bound = if may_move {
         bind_next(addresses, port, &ours)?
     } else {

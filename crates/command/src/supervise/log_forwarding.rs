@@ -2,15 +2,8 @@
 
 use crate::log_stream::LogStream;
 use outrigger_kernel::World;
-use std::{
-    fs::File,
-    io::Write,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fs::File, io::Write, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::Duration};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
     sync::Notify,
@@ -138,7 +131,7 @@ impl LogForwarder {
             });
         }
         if let Some(file) = &self.file {
-            let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut file = file.lock();
             drop(writeln!(file, "{text}"));
         }
     }

@@ -1,7 +1,7 @@
 //! Detects when an app is ready, and on which port. A known port is polled until it accepts a connection; an unknown one is
 //! found among the ports that the app's processes listen on.
 
-use outrigger_kernel::{Mono, World};
+use outrigger_kernel::{Mono, World, whole_nanos};
 use outrigger_platform::{self as platform, ProcessSummary};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -48,7 +48,7 @@ impl ProcessWatch {
 /// The time until the next poll, about `pause` from now. Long pauses end at the same instants for all apps, so that ten
 /// apps that never listen wake the process once, not ten times.
 fn until_next_poll(now: Mono, pause: Duration) -> Duration {
-    let period = u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX);
+    let period = whole_nanos(pause);
     if pause < PAUSE_SHARED {
         return pause;
     }

@@ -5,16 +5,10 @@
 //! [`IN_FLIGHT_MAX`] are in flight; further orders are counted as skipped, never queued.
 
 use super::{ITEMS, web::Dapr};
-use outrigger_kernel::{Deadline, Wall, World};
+use outrigger_kernel::{Deadline, Wall, World, whole_millis};
 use serde_json::json;
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 /// Maximum number of orders in flight.
 const IN_FLIGHT_MAX: usize = 512;
@@ -118,21 +112,17 @@ impl Load {
 
     /// All orders that were sent, for the audit.
     pub(super) fn orders(&self) -> BTreeMap<String, Order> {
-        self.book().orders.clone()
+        self.book.lock().orders.clone()
     }
 
     /// Whether every order was accepted or given up, and every accepted one has reached its final status.
     pub(super) fn settled(&self) -> bool {
-        self.book().orders.values().all(|o| if o.accepted { o.ended } else { o.given_up })
+        self.book.lock().orders.values().all(|o| if o.accepted { o.ended } else { o.given_up })
     }
 
     /// The current statistics.
     pub(super) fn stats(&self) -> Stats {
-        self.book().stats.clone()
-    }
-
-    fn book(&self) -> MutexGuard<'_, OrderBook> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock().stats.clone()
     }
 
     async fn send_all(self, rate: u32) {
@@ -144,9 +134,9 @@ impl Load {
             due = due.plus(gap);
             number += 1;
             let in_flight =
-                self.book().orders.values().filter(|o| !o.accepted && !o.given_up).count();
+                self.book.lock().orders.values().filter(|o| !o.accepted && !o.given_up).count();
             if in_flight >= IN_FLIGHT_MAX {
-                self.book().stats.skipped += 1;
+                self.book.lock().stats.skipped += 1;
                 continue;
             }
             let id = format!("{number:06}-{:08x}", self.world.random() >> 32);
@@ -172,7 +162,7 @@ impl Load {
             "card": if order.payable { "valid" } else { "expired" },
         });
         {
-            let mut book = self.book();
+            let mut book = self.book.lock();
             book.orders.insert(id.clone(), order);
             book.stats.sent += 1;
         }
@@ -182,7 +172,7 @@ impl Load {
             let response = self.gateway.post("/orders", &body).await;
             if response.is_ok_and(|(status, _)| status.is_success()) {
                 let took = self.world.mono().since(started);
-                let mut book = self.book();
+                let mut book = self.book.lock();
                 book.stats.accepted += 1;
                 remember(&mut book.stats.accept_ms, took);
                 if let Some(order) = book.orders.get_mut(&id) {
@@ -190,12 +180,12 @@ impl Load {
                 }
                 return;
             }
-            self.book().stats.repeated += 1;
+            self.book.lock().stats.repeated += 1;
             // Jitter around 150 ms, so that orders that failed together are not retried together.
             let pause = 75 + self.world.random() % 150;
             self.world.sleep(Duration::from_millis(pause)).await;
         }
-        if let Some(order) = self.book().orders.get_mut(&id) {
+        if let Some(order) = self.book.lock().orders.get_mut(&id) {
             order.given_up = true;
         }
     }
@@ -205,7 +195,7 @@ impl Load {
         loop {
             self.world.sleep(Duration::from_millis(300)).await;
             let ids: Vec<String> = {
-                let book = self.book();
+                let book = self.book.lock();
                 let open = book.orders.iter().filter(|(_, o)| o.accepted && !o.ended);
                 open.take(LOOK_UP_MAX).map(|(id, _)| format!("order-{id}")).collect()
             };
@@ -213,7 +203,7 @@ impl Load {
                 continue;
             }
             let Ok(items) = self.dapr.states(&ids).await else { continue };
-            let mut book = self.book();
+            let mut book = self.book.lock();
             for item in &items {
                 let data = &item["data"];
                 let id = data["id"].as_str().unwrap_or_default();
@@ -240,5 +230,5 @@ fn remember(measurements: &mut Vec<u64>, took: Duration) {
     if measurements.len() >= 500 {
         measurements.remove(0);
     }
-    measurements.push(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+    measurements.push(whole_millis(took));
 }

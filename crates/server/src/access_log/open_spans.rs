@@ -4,7 +4,8 @@ use crate::{
     host::Host,
     telemetry::trace::{FinishedSpan, SpanStatus, Started},
 };
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
 
 /// Shared by the body of the response and, through its extensions, by those who add a span. The last of them exports the spans.
 pub(crate) struct OpenSpans {
@@ -23,7 +24,7 @@ impl OpenSpans {
     pub(crate) fn export(open: Option<&Self>, host: &Host, span: FinishedSpan, started: Started) {
         match open {
             Some(open) => {
-                open.spans.lock().unwrap_or_else(PoisonError::into_inner).push((span, started));
+                open.spans.lock().push((span, started));
             }
             None => host.telemetry.span(span),
         }
@@ -37,7 +38,7 @@ impl OpenSpans {
 
 impl Drop for OpenSpans {
     fn drop(&mut self) {
-        let spans = self.spans.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let spans = self.spans.get_mut();
         for (span, started) in spans.drain(..) {
             let status = self.failure.get().cloned().map_or(span.status, SpanStatus::Error);
             let duration = started.elapsed(&*self.host.world);

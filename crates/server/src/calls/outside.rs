@@ -14,7 +14,7 @@ use outrigger_calls::{
     Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, Target,
     Timeouts, grpc,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Kind};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, whole_millis};
 use std::sync::Arc;
 
 /// A request from outside, as it goes to a backend.
@@ -135,8 +135,7 @@ impl<'a> OutsideCall<'a> {
         }
         // The call path tells the app of a deadline that is in a header. That of gRPC is always told.
         if !is_grpc && let Some(deadline) = self.timeouts.deadline() {
-            let left_ms = u64::try_from(deadline.remaining(host.world.mono()).as_millis())
-                .unwrap_or(u64::MAX);
+            let left_ms = whole_millis(deadline.remaining(host.world.mono()));
             self.headers.entry(outrigger_resilience::header::TIMEOUT_MS).or_insert(left_ms.into());
         }
         let mut observed =

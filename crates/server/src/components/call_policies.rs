@@ -6,12 +6,8 @@
 use outrigger_calls::{CallFallback, CallPolicy, Target};
 use outrigger_kernel::{AppName, namespace_or_default};
 use outrigger_resilience::{Backoff, Matching, Retry};
-use std::{
-    collections::BTreeMap,
-    ops::Bound,
-    sync::{Arc, LazyLock, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, ops::Bound, sync::{Arc, LazyLock}, time::Duration};
 
 /// The maximum number of derived policies; beyond it, the least recently used is evicted.
 const DERIVED_MAX: usize = 1_000;
@@ -85,7 +81,7 @@ impl CallPolicies {
             // State that all targets under the default share, such as a cache, is carried over.
             *default = Arc::new(default.with_state_of(known));
         }
-        let before = old.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = old.derived.lock();
         let kept = before.by_target.iter().filter(|(target, _)| !self.named.contains_key(*target));
         let kept = kept.filter_map(|(target, known)| {
             let (origin, after) = self.origin(known.after.as_deref())?;
@@ -114,14 +110,14 @@ impl CallPolicies {
 
     /// The existing policy for `target`; derives none.
     pub(crate) fn known(&self, target: &str) -> Option<Arc<CallPolicy>> {
-        let derived = || self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let derived = || self.derived.lock();
         let known = || derived().by_target.get(target).map(|derived| Arc::clone(&derived.policy));
         self.named.get(target).cloned().or_else(known)
     }
 
     /// All existing policies, each with its target.
     pub(crate) fn all(&self) -> Vec<(String, Arc<CallPolicy>)> {
-        let derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let derived = self.derived.lock();
         let derived = derived.by_target.iter().map(|(target, derived)| (target, &derived.policy));
         let all = self.named.iter().chain(derived);
         all.map(|(target, policy)| (target.clone(), Arc::clone(policy))).collect()
@@ -190,7 +186,7 @@ impl CallPolicies {
 
     fn derived_for(&self, target: &str, after: Option<&str>) -> Option<Arc<CallPolicy>> {
         let (origin, after) = self.origin(after)?;
-        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut derived = self.derived.lock();
         if let Some(policy) = derived.find(target) {
             return Some(policy);
         }
@@ -252,6 +248,6 @@ mod tests {
         let first = of(&url("https://hooks.example/a".to_owned()));
         let second = of(&url("https://hooks.example/b".to_owned()));
         assert!(Arc::ptr_eq(&first, &second), "one server, one policy");
-        assert_eq!(policies.derived.lock().unwrap().by_target.len(), super::DERIVED_MAX);
+        assert_eq!(policies.derived.lock().by_target.len(), super::DERIVED_MAX);
     }
 }

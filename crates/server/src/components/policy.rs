@@ -2,10 +2,8 @@
 
 use outrigger_kernel::Mono;
 use outrigger_resilience::{Breaker, Policy, PolicyState, Watch};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, OnceLock}};
 
 /// The resiliency policy of a component, with its state.
 #[derive(Clone, Debug, Default)]

@@ -11,12 +11,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use outrigger_calls::BoxError;
 use outrigger_kernel::{Deadline, World, within};
-use std::{
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{pin::Pin, sync::Arc, task::{Context, Poll, ready}, time::Duration};
 
 /// The limits in size and time on draining an unread body: a stream may never end.
 const REST_MAX: usize = 64 * 1024;
@@ -49,8 +45,8 @@ impl Rest {
         Arriving { body: Some(body), rest: self.clone(), kept: None }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Incoming>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Option<Incoming>> {
+        self.0.lock()
     }
 
     /// Reads and discards the rest of a short body.

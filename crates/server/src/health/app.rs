@@ -7,10 +7,8 @@ use crate::{
 };
 use outrigger_calls::{AppHealth, Probe, ProbeSettings, http_probe};
 use outrigger_kernel::Wall;
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 
 /// How long an app may take to start before that is a problem.
 const START_WITHIN: Duration = Duration::from_secs(30);
@@ -45,7 +43,7 @@ pub fn note_restart(host: &Host, cause: String) {
 
 fn probed(host: &Host) -> MutexGuard<'_, Probed> {
     let probed: &Mutex<Probed> = host.part().get_or_init(Mutex::default);
-    probed.lock().unwrap_or_else(PoisonError::into_inner)
+    probed.lock()
 }
 
 /// The problem of an app that keeps ending, does not listen, fails its health check, or says that it is not ready.

@@ -2,10 +2,8 @@
 
 use crate::names;
 use outrigger_coordination::{Profile, ProfileError};
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use tokio::sync::watch;
 
 /// An app's metadata attributes and profile, as the registry publishes them and `metadata` shows them.
@@ -20,7 +18,7 @@ pub struct AppMetadata {
 impl AppMetadata {
     /// Adds an entry to what `metadata` shows as `extended`.
     pub fn add(&self, key: &str, value: String) {
-        let mut added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut added = self.added.lock();
         added.insert(key.to_owned(), value);
     }
 
@@ -47,7 +45,7 @@ impl AppMetadata {
     }
 
     pub(crate) fn extended(&self) -> BTreeMap<String, String> {
-        let mut all = self.added.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut all = self.added.lock().clone();
         all.extend(self.profile.borrow().metadata.clone());
         all.entry("daprRuntimeVersion".to_owned()).or_insert_with(|| names::API_RELEASE.to_owned());
         all

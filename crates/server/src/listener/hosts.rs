@@ -27,7 +27,7 @@ use outrigger_identity::{
     Authority, AuthorityError, ENROL_PATH, EnrolAnswer, EnrolRequest, HostCredential, Identity,
     MESSAGE_BYTES_MAX, Refused, Revocations, STORE, Workload, peer,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within, whole_millis};
 use prost::Message;
 use rustls::{ServerConfig, pki_types::CertificateDer, server::Acceptor};
 use std::{
@@ -324,7 +324,7 @@ impl HostServer {
     /// Logs why a caller was refused; the caller itself is not told.
     fn log(&self, reason: &str) {
         let now = self.world.mono().0 / 1_000_000;
-        let every = u64::try_from(LOG_EVERY.as_millis()).unwrap_or(u64::MAX);
+        let every = whole_millis(LOG_EVERY);
         let last = self.logged.load(Ordering::Relaxed);
         let due = last == 0 || now.saturating_sub(last) >= every;
         let swapped = self.logged.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);

@@ -1,10 +1,7 @@
 //! A concurrency quota per key, so that one client cannot use up the capacity of all.
 
-use std::{
-    collections::HashMap,
-    hash::Hash,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, hash::Hash, sync::Arc};
 
 /// Counts the permits in use for each key; all keys have the same limit.
 #[derive(Debug)]
@@ -28,7 +25,7 @@ impl<K: Eq + Hash + Clone> Quota<K> {
 
     /// Takes a permit for `key`; `None` if its quota is used up.
     pub(super) fn take(self: &Arc<Self>, key: K) -> Option<QuotaPermit<K>> {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         let count = taken.entry(key.clone()).or_default();
         if *count >= self.limit {
             return None;
@@ -41,7 +38,7 @@ impl<K: Eq + Hash + Clone> Quota<K> {
 
 impl<K: Eq + Hash> Drop for QuotaPermit<K> {
     fn drop(&mut self) {
-        let mut taken = self.quota.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.quota.taken.lock();
         if let Some(count) = taken.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
@@ -63,6 +60,6 @@ mod tests {
         assert!(quota.take("b").is_some());
         drop(own);
         assert!(quota.take("a").is_some());
-        assert!(quota.taken.lock().unwrap().is_empty());
+        assert!(quota.taken.lock().is_empty());
     }
 }

@@ -14,10 +14,8 @@ use outrigger_resilience::Pushback;
 use outrigger_work::LoopBackoff;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 
 /// The lifetime of a token that tells none.
 const LIFETIME_DEFAULT: Duration = Duration::from_secs(5 * 60);
@@ -101,7 +99,7 @@ impl TokenClient {
     /// Uses only `style`.
     #[must_use]
     pub fn with_style(self, style: AuthStyle) -> Self {
-        self.state().styles = vec![style];
+        self.state.lock().styles = vec![style];
         self
     }
 
@@ -128,7 +126,7 @@ impl TokenClient {
         post: impl Fn(HeaderMap, Bytes) -> F,
     ) -> Result<Token, TokenError> {
         let styles = {
-            let state = self.state();
+            let state = self.state.lock();
             match &state.failure {
                 Some((error, until)) if world.mono() < *until => return Err(error.clone()),
                 _ => state.styles.clone(),
@@ -150,7 +148,7 @@ impl TokenClient {
             if status.is_success()
                 && let Some(token) = token_in(&body, world.wall())
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.styles.sort_by_key(|other| *other != style);
                 state.backoff.reset();
                 return Ok(token);
@@ -163,7 +161,7 @@ impl TokenClient {
     }
 
     fn fail(&self, world: &dyn World, error: TokenError, asked: Option<Duration>) -> TokenError {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let pause = state.backoff.fail().max(asked.unwrap_or_default().min(RETRY_AFTER_MAX));
         state.failure = Some((error.clone(), world.mono().plus(pause)));
         error
@@ -188,10 +186,6 @@ impl TokenClient {
             headers.insert(header::AUTHORIZATION, login);
         }
         (headers, self.form.clone().into())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

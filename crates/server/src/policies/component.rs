@@ -7,13 +7,7 @@ use crate::{
 use http::StatusCode;
 use outrigger_kernel::Deadline;
 use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState};
-use std::{
-    sync::{
-        Arc, PoisonError,
-        atomic::{AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::{Arc, atomic::{AtomicU32, Ordering}}, time::Duration};
 use tonic::Code;
 
 /// Counts the attempts at a change that may have had an effect. The last attempt's error says nothing about the earlier ones.
@@ -62,7 +56,7 @@ impl ComponentPolicy {
         if self.breaker()?.status(host.world.mono()).forced.is_some() {
             return None;
         }
-        let mut shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = self.shards.lock();
         let own = shards.entry(shard.to_owned()).or_insert_with(|| {
             let breaker =
                 self.policy.breaker.clone().map(|it| Breaker::seeded(it, host.world.random()));

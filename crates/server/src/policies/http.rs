@@ -9,7 +9,7 @@ use crate::{
     metrics::policies::word,
 };
 use outrigger_calls::{CallPolicy, Target};
-use outrigger_kernel::{AppName, Kind, Mono};
+use outrigger_kernel::{AppName, Kind, Mono, whole_millis};
 use outrigger_resilience::{Breaker, Forced};
 use std::sync::Arc;
 
@@ -188,6 +188,6 @@ fn breaker_status(operation: &str, breaker: &Breaker, now: Mono) -> BreakerStatu
         operation: operation.to_owned(),
         phase: word(status.phase).to_owned(),
         opened: status.opened,
-        wait_ms: u64::try_from(status.wait.as_millis()).unwrap_or(u64::MAX),
+        wait_ms: whole_millis(status.wait),
     }
 }

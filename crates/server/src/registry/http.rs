@@ -12,7 +12,7 @@ use crate::{
     peer_status::HostStatus,
 };
 use outrigger_coordination::App;
-use outrigger_kernel::{Deadline, Wall, namespace_or_default};
+use outrigger_kernel::{Deadline, Wall, namespace_or_default, whole_millis};
 use std::time::Duration;
 
 /// How long a request waits for a change by default.
@@ -56,14 +56,10 @@ async fn get(
 fn host(HostStatus { address, silent_for, skew }: &HostStatus) -> OtherHost {
     OtherHost {
         host: address.clone(),
-        silent_ms: millis(*silent_for),
+        silent_ms: whole_millis(*silent_for),
         clock_skew_ms: skew.map(|skew| skew.ahead_ms),
-        clock_skew_within_ms: skew.map(|skew| millis(skew.within)),
+        clock_skew_within_ms: skew.map(|skew| whole_millis(skew.within)),
     }
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
@@ -94,7 +90,7 @@ fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
         zone: given(&profile.zone),
         version: given(&profile.version),
         heartbeats: node.status.as_ref().map(|status| Heartbeats {
-            silent_ms: millis(status.silence),
+            silent_ms: whole_millis(status.silence),
             suspicions: status.suspicions,
             clock_skew_ms: status.skew.map(|skew| skew.ahead_ms),
         }),

@@ -12,11 +12,8 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use std::{
-    collections::HashSet,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashSet, fmt, sync::Arc};
 
 /// Default bounds of latencies, in milliseconds.
 pub(crate) const LATENCY_MS: &[f64] = &[
@@ -92,7 +89,7 @@ where
         if let Some(metric) = self.family.get(&set) {
             return metric.clone();
         }
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let mut set = known.bounded(set);
         if let Some(metric) = self.family.get(&set) {
             return metric.clone();

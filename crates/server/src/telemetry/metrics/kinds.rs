@@ -1,5 +1,6 @@
 //! Lock-free counter, gauge and histogram.
 
+use outrigger_kernel::whole_micros;
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{MetricType, TypedMetric, family::MetricConstructor},
@@ -83,7 +84,7 @@ impl AtomicHistogram {
 
     /// Records a duration, in milliseconds.
     pub fn observe(&self, took: Duration) {
-        self.observe_milli(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        self.observe_milli(whole_micros(took));
     }
 
     /// Records the length of a body, where it is known.

@@ -46,15 +46,8 @@ use paths::HttpLabels;
 use prometheus_client::registry::Registry;
 use reports::Source;
 use spellings::{category, status_label, verb};
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{
-        Arc, OnceLock, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{collections::HashMap, fmt, sync::{Arc, OnceLock, atomic::{AtomicBool, AtomicU32, Ordering}}, time::Duration};
 use tokio::sync::Notify;
 
 /// All metrics of this process.
@@ -118,7 +111,7 @@ impl Metrics {
     #[must_use]
     pub fn for_app(self: &Arc<Self>, app_id: &str, namespace: &str) -> AppMetrics {
         // Counted under the lock, so that a reader that has seen the new count also finds the app.
-        let mut apps = self.apps.write().unwrap_or_else(PoisonError::into_inner);
+        let mut apps = self.apps.write();
         let app = AppLabels::new(self.next_app.fetch_add(1, Ordering::Release), app_id, namespace);
         apps.insert(app_id.to_owned(), app.clone());
         drop(apps);
@@ -129,7 +122,7 @@ impl Metrics {
 
     /// Records a call from another process on the side of its callee.
     pub fn relayed(&self, call: &outrigger_calls::Relayed<'_>) {
-        let apps = self.apps.read().unwrap_or_else(PoisonError::into_inner);
+        let apps = self.apps.read();
         let Some(callee) = apps.get(call.callee) else { return };
         let method = verb(call.method);
         let status = call.status.as_u16();
@@ -160,7 +153,7 @@ impl Metrics {
     #[must_use]
     pub fn text(&self) -> String {
         let mut encoded = String::with_capacity(16 * 1024);
-        let registrar = self.registrar.read().unwrap_or_else(PoisonError::into_inner);
+        let registrar = self.registrar.read();
         if prometheus_client::encoding::text::encode_registry(&mut encoded, &registrar.registry)
             .is_err()
         {
@@ -250,7 +243,7 @@ impl AppMetrics {
     /// The families of a block.
     #[must_use]
     pub fn families<F: FamilySet>(&self) -> &F {
-        let registrar = || self.node.registrar.write().unwrap_or_else(PoisonError::into_inner);
+        let registrar = || self.node.registrar.write();
         self.node.of_blocks.cell().get_or_init(|| F::register(&mut registrar()))
     }
 
@@ -481,7 +474,7 @@ impl AppMetrics {
                     .of(app, [name.clone(), status.into(), "unary".into()]),
             ];
             let mut latencies = vec![families.invoke_latency.of(app, [name, status.into()])];
-            let apps = self.node.apps.read().unwrap_or_else(PoisonError::into_inner);
+            let apps = self.node.apps.read();
             if let Some(callee) = apps.get(target) {
                 let (more, latency) = self.node.received(callee, app.name(), method, status);
                 counters.extend(more);
