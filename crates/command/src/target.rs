@@ -129,7 +129,7 @@ impl PortArgs {
         let is_chosen = |app: &RunningApp| {
             is_meant(context, app, Some(id)) && Some(app.http_port) == self.http_port
         };
-        let inherited = context.environment.get("DAPR_HTTP_PORT").and_then(|it| it.parse().ok());
+        let inherited = context.environment.get("DAPR_HTTP_PORT").and_then(|port| port.parse().ok());
         match (context.running_apps().find(is_chosen), self.http_port) {
             (Some(chosen), _) => Ok(chosen),
             (None, Some(port)) if Some(port) != inherited => {
@@ -165,7 +165,7 @@ fn first_app(context: &Context) -> Result<Option<RunningApp>, Failure> {
 /// The namespace that the environment names.
 #[must_use]
 pub fn given_namespace(context: &Context) -> Option<&str> {
-    context.environment.get("NAMESPACE").filter(|it| !it.is_empty())
+    context.environment.get("NAMESPACE").filter(|namespace| !namespace.is_empty())
 }
 
 /// Whether a command for the app `name`, or for any app, may act on `app`. Only `namespace/id` leads out of the environment's namespace.

@@ -102,11 +102,11 @@ pub(crate) fn gateway(layers: &Layers, environment: &Environment) -> Result<Laun
 /// The gateway for the routes among the resources of `apps`, if there are any and no app has its id.
 fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunch>, Failure> {
     let is_route = |it: &outrigger_resources::Resource| matches!(&it.body, outrigger_resources::Body::Gateway(it) if it.is_route());
-    let mut distinct: Vec<_> = apps.iter().map(|it| &it.settings).collect();
-    distinct.dedup_by_key(|it| &it.resources);
+    let mut distinct: Vec<_> = apps.iter().map(|app| &app.settings).collect();
+    distinct.dedup_by_key(|settings| &settings.resources);
     let Some(beside) = distinct
         .into_iter()
-        .find(|it| resources::read(&it.resources).resources.iter().any(is_route))
+        .find(|settings| resources::read(&settings.resources).resources.iter().any(is_route))
     else {
         return Ok(None);
     };
@@ -115,21 +115,21 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
     let mut settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
     // The gateway has a sidecar's API too, which reaches the same components and apps. So it asks
     // for a token whenever an app's API does.
-    for app in std::iter::once(beside).chain(apps.iter().map(|it| &it.settings)) {
+    for app in std::iter::once(beside).chain(apps.iter().map(|launched| &launched.settings)) {
         let api = &mut settings.api;
         api.api_token = api.api_token.take().or_else(|| app.api.api_token.clone());
         api.admin_token = api.admin_token.take().or_else(|| app.api.admin_token.clone());
     }
-    let port = settings.gateway.as_ref().map(|it| it.listen.port());
+    let port = settings.gateway.as_ref().map(|gateway| gateway.listen.port());
     if let Some(app) =
-        apps.iter().find(|it| it.settings.channel.as_ref().is_some_and(|it| it.port == port))
+        apps.iter().find(|app| app.settings.channel.as_ref().is_some_and(|channel| channel.port == port))
     {
         let what =
             format!("the app {} has the port of the gateway that its routes get", app.settings.id);
         return Err(Failure::new("OUTR-0001", Exit::Usage, what)
             .help("choose another with --gateway-listen"));
     }
-    let is_free = apps.iter().all(|it| it.settings.id != settings.id);
+    let is_free = apps.iter().all(|app| app.settings.id != settings.id);
     Ok(is_free.then(|| AppLaunch {
         settings,
         command: None,

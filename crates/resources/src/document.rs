@@ -139,7 +139,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
     // Without a document that was meant as a resource, the app would be open, or keep its data in a default store.
-    let is_meant = api_version.is_some_and(|it| it.starts_with(GROUP) || it == saga::API_VERSION)
+    let is_meant = api_version.is_some_and(|version| version.starts_with(GROUP) || version == saga::API_VERSION)
         || kind == Some("Saga")
         || kind.is_some_and(|kind| nearest(kind, KINDS.iter().map(|(known, _)| *known)).is_some());
     let severity = if is_meant { Severity::Error } else { Severity::Warning };
@@ -211,9 +211,9 @@ fn own<'n>(
 /// Whether the document of `spec` attaches itself to a gateway or a route, as other gateways' logins and rate limits do.
 fn targets_gateway(spec: &Node) -> bool {
     let lists = ["targetRefs", "targetSelectors"].into_iter().filter_map(|key| spec.get(key));
-    let targets = lists.flat_map(Node::items).map(|it| &**it).chain(spec.get("targetRef"));
+    let targets = lists.flat_map(Node::items).map(|item| &**item).chain(spec.get("targetRef"));
     targets
-        .filter_map(|it| it.get("kind")?.text())
+        .filter_map(|target| target.get("kind")?.text())
         .any(|kind| matches!(kind, "Gateway" | "HTTPRoute" | "GRPCRoute"))
 }
 

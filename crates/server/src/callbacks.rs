@@ -33,7 +33,7 @@ impl FoldedPath {
     /// so to them `/a;%2Fx/b` is `/a/b`.
     pub fn all(path: &str) -> impl Iterator<Item = Self> + use<> {
         let without_parameters = (path.contains(';') && path.contains('%')).then(|| {
-            let names = path.split('/').map(|it| it.split(';').next().unwrap_or_default());
+            let names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
             Self::new(&Vec::from_iter(names).join("/"))
         });
         std::iter::once(Self::new(path)).chain(without_parameters)
@@ -49,7 +49,7 @@ impl FoldedPath {
     #[must_use]
     pub fn is(&self, route: &str) -> bool {
         let is_plain = !route.contains("//")
-            && route.bytes().all(|it| it.is_ascii_alphanumeric() || b"/-_".contains(&it));
+            && route.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_".contains(&byte));
         let folded = (!is_plain).then(|| Self::new(route));
         let route = folded.as_ref().map_or(route.trim_matches('/'), Self::as_str);
         self.0.split_at_checked(route.len()).is_some_and(|(start, rest)| {
@@ -72,7 +72,7 @@ impl FoldedPath {
     pub(crate) fn has_form_of_callback(&self, method: &http::Method) -> bool {
         match self.0.split_once('/') {
             Some(("job", _)) => !method.is_safe(),
-            Some(("actors", rest)) => rest.split('/').skip(2).any(|it| it == "method"),
+            Some(("actors", rest)) => rest.split('/').skip(2).any(|segment| segment == "method"),
             _ => self.is_reserved(),
         }
     }
@@ -113,7 +113,7 @@ fn every_spelling_of_a_route_is_that_route() {
         "/actors/7",
     ];
     assert_eq!(
-        reserved.map(|it| FoldedPath::new(it).is_reserved()),
+        reserved.map(|path| FoldedPath::new(path).is_reserved()),
         [true, true, true, true, false, false, false]
     );
 }

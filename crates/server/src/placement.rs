@@ -71,7 +71,7 @@ impl Placement {
         mut placement: PlacementWatch,
         range: fn(&str) -> KeyRange,
     ) -> BoxFuture<'static, ()> {
-        let watch = |it: &Neighbour| it.space.watch(range(&it.namespace));
+        let watch = |neighbour: &Neighbour| neighbour.space.watch(range(&neighbour.namespace));
         let mut watches =
             Vec::from_iter(placement.borrow_and_update().neighbours.iter().map(watch));
         Box::pin(async move {
@@ -94,6 +94,6 @@ impl Assembly<'_> {
     /// Whether the app's namespace is isolated.
     #[must_use]
     pub fn isolation(&self) -> Isolation {
-        self.service::<PlacementWatch>().map_or(Isolation::Shared, |it| it.borrow().isolation)
+        self.service::<PlacementWatch>().map_or(Isolation::Shared, |placement| placement.borrow().isolation)
     }
 }

@@ -60,7 +60,7 @@ impl Scoping {
     /// # Errors
     /// If that is not known.
     pub fn applies_to(components: &Components, name: &str) -> Result<bool, Undecided> {
-        components.of::<Self>().get(name).map_or(Ok(false), |it| it.applies())
+        components.of::<Self>().get(name).map_or(Ok(false), |scoping| scoping.applies())
     }
 
     /// Whether the names include the namespace. The answer never changes once there is one.
@@ -126,6 +126,6 @@ impl Assembly<'_> {
         is_asked_for: bool,
     ) -> Result<bool, Failure> {
         let scoping = self.add_scoping(spec, things, is_asked_for)?;
-        scoping.map_or(Ok(false), |it| it.applies()).map_err(|why| why.into_failure(spec.name))
+        scoping.map_or(Ok(false), |scoping| scoping.applies()).map_err(|why| why.into_failure(spec.name))
     }
 }

@@ -106,7 +106,7 @@ impl AppSettings {
         let proxies = layers.list("gateway.trusted-proxies");
         let proxies = proxies
             .iter()
-            .flat_map(|it| it.split(','))
+            .flat_map(|list| list.split(','))
             .map(str::parse)
             .collect::<Result<_, BadNetwork>>();
         let gateway = GatewaySettings {
@@ -126,8 +126,8 @@ impl AppSettings {
         [http, grpc]
             .into_iter()
             .chain(metrics)
-            .filter(|it| !it.explicit)
-            .for_each(|it| it.number = 0);
+            .filter(|port| !port.explicit)
+            .for_each(|port| port.number = 0);
         Ok(own)
     }
 }
@@ -190,7 +190,7 @@ fn api(layers: &Layers) -> Settings {
     let header = size(layers, "limits.header-size", "limits.header-size-kb", 1 << 10);
     let body = size(layers, "limits.body-size", "limits.body-size-mb", 1 << 20);
     let disabled = layers.list("app.disable-init-endpoints");
-    let is_asked = |name: &str| !disabled.iter().any(|it| it.trim().eq_ignore_ascii_case(name));
+    let is_asked = |name: &str| !disabled.iter().any(|entry| entry.trim().eq_ignore_ascii_case(name));
     Settings {
         api_token: layers.owned("api.token"),
         admin_token: layers.text("api.admin-token").and_then(AdminToken::new),

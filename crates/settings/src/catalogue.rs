@@ -162,9 +162,9 @@ impl Setting {
 /// The variables that an app is not given: those of every secret except the tokens between it and its runtime.
 pub fn withheld_variables() -> Vec<String> {
     let is_withheld =
-        |it: &&Setting| it.secret && !["api.token", "app.api-token"].contains(&it.key);
+        |setting: &&Setting| setting.secret && !["api.token", "app.api-token"].contains(&setting.key);
     let names =
-        |it: &'static Setting| it.env.iter().map(ToString::to_string).chain([it.variable()]);
+        |setting: &'static Setting| setting.env.iter().map(ToString::to_string).chain([setting.variable()]);
     CATALOGUE.iter().filter(is_withheld).flat_map(names).collect()
 }
 

@@ -49,7 +49,7 @@ impl ConsoleSettings {
         }
         let trace_url = layers.owned("console.trace-url");
         let is_link = |url: &str| {
-            ["http://", "https://"].iter().any(|it| url.starts_with(it)) && url.contains("{id}")
+            ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) && url.contains("{id}")
         };
         if trace_url.as_deref().is_some_and(|url| !is_link(url)) {
             let help = "give an address such as http://localhost:16686/trace/{id}";
@@ -62,7 +62,7 @@ impl ConsoleSettings {
         let hosts = layers
             .list("console.hosts")
             .iter()
-            .flat_map(|it| it.split(',').map(host_name))
+            .flat_map(|list| list.split(',').map(host_name))
             .collect();
         let port = Port::read(layers, "console.port");
         let enabled = layers.text("console.enabled").map(|_| layers.switch("console.enabled"));

@@ -50,7 +50,7 @@ pub(crate) fn typos(environment: &Environment) -> Vec<NearMiss> {
     let filled = environment.pairs().filter(|(_, value)| !value.is_empty());
     filled
         .filter_map(|(name, _)| near_miss(&name))
-        .filter(|it| it.likeness == Likeness::Typo)
+        .filter(|miss| miss.likeness == Likeness::Typo)
         .collect()
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn near_miss(given: &str) -> Option<NearMiss> {
         Some(NearMiss { setting, given: given.to_owned(), meant, likeness })
     });
     // Of equals the first, which is the variable's usual name.
-    let best = misses.min_by_key(|it| std::cmp::Reverse(it.likeness))?;
+    let best = misses.min_by_key(|miss| std::cmp::Reverse(miss.likeness))?;
     let is_real = CATALOGUE.iter().flat_map(variables).any(|name| name == given);
     (!is_real).then_some(best)
 }

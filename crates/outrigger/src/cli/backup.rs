@@ -64,7 +64,7 @@ pub(super) async fn backup(
         taken.map_err(|error| failed(&location, WHAT).why(error))
     });
     let taken = taking.await??;
-    let missing = taken.missing.map(|it| it.to_string());
+    let missing = taken.missing.map(|missing| missing.to_string());
     missing.iter().for_each(|missing| output::note(&format!("warning: {missing}")));
     output::done(
         common.output.format(),
@@ -123,7 +123,7 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
     };
     let verified = match args.key.source(&location, WHAT, &context)? {
         Source::Folder(folder) if folder.join(outrigger_backups::FORMAT_FILE).exists() => {
-            store::verify(&folder).map(|it| (it, 0, Vec::new())).map_err(Error::from)
+            store::verify(&folder).map(|verified| (verified, 0, Vec::new())).map_err(Error::from)
         }
         source => source.verify().await,
     };

@@ -95,7 +95,7 @@ pub(super) async fn run(args: CheckArgs, context: Context) -> Outcome {
     if plan && !has_errors {
         plans = Some(Box::pin(Plans::of(&subject.apps, &layers, context)).await?);
     }
-    let is_held_back = match plans.as_ref().and_then(|it| it.verdict) {
+    let is_held_back = match plans.as_ref().and_then(|plans| plans.verdict) {
         None | Some(Verdict::Apply) => false,
         Some(Verdict::Wait(_)) => strict,
         Some(Verdict::Refuse) => true,

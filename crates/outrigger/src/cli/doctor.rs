@@ -93,7 +93,7 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             database(&layers, context, &mut findings).await;
             ports(&layers, context, &mut findings);
             let folder = data_dir::choose(layers.text("data.dir"), &context.environment);
-            let folder = folder.ok().and_then(|it| it.canonicalize().ok());
+            let folder = folder.ok().and_then(|path| path.canonicalize().ok());
             let mut running = context.running();
             if layers.is_set("data.dir") {
                 running.retain(|runtime| !has_another_folder(runtime, folder.as_deref()));
@@ -222,7 +222,7 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
     }
     let used = context.running();
     let is_folder =
-        |other: &Path| other.canonicalize().is_ok_and(|it| Some(it) == folder.canonicalize().ok());
+        |other: &Path| other.canonicalize().is_ok_and(|path| Some(path) == folder.canonicalize().ok());
     let used = used.iter().find(|runtime| runtime.data_dir.as_deref().is_some_and(is_folder));
     match used {
         // The holder of a database keeps only its keys and sockets there.
@@ -299,7 +299,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
                 let holder = platform::holder(port.number);
-                if let Some(pid) = holder.as_ref().map(|it| it.pid).filter(|pid| ours.contains(pid))
+                if let Some(pid) = holder.as_ref().map(|holder| holder.pid).filter(|pid| ours.contains(pid))
                 {
                     let check = format!(
                         "your runtime runs (process {pid}); another `run` takes the next free ports"

@@ -59,8 +59,8 @@ fn table(name: &str) -> Option<String> {
     let (head, rows): (_, BTreeSet<String>) = match name {
         "state-features" => return Some(outrigger_node::state_features::table()),
         "api-errors" => {
-            let row = |it: &&Entry| {
-                format!("| `{}` | {} | {:?} | {} |\n", it.code, it.http, it.grpc, it.remedy)
+            let row = |entry: &&Entry| {
+                format!("| `{}` | {} | {:?} | {} |\n", entry.code, entry.http, entry.grpc, entry.remedy)
             };
             (
                 "code | HTTP | gRPC | what to do",
@@ -68,13 +68,13 @@ fn table(name: &str) -> Option<String> {
             )
         }
         "metrics" => {
-            let row = |it: &Declared| {
+            let row = |metric: &Declared| {
                 format!(
                     "| `{}` | {} | {} | {} |\n",
-                    it.name,
-                    it.kind,
-                    it.labels.join(", "),
-                    it.help
+                    metric.name,
+                    metric.kind,
+                    metric.labels.join(", "),
+                    metric.help
                 )
             };
             (

@@ -38,12 +38,12 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
         for app in &runtime.apps {
             let reported = reported.clone().find(|one| one.app_id == app.app_id);
             rows.push(json!({
-                "health": reported.map_or("no answer", |it| &it.health),
-                "zone": reported.map(|it| &it.zone),
-                "weight": reported.map(|it| it.weight),
-                "version": reported.map(|it| &it.version),
-                "incarnation": reported.map(|it| it.incarnation),
-                "suspicions": reported.and_then(|it| it.heartbeats.as_ref()).map(|it| it.suspicions),
+                "health": reported.map_or("no answer", |instance| &instance.health),
+                "zone": reported.map(|instance| &instance.zone),
+                "weight": reported.map(|instance| instance.weight),
+                "version": reported.map(|instance| &instance.version),
+                "incarnation": reported.map(|instance| instance.incarnation),
+                "suspicions": reported.and_then(|instance| instance.heartbeats.as_ref()).map(|heartbeats| heartbeats.suspicions),
                 "appId": app.app_id,
                 "namespace": app.namespace,
                 "httpPort": app.http_port,

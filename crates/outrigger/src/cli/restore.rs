@@ -68,8 +68,8 @@ impl HostsArgs {
     /// Applies the choice to `list`, and returns the hosts that still have a valid token.
     async fn apply(self, list: &HostList, now: Wall) -> Result<Vec<String>, AuthorityError> {
         let mut entries = list.all().await?;
-        entries.retain(|it| it.revoked.is_none() && it.credential.check_expiry(now).is_ok());
-        let mut names: Vec<_> = entries.into_iter().map(|it| it.credential.name).collect();
+        entries.retain(|entry| entry.revoked.is_none() && entry.credential.check_expiry(now).is_ok());
+        let mut names: Vec<_> = entries.into_iter().map(|entry| entry.credential.name).collect();
         names.dedup();
         if !self.revoke_hosts {
             return Ok(names);
@@ -161,7 +161,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     let Staged { restored, unfinished, missing, skipped, .. } = staged;
     let revision = restored.last.revision;
     let time = output::time(restored.last.time.0);
-    let missing = missing.map(|it| it.to_string());
+    let missing = missing.map(|missing| missing.to_string());
     output::done(
         args.output.format(),
         &format!("{destination} is as it was at revision {revision}, {time}"),

@@ -96,8 +96,8 @@ fn header_map(lines: &[String]) -> Result<HeaderMap, Failure> {
     };
     lines
         .iter()
-        .map(|it| {
-            header(it).ok_or_else(|| usage(format!("{it:?} is no header: write NAME: VALUE")))
+        .map(|line| {
+            header(line).ok_or_else(|| usage(format!("{line:?} is no header: write NAME: VALUE")))
         })
         .collect()
 }
@@ -117,7 +117,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
     let settings =
         app.gateway.as_ref().ok_or_else(|| Failure::internal("a gateway has no settings"))?;
     let table = route_table(&loaded, (&app, settings), &middleware, None)?;
-    table.notices.iter().for_each(|it| output::note(it));
+    table.notices.iter().for_each(|notice| output::note(notice));
     let columns = [
         Column("LISTENER", "listener"),
         Column("HOST", "host"),

@@ -80,7 +80,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let mut targets = Vec::new();
     for runtime in &running {
         let whole = args.all || (file.is_some() && runtime.run_file == file);
-        let named = |app: &&RunningApp| whole || chosen.iter().any(|it| app.is_same_app(it));
+        let named = |app: &&RunningApp| whole || chosen.iter().any(|choice| app.is_same_app(choice));
         let apps: Vec<&RunningApp> = runtime.apps.iter().filter(named).collect();
         if !apps.is_empty() {
             targets.push(StopTarget { runtime, apps });

@@ -85,7 +85,7 @@ impl DataArgs {
         let processes = self.running(&Registry::new(space.clone()), context).await?;
         let apps = processes
             .iter()
-            .flat_map(|it| &it.apps)
+            .flat_map(|process| &process.apps)
             .map(|app| AppName::new(&app.namespace, &app.id));
         let names =
             BTreeSet::from_iter(apps.filter(|app| is_affected(*app)).map(AppName::storage_name));
@@ -108,7 +108,7 @@ impl DataArgs {
             return Ok(());
         }
         let running = self.running(&registry, context).await?;
-        let Some(process) = running.iter().find(|it| earlier.contains(&it.instance.id)) else {
+        let Some(process) = running.iter().find(|process| earlier.contains(&process.instance.id)) else {
             return Ok(());
         };
         let apps = Vec::from_iter(process.apps.iter().map(|app| &*app.id)).join(", ");

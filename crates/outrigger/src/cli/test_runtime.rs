@@ -56,7 +56,7 @@ pub(super) async fn run(args: TestRuntimeArgs, context: Context) -> Outcome {
     };
     start_logging(&layers, &context, &launch)?;
     let apps = launch.apps.into_iter().map(|app| AppPlan {
-        command: app.command.map(|it| with_settings(&it, &app.settings)),
+        command: app.command.map(|command| with_settings(&command, &app.settings)),
         settings: app.settings,
     });
     let plan = Plan {

@@ -64,7 +64,7 @@ fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp
     let named = app_id.as_ref().and_then(|id| target::find(context, id).ok());
     let is_selected = |app: &&RunningApp| match (&socket, app_id) {
         (Some(_), _) => app.http_socket == socket,
-        (None, Some(_)) => named.as_ref().is_some_and(|it| app.is_same_app(it)),
+        (None, Some(_)) => named.as_ref().is_some_and(|named| app.is_same_app(named)),
         (None, None) => port
             .http_port
             .map_or_else(|| target::is_meant(context, app, None), |port| app.http_port == port),

@@ -102,9 +102,9 @@ impl Losses {
         let policies = merged.access_control.policies.as_deref().unwrap_or_default();
         for old in earlier.access_control.policies.iter().flatten() {
             let denials: Vec<_> =
-                old.operations.iter().filter(|it| it.action == Action::Deny).collect();
+                old.operations.iter().filter(|operation| operation.action == Action::Deny).collect();
             let entry = match policies.iter().find(|new| is_same_caller(old, new)) {
-                Some(new) if denials.iter().all(|it| new.operations.contains(it)) => continue,
+                Some(new) if denials.iter().all(|denial| new.operations.contains(denial)) => continue,
                 Some(_) => "a denied operation",
                 None => "the policy",
             };

@@ -40,7 +40,7 @@ pub struct Part {
 fn template(value: Value) -> Result<Template, String> {
     Ok(match value {
         Value::String(text) => {
-            Template::of_text(&text, &mut |it| Expression::new(it, &["request", "parts"]))?
+            Template::of_text(&text, &mut |source| Expression::new(source, &["request", "parts"]))?
         }
         Value::Array(items) => {
             Template::List(items.into_iter().map(template).collect::<Result<_, _>>()?)
@@ -76,7 +76,7 @@ impl Composition {
         }
         while let Some(at) = left
             .iter()
-            .position(|it| it.after.iter().all(|name| parts.iter().any(|done| done.name == *name)))
+            .position(|part| part.after.iter().all(|name| parts.iter().any(|done| done.name == *name)))
         {
             parts.push(left.remove(at));
         }
@@ -89,7 +89,7 @@ impl Composition {
             );
         }
         let result =
-            spec.get("result").map(|it| read_template(report, spec, "result", it.to_json()));
+            spec.get("result").map(|node| read_template(report, spec, "result", node.to_json()));
         Self { path: spec.required(report, "path"), parts, result }
     }
 }
@@ -110,10 +110,10 @@ impl Part {
         let expressions = get.split_once("${").map_or("", |(_, rest)| rest);
         let used = expressions.match_indices("parts").filter_map(|(at, word)| {
             let is_variable = !expressions[..at]
-                .ends_with(|it: char| it.is_alphanumeric() || "._/-".contains(it));
+                .ends_with(|character: char| character.is_alphanumeric() || "._/-".contains(character));
             let rest = Some(&expressions[at + word.len()..]).filter(|_| is_variable)?;
             match rest.strip_prefix('.') {
-                Some(rest) => rest.split(|it: char| !it.is_alphanumeric() && it != '_').next(),
+                Some(rest) => rest.split(|character: char| !character.is_alphanumeric() && character != '_').next(),
                 None => rest.strip_prefix('[')?.split(['"', '\'']).nth(1),
             }
         });

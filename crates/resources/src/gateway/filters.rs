@@ -184,7 +184,7 @@ impl NewPath {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
         let kind = one_of(report, fields, "type", &["ReplaceFullPath", "ReplacePrefixMatch"]);
         let replaces_prefix =
-            kind.map_or(fields.has("replacePrefixMatch"), |it| it == "ReplacePrefixMatch");
+            kind.map_or(fields.has("replacePrefixMatch"), |kind| kind == "ReplacePrefixMatch");
         let name = if replaces_prefix { "replacePrefixMatch" } else { "replaceFullPath" };
         let text = fields.string(report, name).unwrap_or_default();
         if !fields.has(name) {
@@ -201,9 +201,9 @@ impl Cors {
         let [origins, methods, headers, exposed] =
             ["allowOrigins", "allowMethods", "allowHeaders", "exposeHeaders"]
                 .map(|name| fields.texts(report, name).unwrap_or_default());
-        let is_origin = |it: &String| {
-            it == "*"
-                || it
+        let is_origin = |origin: &String| {
+            origin == "*"
+                || origin
                     .split_once("://")
                     .is_some_and(|(_, host)| !host.is_empty() && !host.contains('/'))
         };
@@ -285,9 +285,9 @@ impl Backend {
                 .text(report, "namespace")
                 .filter(|_| !is_composition)
                 .into_iter()
-                .flat_map(|it| [".", it]),
+                .flat_map(|namespace| [".", namespace]),
         );
-        if !name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
+        if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
             wrong(report, fields, "name", "is the id of an app, or the name of an HTTPEndpoint");
         }
         if !is_composition {

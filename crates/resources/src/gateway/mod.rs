@@ -221,12 +221,12 @@ fn one_of(
     name: &'static str,
     allowed: &[&'static str],
 ) -> Option<&'static str> {
-    fields.choice(report, name, &allowed.iter().map(|it| (*it, *it)).collect::<Vec<_>>())
+    fields.choice(report, name, &allowed.iter().map(|choice| (*choice, *choice)).collect::<Vec<_>>())
 }
 
 fn hostname(report: &mut Report, fields: &Fields<'_>, name: &str, text: &str) -> String {
-    let is_label = |it: &str| {
-        !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     if text.len() > 253 || !text.strip_prefix("*.").unwrap_or(text).split('.').all(is_label) {
         wrong(

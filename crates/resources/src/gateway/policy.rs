@@ -64,7 +64,7 @@ impl File {
     fn read(report: &mut Report, fields: &mut Fields<'_>, name: &'static str) -> Self {
         let path =
             report.origin(fields.position()).file.with_file_name(fields.required(report, name));
-        Self { modified: std::fs::metadata(&path).and_then(|it| it.modified()).ok(), path }
+        Self { modified: std::fs::metadata(&path).and_then(|metadata| metadata.modified()).ok(), path }
     }
 }
 
@@ -79,7 +79,7 @@ impl RoutePolicy {
         let mut options = PolicyOptions::read(report, spec);
         let jwt = section(report, spec, "jwt", |report, it| {
             let audiences = it.texts(report, "audience").unwrap_or_default();
-            if audiences.is_empty() || audiences.iter().any(|it| it.trim().is_empty()) {
+            if audiences.is_empty() || audiences.iter().any(|audience| audience.trim().is_empty()) {
                 it.missing(report, "audience");
             }
             let mut audiences = audiences.into_iter();
@@ -103,7 +103,7 @@ impl RoutePolicy {
             let period = it.duration(report, "period", None);
             let is_by_subject = one_of(report, it, "by", &["subject", "client"])
                 .map_or(has_subjects, |by| by == "subject");
-            if calls.is_none() || period.is_none_or(|it| it.is_zero()) {
+            if calls.is_none() || period.is_none_or(|period| period.is_zero()) {
                 wrong(report, it, "calls", "and period are needed, as in {calls: 100, period: 1m}");
             }
             options.is_limit_shared = it.switch(report, "shared").unwrap_or(false);

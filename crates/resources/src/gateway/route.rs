@@ -127,7 +127,7 @@ impl Route {
         });
         let hostnames = spec.texts(report, "hostnames").unwrap_or_default();
         let hostnames =
-            hostnames.iter().map(|it| hostname(report, spec, "hostnames", it)).collect();
+            hostnames.iter().map(|text| hostname(report, spec, "hostnames", text)).collect();
         let mut rules = Vec::new();
         each(report, spec, "rules", |report, it| {
             let mut options = RuleOptions::default();
@@ -172,9 +172,9 @@ impl Rule {
                 "is not supported: give the backend a retry policy in a Resiliency resource",
             );
         }
-        let new_paths = filters.redirect.iter().flat_map(|it| &it.path).chain(&filters.path);
-        if new_paths.into_iter().any(|it| it.replaces_prefix)
-            && matches.iter().any(|it| it.kind != PathMatch::Prefix)
+        let new_paths = filters.redirect.iter().flat_map(|redirect| &redirect.path).chain(&filters.path);
+        if new_paths.into_iter().any(|path| path.replaces_prefix)
+            && matches.iter().any(|matcher| matcher.kind != PathMatch::Prefix)
         {
             wrong(
                 report,
@@ -290,8 +290,8 @@ impl GatewayResource {
     #[must_use]
     pub fn rule_options(&self, rule: &Rule) -> RuleOptions {
         let rules = if let Ok(Spec::Route(route)) = &self.spec { &route.rules[..] } else { &[] };
-        let index = rules.iter().position(|it| it.origin == rule.origin);
-        let mut options: RuleOptions = index.and_then(|it| self.note(it)).unwrap_or_default();
+        let index = rules.iter().position(|candidate| candidate.origin == rule.origin);
+        let mut options: RuleOptions = index.and_then(|index| self.note(index)).unwrap_or_default();
         options.policies.splice(..0, rule.filters.policy.clone());
         options
     }

@@ -142,7 +142,7 @@ fn check(saga: &Definition) -> Result<(), String> {
             }
             StepKind::Signal { name, .. } => signals.push(name.to_lowercase()),
             StepKind::Parallel(_) => {
-                if let Some(pivot) = step.all().into_iter().find(|it| it.is_pivot) {
+                if let Some(pivot) = step.all().into_iter().find(|inner| inner.is_pivot) {
                     return Err(format!(
                         "has the pivot {} beside other steps: put it after them",
                         pivot.name

@@ -59,7 +59,7 @@ impl Reader<'_> {
             // YAML takes `!done` for a tag.
             _ => "",
         };
-        let text = text.strip_prefix("${").and_then(|it| it.strip_suffix('}')).unwrap_or(text);
+        let text = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')).unwrap_or(text);
         let origin = self.report.origin(fields.position_of(name));
         let read = self.expression(text, variables, &origin).map_err(|why| {
             let issue = Issue::error(codes::BAD_EXPRESSION, origin, format!("{path}: {why}"));
@@ -87,14 +87,14 @@ impl Reader<'_> {
             Value::Scalar(scalar) => scalar,
             Value::List(items) => {
                 return Template::List(
-                    items.iter().map(|it| self.template_at(it, path, variables)).collect(),
+                    items.iter().map(|item| self.template_at(item, path, variables)).collect(),
                 );
             }
             Value::Map(entries) => {
-                let members = entries.iter().map(|it| {
+                let members = entries.iter().map(|entry| {
                     (
-                        it.key.clone(),
-                        self.template_at(&it.node, &format!("{path}.{}", it.key), variables),
+                        entry.key.clone(),
+                        self.template_at(&entry.node, &format!("{path}.{}", entry.key), variables),
                     )
                 });
                 return Template::Map(members.collect());
@@ -142,7 +142,7 @@ impl Reader<'_> {
             done += before;
             let is_variable = !done.ends_with(|c: char| is_name(c) || ".\"'".contains(c));
             let opening =
-                [".", "[\"", "['"].into_iter().find(|it| is_variable && after.starts_with(it));
+                [".", "[\"", "['"].into_iter().find(|opening| is_variable && after.starts_with(opening));
             (done, rest) = (done + "steps", after);
             let Some(opening) = opening else { continue };
             let named = &after[opening.len()..];

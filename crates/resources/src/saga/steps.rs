@@ -54,7 +54,7 @@ impl Reader<'_> {
         let name = self.name(&mut fields, is_group);
         let when = self.condition(&mut fields, "when", OF_STEP);
         let timeout = self.duration(&mut fields, "timeout");
-        let mut locks = fields.object(self.report, "locks").map(|it| self.locks(it));
+        let mut locks = fields.object(self.report, "locks").map(|locks| self.locks(locks));
         let Some(kind) = kind else {
             self.visible.push(name);
             return None;
@@ -78,7 +78,7 @@ impl Reader<'_> {
             is_pivot = fields.switch(self.report, "pivot").unwrap_or_default();
             compensation = fields
                 .object(self.report, "compensate")
-                .and_then(|it| self.compensation(it, &name));
+                .and_then(|compensate| self.compensation(compensate, &name));
         }
         let is_simple = matches!(kind, Some(StepKind::Act(_) | StepKind::Signal { .. }) | None);
         if is_pivot && (compensation.is_some() || !is_simple) {
@@ -171,8 +171,8 @@ impl Reader<'_> {
                     "for" => spellings::duration(text).is_ok(),
                     _ => text.parse::<jiff::Timestamp>().is_ok(),
                 };
-                if template.as_ref().is_none_or(|it| {
-                    matches!(it, Template::Literal(_)) && !is_valid(&it.to_string())
+                if template.as_ref().is_none_or(|template| {
+                    matches!(template, Template::Literal(_)) && !is_valid(&template.to_string())
                 }) {
                     let message = format!(
                         "{} needs a duration such as 10m after for, or a time such as 2030-01-31T12:00:00Z after until",
@@ -204,9 +204,9 @@ impl Reader<'_> {
     ) -> Option<Action> {
         let name = if fields.has("call") { "call" } else { "publish" };
         let errors = self.report.errors();
-        let target = fields.object(self.report, name).map(|it| match name {
-            "call" => self.call(it),
-            _ => self.publish(it),
+        let target = fields.object(self.report, name).map(|target| match name {
+            "call" => self.call(target),
+            _ => self.publish(target),
         });
         if target.is_none() && errors == self.report.errors() {
             fields.missing(self.report, if name == "call" { "call.app" } else { "publish.topic" });
@@ -239,7 +239,7 @@ impl Reader<'_> {
         }
         let method = fields.choice(self.report, "method", &METHODS).unwrap_or("POST").to_owned();
         let path = self.template(&mut fields, "path", OF_STEP);
-        if path.as_ref().is_none_or(|it| matches!(it, Template::List(_) | Template::Map(_))) {
+        if path.as_ref().is_none_or(|path| matches!(path, Template::List(_) | Template::Map(_))) {
             fields.missing(self.report, "path");
         }
         let headers = fields.entries(self.report, "headers").unwrap_or_default().into_iter();
@@ -280,5 +280,5 @@ impl Reader<'_> {
 }
 
 fn has_own_key(target: &Target) -> bool {
-    matches!(target, Target::Call { headers, .. } if headers.keys().any(|it| it.eq_ignore_ascii_case("idempotency-key")))
+    matches!(target, Target::Call { headers, .. } if headers.keys().any(|header| header.eq_ignore_ascii_case("idempotency-key")))
 }

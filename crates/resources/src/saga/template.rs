@@ -108,15 +108,15 @@ impl Expression {
 
     /// Whether an operand of `<` or `>` selects an integer that CEL gets as a text, and would put in alphabetical order.
     fn orders_long_integer(&self, scope: &Json) -> bool {
-        let ends_operand = |it: char| !it.is_ascii_alphanumeric() && !"_.[]'\"-".contains(it);
+        let ends_operand = |character: char| !character.is_ascii_alphanumeric() && !"_.[]'\"-".contains(character);
         let operands = self.text.match_indices(['<', '>']).flat_map(|(at, _)| {
             let left = self.text[..at].trim_end().rsplit(ends_operand).next();
             let right = self.text[at + 1..].trim_start_matches('=').trim_start();
             left.into_iter().chain(right.split(ends_operand).next())
         });
         operands
-            .filter_map(|it| select(scope, &selection(it)?).ok())
-            .any(|it| !it.to_string().starts_with('"') && it.to_value(&mut for_cel).is_string())
+            .filter_map(|operand| select(scope, &selection(operand)?).ok())
+            .any(|value| !value.to_string().starts_with('"') && value.to_value(&mut for_cel).is_string())
     }
 }
 

@@ -178,7 +178,7 @@ fn other_restrictions(configuration: &Configuration) -> Vec<Rule> {
             handlers
                 .iter()
                 .flatten()
-                .map(|it| (area, format!("HTTP requests pass {} ({})", it.name, it.type_name))),
+                .map(|handler| (area, format!("HTTP requests pass {} ({})", handler.name, handler.type_name))),
         );
     }
     rules.extend(configuration.secret_scopes.iter().flatten().map(secrets));
@@ -291,7 +291,7 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
             .policies
             .iter()
             .filter_map(guard_of)
-            .filter(|it| it != "open")
+            .filter(|guard| guard != "open")
             .collect();
         let guard = if guards.is_empty() { "open".to_owned() } else { guards.join(", and ") };
         let to = match rule.filters.redirect {
@@ -309,7 +309,7 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
                 .headers
                 .iter()
                 .chain(&one.query)
-                .map(|it| format!(" if {}={}", it.name, it.value))
+                .map(|condition| format!(" if {}={}", condition.name, condition.value))
                 .collect();
             rules.push(("routes", format!("{method}{path}{hosts}{conditions} to {to}: {guard}")));
         }

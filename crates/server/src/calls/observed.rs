@@ -80,7 +80,7 @@ impl<'a> ObservedCall<'a> {
         self.has_ended = true;
         let listed = self.listed.take();
         let refusal = response.as_ref().filter(|_| is_failure(status));
-        let refusal = refusal.and_then(|it| grpc_cause(it.headers()));
+        let refusal = refusal.and_then(|response| grpc_cause(response.headers()));
         let outcome = match callee.ending.get() {
             Some(Ending::Failed { cause, .. }) => Outcome::Failed(cause),
             _ if refusal.is_some() => Outcome::of(refusal.as_ref()),
@@ -100,7 +100,7 @@ impl<'a> ObservedCall<'a> {
         let observation =
             Observation { target, attempts, call, location, ..self.observation(outcome) };
         let open = match response
-            .filter(|it| matches!(outcome, Outcome::Ok) && ObservedBody::decides(it))
+            .filter(|response| matches!(outcome, Outcome::Ok) && ObservedBody::decides(response))
         {
             Some(response) => {
                 ObservedBody::wrap(
@@ -119,7 +119,7 @@ impl<'a> ObservedCall<'a> {
                 None
             }
         };
-        self.export_callee_span(callee, status, &observation, open.map(|it| &**it));
+        self.export_callee_span(callee, status, &observation, open.map(|spans| &**spans));
     }
 
     fn observation<'o>(&'o self, outcome: Outcome<'o>) -> Observation<'o> {
@@ -143,9 +143,9 @@ impl<'a> ObservedCall<'a> {
         let has_timeout = callee.has_deadline
             || self.host.settings.call_timeout != Duration::MAX
             || policy
-                .is_some_and(|it| it.timeout.or(it.overall).is_some() || it.adaptive.is_some());
-        let unchecked = policy.filter(|it| it.restraint.is_none() && it.budget.is_none());
-        let retries = unchecked.and_then(|it| it.retry.as_ref()).map(|retry| retry.max_retries);
+                .is_some_and(|policy| policy.timeout.or(policy.overall).is_some() || policy.adaptive.is_some());
+        let unchecked = policy.filter(|policy| policy.restraint.is_none() && policy.budget.is_none());
+        let retries = unchecked.and_then(|policy| policy.retry.as_ref()).map(|retry| retry.max_retries);
         CallFacts {
             decision: callee.log.decision(),
             has_no_timeout: !has_timeout,

@@ -55,7 +55,7 @@ impl ObservedBody {
     pub(super) fn decides(response: &Response<Body>) -> bool {
         let content_type = response.headers().get(CONTENT_TYPE);
         !response.body().is_end_stream()
-            && !content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
+            && !content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
     }
 
     /// Makes the body of `response` record the call, of which `head` is known so far. If it is sampled, `response` gets
@@ -70,7 +70,7 @@ impl ObservedBody {
     ) {
         let body = std::mem::take(response.body_mut());
         let bytes_left = body.size_hint().exact().filter(|_| head.method != "HEAD");
-        let spans = head.trace.filter(|it| it.sampled).map(|_| OpenSpans::new(host));
+        let spans = head.trace.filter(|trace| trace.sampled).map(|_| OpenSpans::new(host));
         if let Some(spans) = &spans {
             response.extensions_mut().insert(Arc::clone(spans));
         }
@@ -99,7 +99,7 @@ impl ObservedBody {
         if let (Some(data), Some(left)) = (frame.data_ref(), &mut self.bytes_left) {
             *left = left.saturating_sub(data.len() as u64);
         }
-        let Some(code) = frame.trailers_ref().and_then(|it| it.get("grpc-status")) else { return };
+        let Some(code) = frame.trailers_ref().and_then(|trailers| trailers.get("grpc-status")) else { return };
         let code = Code::from_bytes(code.as_bytes());
         self.status = http_of(code);
         self.failure =

@@ -248,7 +248,7 @@ pub(crate) fn record_result(
         }
         Ok(response) => response.headers().get(&DEGRADED).map(|how| {
             let cause = response.extensions().get::<ReplacedFailure>();
-            let cause = cause.map(|it| format!(", after: {}", it.0)).unwrap_or_default();
+            let cause = cause.map(|cause| format!(", after: {}", cause.0)).unwrap_or_default();
             Ending::Degraded(format!("{}{cause}", String::from_utf8_lossy(how.as_bytes())))
         }),
     };

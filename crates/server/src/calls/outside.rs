@@ -108,7 +108,7 @@ impl<'a> OutsideCall<'a> {
     ) -> Result<Reply, CallError> {
         let Self { backend, path, is_grpc, method, .. } = self;
         let callee = resolve_backend(host, backend, &self.headers).await;
-        if !is_grpc && callee.as_ref().is_ok_and(|it| it.is_grpc_app()) {
+        if !is_grpc && callee.as_ref().is_ok_and(|callee| callee.is_grpc_app()) {
             let [app_id, _] = &host.caller.headers;
             self.headers.insert(VIA_GATEWAY, app_id.clone());
             let deadline = self.timeouts.ends(&*host.world);

@@ -135,7 +135,7 @@ pub fn is_unreachable(error: &CallError) -> bool {
 pub fn unless_on_standby(host: &Host, mut health: HealthWatch) -> HealthWatch {
     let mut standby = host.standby.subscribe();
     let now = |health: &mut HealthWatch, standby: &mut watch::Receiver<bool>| {
-        let health = health.as_mut().map_or(Health::Healthy, |it| *it.borrow_and_update());
+        let health = health.as_mut().map_or(Health::Healthy, |receiver| *receiver.borrow_and_update());
         if *standby.borrow_and_update() { Health::Unhealthy } else { health }
     };
     let (sender, joined) = watch::channel(now(&mut health, &mut standby));

@@ -104,8 +104,8 @@ impl CallPolicies {
     /// Empties the caches that may have responses of an app.
     pub fn clear_caches(&self, (id, namespace): (&str, &str), now: outrigger_kernel::Mono) {
         let policies = [self.known(id), self.known(&AppName::new(namespace, id).address())];
-        let caches = policies.iter().flatten().filter_map(|it| it.options().cache.as_ref());
-        caches.for_each(|it| it.clear(now));
+        let caches = policies.iter().flatten().filter_map(|policy| policy.options().cache.as_ref());
+        caches.for_each(|cache| cache.clear(now));
     }
 
     /// The existing policy for `target`; derives none.

@@ -36,8 +36,8 @@ struct Restarts {
 pub fn note_restart(host: &Host, cause: String) {
     let last = host.world.wall();
     let restarts = &mut probed(host).restarts;
-    let earlier = restarts.take().filter(|it| last.since(it.last) < RESTARTS.1);
-    let (count, first) = earlier.map_or((1, last), |it| (it.count.saturating_add(1), it.first));
+    let earlier = restarts.take().filter(|restarts| last.since(restarts.last) < RESTARTS.1);
+    let (count, first) = earlier.map_or((1, last), |earlier| (earlier.count.saturating_add(1), earlier.first));
     *restarts = Some(Restarts { count, first, last, cause });
 }
 
@@ -54,8 +54,8 @@ pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
     let of = |severity, what: &str| {
         ListedProblem::new(severity, "app-unready", &app, format!("an instance of {app} {what}"))
     };
-    let is_recent = |it: &&Restarts| host.world.wall().since(it.last) < RESTARTS.1;
-    let restarts = probed.restarts.as_ref().filter(is_recent).filter(|it| it.count >= RESTARTS.0);
+    let is_recent = |restarts: &&Restarts| host.world.wall().since(restarts.last) < RESTARTS.1;
+    let restarts = probed.restarts.as_ref().filter(is_recent).filter(|restarts| restarts.count >= RESTARTS.0);
     let problem = if let Some(Restarts { count, first, cause, .. }) = restarts {
         of(Severity::Error, &format!("has been restarted {count} times")).since(*first).cause(cause)
     } else if probed.last_success.is_none() && !is_long_ago(&host.started) {

@@ -33,7 +33,7 @@ impl Gate for KeyGate {
         let by_settings = self
             .0
             .upgrade()
-            .and_then(|host| with_settings(&host, |it| is_checked(it, head, content)));
+            .and_then(|host| with_settings(&host, |settings| is_checked(settings, head, content)));
         // A question about an interrupted request must not run it again at an instance that has keys switched off.
         by_settings.unwrap_or_else(|| identity.has_key() && identity.first_sent().is_some())
     }
@@ -80,13 +80,13 @@ async fn handle(host: Arc<Host>, mut call: GatedCall) -> Result<Result<Reply, Ca
 fn is_grpc(head: &Parts) -> bool {
     head.headers
         .get(header::CONTENT_TYPE)
-        .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+        .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 fn reply(is_grpc: bool, fault: Fault) -> Reply {
     if is_grpc {
         // The caller's runtime reads headers, and not the details of a status.
-        let pause = fault.pause().map(|it| (header::RETRY_AFTER, it.as_secs().into()));
+        let pause = fault.pause().map(|pause| (header::RETRY_AFTER, pause.as_secs().into()));
         let mut reply = fault.into_status().into_http::<()>().map(|()| body::empty());
         reply.headers_mut().extend(pause);
         reply

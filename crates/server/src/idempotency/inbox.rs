@@ -42,7 +42,7 @@ impl InboxCall {
     /// For how long the call can be retried, and its id must be remembered at least.
     #[must_use]
     pub fn lifetime(host: &Host) -> Duration {
-        with_settings(host, |it| it.lifetime).unwrap_or_default()
+        with_settings(host, |settings| settings.lifetime).unwrap_or_default()
     }
 
     /// Runs `change` unless the call is over. If that is a commit in `space`, it finds a receipt in `slot` that checks this again.
@@ -62,7 +62,7 @@ impl InboxCall {
                 drop(slot.set(receipt.clone()));
             }
             let result = change.await;
-            if receipt.is_none_or(|it| !it.is_taken()) {
+            if receipt.is_none_or(|receipt| !receipt.is_taken()) {
                 return result;
             }
         }

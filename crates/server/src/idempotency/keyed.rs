@@ -49,7 +49,7 @@ impl<'a> KeyedCall<'a> {
     /// # Errors
     /// If its key is invalid, or there is no store.
     pub fn of_path(host: &'a Host, head: &Parts, content: &Bytes) -> Result<Option<Self>, Fault> {
-        if with_settings(host, |it| is_checked(it, head, Some(content))) != Some(true) {
+        if with_settings(host, |settings| is_checked(settings, head, Some(content))) != Some(true) {
             return Ok(None);
         }
         let [namespace, id] = caller_of(head);
@@ -78,10 +78,10 @@ impl<'a> KeyedCall<'a> {
             details.undone_step = step(names::COMPENSATES);
             // A document can give a compensation the key of its step.
             details.step =
-                step(names::IDEMPOTENCY_KEY).filter(|it| Some(it) != details.undone_step.as_ref());
+                step(names::IDEMPOTENCY_KEY).filter(|step| Some(step) != details.undone_step.as_ref());
         }
         // The settings have not asked for this check, which is only there for the step's compensation to wait for.
-        let is_exempt = with_settings(host, |it| is_selected(it, head, Some(content)))
+        let is_exempt = with_settings(host, |settings| is_selected(settings, head, Some(content)))
             == Some(false)
             && !identity.is_compensation()
             && identity.first_sent().is_none();
@@ -114,7 +114,7 @@ impl<'a> KeyedCall<'a> {
         // Clients of a gateway choose their keys independently.
         scope.extend(head.headers.get(SUBJECT).map(HeaderValue::as_bytes));
         scope.extend(settings.scope_headers.iter().map(|name| value(head, name)));
-        let target = head.uri.path_and_query().map_or("", |it| it.as_str());
+        let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let fingerprint = digest([head.method.as_str().as_bytes(), target.as_bytes(), content]);
         let missing = || {
             refusal(
@@ -197,7 +197,7 @@ impl<'a> KeyedCall<'a> {
         let may_get_response = known == Known::Interrupted
             && self.keys.may_get_response(&self.request.key).await.unwrap_or(true);
         let stored = stored(host, known)
-            .map_err(|it| if may_get_response { it.retry_after(ASKED_AGAIN_AFTER) } else { it })?;
+            .map_err(|fault| if may_get_response { fault.retry_after(ASKED_AGAIN_AFTER) } else { fault })?;
         let mut reply = response::replay(stored, &self.owner, self.accepted_encodings.as_ref())
             .map_err(|why| withheld(host, &why))?;
         if let Some(whole) = reply.extensions_mut().remove::<Whole>() {

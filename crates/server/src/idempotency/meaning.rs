@@ -23,7 +23,7 @@ const GRPC_PREFIX_BYTES: usize = 5;
 /// The meaning of an HTTP request.
 pub(super) fn of_request(head: &Parts, content: &[u8]) -> Bytes {
     let segments =
-        head.uri.path().split('/').map(|it| Bytes::from_iter(percent_decode(it.as_bytes())));
+        head.uri.path().split('/').map(|segment| Bytes::from_iter(percent_decode(segment.as_bytes())));
     let query = of_pairs(head.uri.query().unwrap_or_default().as_bytes());
     labelled(
         head.method.as_str(),
@@ -56,10 +56,10 @@ fn labelled<P: AsRef<[u8]>>(label: &str, parts: impl IntoIterator<Item = P>) -> 
 
 fn of_body(headers: &HeaderMap, content: &[u8]) -> Bytes {
     let encoding = headers.get(header::CONTENT_ENCODING);
-    let plain = encoding.and_then(|it| decompressed(it.as_bytes(), content, PARSED_BYTES_MAX));
+    let plain = encoding.and_then(|encoding| decompressed(encoding.as_bytes(), content, PARSED_BYTES_MAX));
     let content = plain.as_deref().unwrap_or(content);
     let content_type =
-        headers.get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (media_type, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
     // Tools such as curl call JSON a form, so the content is asked first.
     let understood = of_json(content).or_else(|| match &*media_type.trim().to_ascii_lowercase() {
@@ -85,7 +85,7 @@ fn of_pairs(text: &[u8]) -> Bytes {
         pairs.map(|pair| Vec::from_iter(pair.splitn(2, |byte| *byte == b'=').map(decode))),
     );
     // Frameworks build lists of objects from names such as `items[][sku]` by their order.
-    if !pairs.iter().any(|pair| pair[0].windows(3).any(|it| it == b"[][")) {
+    if !pairs.iter().any(|pair| pair[0].windows(3).any(|window| window == b"[][")) {
         pairs.sort_by(|one, other| one[0].cmp(&other[0]));
     }
     labelled("pairs", pairs.iter().map(|pair| labelled("pair", pair)))
@@ -93,7 +93,7 @@ fn of_pairs(text: &[u8]) -> Bytes {
 
 /// The parts without their boundary, which clients draw anew for each attempt.
 fn of_multipart(parameters: &str, content: &[u8]) -> Option<Bytes> {
-    let mut parameters = parameters.split(';').filter_map(|it| it.split_once('='));
+    let mut parameters = parameters.split(';').filter_map(|parameter| parameter.split_once('='));
     let (_, boundary) =
         parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("boundary"))?;
     let delimiter = format!("--{}", boundary.trim().trim_matches('"'));

@@ -105,7 +105,7 @@ impl RequestKey {
         meaning: &dyn Fn() -> Bytes,
     ) -> Result<Option<Box<Self>>, Fault> {
         let Some(replayed) = extensions.get::<Replayed>().cloned() else { return Ok(None) };
-        let found = with_settings(host, |it| request(host, it, (headers, &[]), fingerprint()));
+        let found = with_settings(host, |settings| request(host, settings, (headers, &[]), fingerprint()));
         let mut details = Details::default();
         details.meaning = Some(meaning());
         let keyed = |request| Box::new(Self { host: Arc::clone(host), request, details, replayed });
@@ -127,7 +127,7 @@ impl RequestKey {
         let response = Bytes::from(result.clone());
         let failed = |fault| store_fault(host, &fault);
         let done = if let Some(receipt) =
-            space.and_then(|it| keys.receipt(it, request, response.clone()))
+            space.and_then(|space| keys.receipt(space, request, response.clone()))
         {
             if let Some(known) = keys.known(request).await.map_err(failed)? {
                 return self.replay(known);

@@ -59,7 +59,7 @@ fn is_final(status: StatusCode, stores_server_errors: bool) -> bool {
 
 /// The status of a response, given its headers or trailers: that of gRPC, if it has one.
 fn status_in(headers: &HeaderMap, otherwise: StatusCode) -> StatusCode {
-    headers.get(GRPC_STATUS).map_or(otherwise, |it| http_of(tonic::Code::from_bytes(it.as_bytes())))
+    headers.get(GRPC_STATUS).map_or(otherwise, |code| http_of(tonic::Code::from_bytes(code.as_bytes())))
 }
 
 pub(super) fn is_server_error(reply: &Reply) -> bool {
@@ -75,7 +75,7 @@ pub(super) async fn keep(
     let status = status_in(reply.headers(), reply.status());
     // The app may pass on the answer of another whose key is under way.
     let asks_again =
-        [&header::RETRY_AFTER, &REFUSAL].iter().any(|it| reply.headers().contains_key(*it));
+        [&header::RETRY_AFTER, &REFUSAL].iter().any(|name| reply.headers().contains_key(*name));
     if !is_final(status, stores_server_errors) || status == StatusCode::CONFLICT && asks_again {
         return (Ending::NotDone, reply);
     }
@@ -137,7 +137,7 @@ pub(super) fn replay(
             .owner
             .map_or(Withheld::UnknownOwner { status: stored.status }, |_| Withheld::OtherOwner));
     }
-    let status = u16::try_from(stored.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
+    let status = u16::try_from(stored.status).ok().and_then(|code| StatusCode::from_u16(code).ok());
     let (status, content) =
         status.zip(stored.body).ok_or(Withheld::NoBody { status: stored.status })?;
     let mut headers = mapped(&stored.headers);
@@ -159,8 +159,8 @@ fn unpacked(
 ) -> Option<Bytes> {
     let encoding = headers.get(header::CONTENT_ENCODING)?.as_bytes();
     let mut accepted =
-        accepted.into_iter().flat_map(|it| it.as_bytes().split(|byte| *byte == b','));
-    if accepted.any(|it| it.trim_ascii().eq_ignore_ascii_case(encoding)) {
+        accepted.into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    if accepted.any(|coding| coding.trim_ascii().eq_ignore_ascii_case(encoding)) {
         return None;
     }
     let plain = decompressed(encoding, content, UNPACKED_BYTES_MAX)?;

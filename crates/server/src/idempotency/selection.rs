@@ -33,13 +33,13 @@ pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<
         let Some(content) = content else { return true };
         let message =
             InvokeRequest::decode(content.slice(content.len().min(5)..)).unwrap_or_default();
-        let verb = message.http_extension.map(|it| it.verb()).filter(|verb| *verb != Verb::None);
+        let verb = message.http_extension.map(|extension| extension.verb()).filter(|verb| *verb != Verb::None);
         method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
         path = message.method;
     }
     let is_below = |path: String| {
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
-        parents.chain([&*path]).any(|path| settings.paths.iter().any(|it| it.matches(path)))
+        parents.chain([&*path]).any(|path| settings.paths.iter().any(|pattern| pattern.matches(path)))
     };
     let is_listed = settings.paths.is_empty()
         || is_below(format!("/{}", path.trim_matches('/')).to_ascii_lowercase())
@@ -52,7 +52,7 @@ pub(super) fn is_from_saga(head: &Parts) -> bool {
     let owner = RequestIdentity::of(&head.headers)
         .saga()
         .and_then(|id| id.split(|byte| *byte == b'/').next());
-    owner.is_some() && owner == head.headers.get(names::CALLER_APP_ID).map(|it| it.as_bytes())
+    owner.is_some() && owner == head.headers.get(names::CALLER_APP_ID).map(|value| value.as_bytes())
 }
 
 /// `path` as lenient routers read it: decoded, in lower case, and without parameters, dot segments and empty segments.

@@ -189,7 +189,7 @@ impl From<pb::GetMetadataResponse> for RuntimeMetadata {
                 .collect(),
             workflows: all
                 .workflows
-                .map(|it| WorkflowWorkers { connected_workers: it.connected_workers }),
+                .map(|workers| WorkflowWorkers { connected_workers: workers.connected_workers }),
             extended: all.extended_metadata,
             app_connection_properties: all
                 .app_connection_properties

@@ -38,7 +38,7 @@ impl Bearer {
             .unwrap_or_default()
             .lines()
             .map(str::trim)
-            .filter(|it| !it.is_empty());
+            .filter(|audience| !audience.is_empty());
         Ok(Self {
             issuer: issuer.to_owned(),
             audiences: more.chain([audience]).map(str::to_owned).collect(),
@@ -74,7 +74,7 @@ impl Bearer {
     ) -> Result<(), Fault> {
         let text = match (head.headers.get(header::AUTHORIZATION), &self.cookie) {
             (None, Some(name)) => {
-                cookie_values(&head.headers, name).next().map(|it| it.trim_matches('"'))
+                cookie_values(&head.headers, name).next().map(|value| value.trim_matches('"'))
             }
             (header, _) => header.and_then(token),
         };
@@ -101,7 +101,7 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     headers
         .get_all(header::COOKIE)
         .iter()
-        .flat_map(|it| it.as_bytes().split(|byte| *byte == b';'))
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'))
         .map(<[u8]>::trim_ascii)
 }
 
@@ -111,14 +111,14 @@ fn value_of<'a>(cookie: &'a [u8], name: &str) -> Option<&'a [u8]> {
 
 /// The values of the request's cookies with this name.
 pub fn cookie_values<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
-    cookies(headers).filter_map(move |it| str::from_utf8(value_of(it, name)?).ok())
+    cookies(headers).filter_map(move |cookie| str::from_utf8(value_of(cookie, name)?).ok())
 }
 
 /// Removes the cookies called `name` that do not hold the token that is `checked`, since the app might believe those.
 fn remove_other_tokens(headers: &mut HeaderMap, name: &str, checked: &str) {
     let is_other = |cookie: &&[u8]| {
         value_of(cookie, name)
-            .is_some_and(|it| String::from_utf8_lossy(it).trim_matches('"') != checked)
+            .is_some_and(|value| String::from_utf8_lossy(value).trim_matches('"') != checked)
     };
     let (others, kept): (Vec<_>, Vec<_>) = cookies(headers).partition(is_other);
     if !others.is_empty() {

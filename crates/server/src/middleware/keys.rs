@@ -62,7 +62,7 @@ struct JwkSetBody {
 
 /// Whether it is one of Entra ID's addresses for several tenants.
 fn has_tenants(issuer: &str) -> bool {
-    issuer.split('/').any(|it| ["common", "organizations"].contains(&it))
+    issuer.split('/').any(|segment| ["common", "organizations"].contains(&segment))
 }
 
 impl Keys {
@@ -184,7 +184,7 @@ impl CachedKeys {
         now: Wall,
     ) -> Result<(), Invalid> {
         let key = self.keys.iter().find(|key| key.has_signed(token)).ok_or(Invalid::Signature)?;
-        if self.issuer.contains(TENANT) && key.issuer.as_ref().is_some_and(|it| !token.is_of(it)) {
+        if self.issuer.contains(TENANT) && key.issuer.as_ref().is_some_and(|issuer| !token.is_of(issuer)) {
             return Err(Invalid::Issuer);
         }
         token.check_claims(&self.issuer, audiences, now)

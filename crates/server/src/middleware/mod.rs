@@ -246,7 +246,7 @@ fn refuse_ambiguous_path(head: &Parts) -> Result<(), Fault> {
         return Ok(());
     }
     let path = outrigger_calls::CanonicalPath::parse(head.uri.path());
-    let Some(ambiguity) = path.map_or_else(Some, |it| it.ambiguity()) else { return Ok(()) };
+    let Some(ambiguity) = path.map_or_else(Some, |path| path.ambiguity()) else { return Ok(()) };
     let message = format!("{ambiguity}, which could lead past a rule of the pipeline");
     Err(refused(StatusCode::BAD_REQUEST, tonic::Code::InvalidArgument, &message))
 }

@@ -41,7 +41,7 @@ impl SigningKey {
     /// `None` for keys with another use, and for types that this build cannot read.
     pub(super) fn read(jwk: &Value) -> Option<Self> {
         let text = |name: &str| jwk[name].as_str().map(str::to_owned);
-        if text("use").is_some_and(|it| it != "sig") {
+        if text("use").is_some_and(|usage| usage != "sig") {
             return None;
         }
         let material = if jwk["crv"] == "P-521" {
@@ -62,13 +62,13 @@ impl SigningKey {
     pub(super) fn fits(&self, header: &Header) -> bool {
         let has_algorithm = match &self.material {
             Material::Common(key) => {
-                header.alg.parse().is_ok_and(|it: Algorithm| it.family() == key.family())
+                header.alg.parse().is_ok_and(|algorithm: Algorithm| algorithm.family() == key.family())
             }
             Material::P521(_) => header.alg == ES512,
         };
         has_algorithm
             && (header.kid.is_none() || header.kid == self.id)
-            && self.algorithm.as_ref().is_none_or(|it| *it == header.alg)
+            && self.algorithm.as_ref().is_none_or(|algorithm| *algorithm == header.alg)
     }
 
     pub(super) fn has_signed(&self, token: &Token<'_>) -> bool {

@@ -39,7 +39,7 @@ impl Header {
     /// the fetch for a rotated key.
     fn is_supported(&self) -> bool {
         let is_known_algorithm = self.alg == ES512 || self.alg.parse::<Algorithm>().is_ok();
-        is_known_algorithm && self.b64 != Some(false) && self.crit.iter().all(|it| it == "b64")
+        is_known_algorithm && self.b64 != Some(false) && self.crit.iter().all(|extension| extension == "b64")
     }
 }
 
@@ -87,7 +87,7 @@ impl<'a> Token<'a> {
             None => issuer.to_owned(),
         };
         strings(&self.claims["iss"])
-            .any(|it| it == expected || issuer == GOOGLE && it == GOOGLE_WITHOUT_SCHEME)
+            .any(|claimed| claimed == expected || issuer == GOOGLE && claimed == GOOGLE_WITHOUT_SCHEME)
     }
 
     pub(super) fn check_claims(
@@ -106,7 +106,7 @@ impl<'a> Token<'a> {
         };
         if !self.is_of(issuer) {
             Err(Invalid::Issuer)
-        } else if !strings(audience).any(|given| audiences.iter().any(|it| it == given)) {
+        } else if !strings(audience).any(|given| audiences.iter().any(|audience| audience == given)) {
             Err(Invalid::Audience)
         } else if !holds("exp", &|end| now <= end + CLOCK_SKEW_SECONDS) {
             Err(Invalid::Expired)
@@ -148,7 +148,7 @@ fn claims_are_checked_as_their_issuers_say() {
         ("i/{tenantid}", json!({"iss": "i/{tenantid}", "aud": "a"}), Err(Invalid::Issuer)),
     ] {
         let text = [json!({"alg": "RS256"}), claims.clone()]
-            .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
+            .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".")
             + ".";
         let checked = Token::parse(&text).unwrap().check_claims(

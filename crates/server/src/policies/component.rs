@@ -59,7 +59,7 @@ impl ComponentPolicy {
         let mut shards = self.shards.lock();
         let own = shards.entry(shard.to_owned()).or_insert_with(|| {
             let breaker =
-                self.policy.breaker.clone().map(|it| Breaker::seeded(it, host.world.random()));
+                self.policy.breaker.clone().map(|breaker| Breaker::seeded(breaker, host.world.random()));
             let state = self.state.clone().with_shared_breaker(breaker);
             Arc::new(Self { policy: self.policy.clone(), state, ..Self::default() })
         });

@@ -53,7 +53,7 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     for (place, pipeline) in
         [("httpPipeline", &components.http_pipeline), ("appHttpPipeline", &components.app_pipeline)]
     {
-        problems.extend(pipeline.iter().flat_map(|it| it.problems(&app, place)));
+        problems.extend(pipeline.iter().flat_map(|pipeline| pipeline.problems(&app, place)));
     }
     for ((type_name, name), why) in &components.left_out {
         let what = format!("the component {name} ({type_name}) is left out");

@@ -87,7 +87,7 @@ pub async fn forward(
 async fn until_silent(host: &Host, node: &RegisteredNode) {
     let is_heard = |now: &RegisteredNode| {
         now.instance.id == node.instance.id
-            && now.status.as_ref().is_none_or(|it| !it.is_silent_for(GIVE_UP_AFTER))
+            && now.status.as_ref().is_none_or(|status| !status.is_silent_for(GIVE_UP_AFTER))
     };
     loop {
         host.world.sleep(GATHER_TIMEOUT).await;

@@ -109,7 +109,7 @@ impl Survey {
     ) {
         let highest = self.0.iter().filter_map(|node| Some(node.status()?.revision)).max();
         for node in
-            self.0.iter_mut().filter(|node| node.status().is_some_and(|it| it.leader.is_some()))
+            self.0.iter_mut().filter(|node| node.status().is_some_and(|status| status.leader.is_some()))
         {
             let mut revision = node.status().map(|status| status.revision);
             for _ in 0..CATCH_UP.0 {

@@ -44,7 +44,7 @@ pub(super) async fn check(
     }
     // A runtime lists the findings about its files, which may have been read here too.
     let of_files: Vec<&str> =
-        findings.iter().filter(|it| it.group == "resources").map(|it| &*it.check).collect();
+        findings.iter().filter(|finding| finding.group == "resources").map(|finding| &*finding.check).collect();
     report
         .findings
         .retain(|problem| !of_files.iter().any(|message| problem.check.contains(message)));
@@ -109,7 +109,7 @@ impl Report {
             let with = |part| (one.app.clone(), one.kind.clone(), part, about.clone());
             [one.since.clone(), Some(one.what.clone())].map(with)
         };
-        problems.retain(|one| !identities(one).iter().any(|it| self.seen.contains(it)));
+        problems.retain(|one| !identities(one).iter().any(|identity| self.seen.contains(identity)));
         self.seen.extend(problems.iter().flat_map(identities));
         self.findings.extend(problems.iter().map(finding));
         if more > 0 {

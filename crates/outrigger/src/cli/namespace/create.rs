@@ -143,7 +143,7 @@ async fn check_schemas(args: &CreateArgs, plan: &Plan, store: &Space) -> Result<
     let schemas = plan.datasets.iter().find(|(dataset, _)| dataset.kind == SCHEMAS);
     let Some((_, (_, schemas @ (Action::Move | Action::Leave)))) = schemas else { return Ok(()) };
     let versions = Registry::new(store.clone()).list().await.map_err(store_failed)?;
-    let typed = BTreeSet::from_iter(versions.iter().filter_map(|it| it.0.strip_suffix("-value")));
+    let typed = BTreeSet::from_iter(versions.iter().filter_map(|version| version.0.strip_suffix("-value")));
     let mut parted = Vec::new();
     for (dataset, (_, action)) in plan.datasets.iter().filter(|(it, _)| it.kind == "topic") {
         let is_typed = dataset.name.split_once('/').is_some_and(|(_, it)| typed.contains(it));
@@ -162,7 +162,7 @@ async fn check_schemas(args: &CreateArgs, plan: &Plan, store: &Space) -> Result<
         args.named.name,
         parted.join(", ")
     );
-    if args.choices().iter().any(|it| it.pattern == SCHEMAS) {
+    if args.choices().iter().any(|choice| choice.pattern == SCHEMAS) {
         output::note(&what);
         return Ok(());
     }

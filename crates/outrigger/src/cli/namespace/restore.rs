@@ -60,8 +60,8 @@ pub(super) async fn run(args: &RestoreArgs, store: &Space, context: &Context) ->
     drop(fs::remove_dir_all(folder));
     let staged = restored?;
     note_skipped(&staged.skipped);
-    note_remains(staged.unfinished, staged.missing.map(|it| it.to_string()).as_deref());
-    for grant in namespace.grants.iter().filter(|it| it.to == *name) {
+    note_remains(staged.unfinished, staged.missing.map(|missing| missing.to_string()).as_deref());
+    for grant in namespace.grants.iter().filter(|grant| grant.to == *name) {
         if let Some(Granted::Topic(topic)) = &grant.granted {
             output::note(&format!(
                 "the events that {} has published to {topic} since the backup are not copied again",

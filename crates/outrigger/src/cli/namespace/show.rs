@@ -112,7 +112,7 @@ pub(super) async fn one(Named { name, common }: &Named, store: &Space) -> Outcom
     output::rows(
         format,
         &DATASET,
-        &Vec::from_iter(status.datasets.iter().map(|it| with_size(json!(it)))),
+        &Vec::from_iter(status.datasets.iter().map(|dataset| with_size(json!(dataset)))),
     );
     Ok(ExitCode::SUCCESS)
 }

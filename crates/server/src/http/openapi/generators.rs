@@ -152,7 +152,7 @@ fn join_constants(keywords: &mut Map<String, Value>) {
 /// So a choice between the usual error and one with such a member becomes a `oneOf`, if neither can pass for the other.
 fn keep_errors_apart(schema: &mut Value, schemas: &mut Value) {
     let Some([first, second]) = schema["anyOf"].as_array().map(Vec::as_slice) else { return };
-    let resolve = |it: &Value| schemas.get(it["$ref"].as_str()?.strip_prefix(SCHEMAS)?);
+    let resolve = |schema: &Value| schemas.get(schema["$ref"].as_str()?.strip_prefix(SCHEMAS)?);
     let Some(first) = resolve(first) else { return };
     let Some(second) = resolve(second) else { return };
     if names_clash(first, second) && requires_more(first, second) && requires_more(second, first) {

@@ -48,9 +48,9 @@ async fn get(x: &Exchange<'_>, _: Request<'_, GetOpenApi>) -> Result<Json<Any>, 
 #[must_use]
 pub fn of(blocks: &Blocks) -> Value {
     let settings = SchemaSettings::draft2020_12()
-        .with(|it| it.definitions_path = "/components/schemas".into());
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut document = Document {
-        requests: settings.clone().with(|it| it.inline_subschemas = true).into_generator(),
+        requests: settings.clone().with(|settings| settings.inline_subschemas = true).into_generator(),
         responses: settings.for_serialize().into_generator(),
         paths: Map::new(),
         block: "",
@@ -93,7 +93,7 @@ pub fn of(blocks: &Blocks) -> Value {
 /// Says which codes of a block have the status 500.
 fn server_errors(block: &Description) -> String {
     let codes: BTreeSet<&str> =
-        block.errors.iter().filter(|it| it.http == 500).map(|it| it.code).collect();
+        block.errors.iter().filter(|entry| entry.http == 500).map(|entry| entry.code).collect();
     let codes = Vec::from_iter(codes).join(", ");
     let usual = "The runtime or a component has failed.";
     if codes.is_empty() {

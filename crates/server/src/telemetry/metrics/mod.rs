@@ -305,7 +305,7 @@ impl AppMetrics {
     /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.
     pub fn observe(&self, observation: &Observation<'_>) {
         if observation.kind == EdgeKind::Delivery {
-            self.config.delivery_observer.get().into_iter().for_each(|it| it.observe(observation));
+            self.config.delivery_observer.get().into_iter().for_each(|observer| observer.observe(observation));
         }
         let Some(observer) = self.config.observer.get() else { return };
         let labels = (observation.kind == EdgeKind::Call).then(|| self.config.http.load());

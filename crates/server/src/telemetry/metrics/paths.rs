@@ -64,7 +64,7 @@ impl HttpLabels {
     /// The pattern that the path of a call matches, unless it is `/`, which matches all.
     pub(super) fn pattern(&self, path: &str) -> Option<&str> {
         let path = format!("/{}", path.trim_start_matches('/'));
-        self.patterns.at(&path).ok().map(|found| &**found.value).filter(|it| *it != "/")
+        self.patterns.at(&path).ok().map(|found| &**found.value).filter(|pattern| *pattern != "/")
     }
 
     /// The path as a label.

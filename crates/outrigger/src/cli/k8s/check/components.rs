@@ -39,7 +39,7 @@ pub(super) fn may_be_plugged(inventory: &Inventory, component: &Component) -> bo
         app.annotation("pluggable-components").is_some()
             || app
                 .annotation("inject-pluggable-components")
-                .is_some_and(|it| spellings::switch(it) == Ok(true))
+                .is_some_and(|text| spellings::switch(text) == Ok(true))
     };
     let users = inventory.users_of(&component.head);
     !users.is_empty() && users.iter().all(has_plugins)
@@ -73,8 +73,8 @@ fn changed_names(label: &str, component: &Component) -> Vec<Finding> {
     let prefix = KeyPrefix::parse(written).unwrap_or_default();
     if matches!(prefix, KeyPrefix::Literal(_))
         && component.block() == "state"
-        && written.is_some_and(|it| {
-            it.replace("{appID}", "").replace("{podName}", "").contains(char::is_uppercase)
+        && written.is_some_and(|prefix| {
+            prefix.replace("{appID}", "").replace("{podName}", "").contains(char::is_uppercase)
         })
     {
         let message = "its keys would not be found, because Dapr stores the keyPrefix in lowercase";
@@ -123,7 +123,7 @@ fn left_behind(label: &str, component: &Component) -> Vec<Finding> {
     }
     if component
         .literal("consumerGroupRebalanceStrategy")
-        .is_some_and(|it| it.eq_ignore_ascii_case("sticky"))
+        .is_some_and(|strategy| strategy.eq_ignore_ascii_case("sticky"))
     {
         add(
             Severity::Warning,

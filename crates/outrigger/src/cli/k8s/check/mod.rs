@@ -139,7 +139,7 @@ fn print(inventory: &Inventory, findings: &[Finding], has_passed: bool) {
             output::text(&format!("    {remedy}"));
         }
     }
-    let count = |severity| findings.iter().filter(|it| it.severity == severity).count();
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     output::line(&format!(
         "{} (apps: {}, documents: {}, errors: {}, warnings: {})",
         if has_passed { "passed" } else { "failed" },

@@ -39,7 +39,7 @@ pub(super) fn findings(
         .why(error)
     })?;
     let checked = check(&files.subject(inventory)?, &Environment::default(), context);
-    let mut findings = Vec::from_iter(checked.findings.into_iter().map(|it| files.finding(it)));
+    let mut findings = Vec::from_iter(checked.findings.into_iter().map(|finding| files.finding(finding)));
     for document in &inventory.documents {
         findings.extend(document.issues.iter().cloned().map(Finding::from));
         let Some(resource) = &document.resource else { continue };
@@ -80,7 +80,7 @@ impl Files {
         let mut files = Self { folder: tempfile::tempdir()?, paths: BTreeMap::new() };
         fs::create_dir(files.folder.path().join(RESOURCES))?;
         // A refused document would end the check of all others.
-        for document in inventory.documents.iter().filter(|it| it.resource.is_some()) {
+        for document in inventory.documents.iter().filter(|document| document.resource.is_some()) {
             files.add(&document.label, &without_local_secrets(document))?;
         }
         if inventory.component(SECRET_STORE).is_none() {
@@ -117,7 +117,7 @@ impl Files {
         let apps = Vec::from_iter(inventory.apps().map(|app| AppSettings {
             id: app.app_id().to_owned(),
             configuration: Vec::from_iter(
-                app.configuration().and_then(|it| self.paths.get(&it).cloned()),
+                app.configuration().and_then(|configuration| self.paths.get(&configuration).cloned()),
             ),
             ..any_app.clone()
         }));
@@ -144,7 +144,7 @@ impl Files {
 /// A local secret store means the files and variables of a pod. The check would open those of this machine.
 fn without_local_secrets(document: &Document) -> Value {
     let mut value = document.value.clone();
-    if document.component().is_some_and(|it| it.type_name.starts_with("secretstores.local.")) {
+    if document.component().is_some_and(|component| component.type_name.starts_with("secretstores.local.")) {
         value["spec"] = json!({ "type": KUBERNETES_TYPE });
     }
     value

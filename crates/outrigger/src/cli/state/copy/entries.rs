@@ -26,7 +26,7 @@ impl Copy<'_> {
     /// The fate of an entry that differs. The target has `found`, and had `noted` after the last copy.
     fn fate(&self, found: Option<&Note>, noted: Option<&Bytes>) -> Fate {
         let is_known = noted.is_some() || self.journal.is_complete;
-        let is_newer = is_known && found.map(|it| &it.hash) != noted;
+        let is_newer = is_known && found.map(|note| &note.hash) != noted;
         if self.args.keep_existing {
             if found.is_some() { Fate::Kept } else { Fate::Written }
         } else if is_newer && !self.args.overwrite {
@@ -77,7 +77,7 @@ impl Copy<'_> {
             }
             let mut notes = Vec::new();
             for ((entry, found), mut fate) in entries.iter().zip(found).zip(fates) {
-                let is_equal = found.as_ref().map(|it| self.has_value(entry, it)).transpose()?;
+                let is_equal = found.as_ref().map(|stored| self.has_value(entry, stored)).transpose()?;
                 if fate == Fate::Written {
                     self.counts.bytes += entry.item.data.len() as u64;
                     // One with a lifetime may have expired since.
@@ -179,7 +179,7 @@ impl Copy<'_> {
         }
         let no_keys = Encryption { primary: None, secondary: None, is_external: true };
         let found = Tally::read((store, &self.args.to), &no_keys, counter).await;
-        found.is_ok_and(|it| it.value.is_some())
+        found.is_ok_and(|found| found.value.is_some())
     }
 
     /// Counts an entry that only the target has, and returns whether to delete it now.
@@ -309,7 +309,7 @@ fn is_respelt(one: &Value, other: &Value) -> bool {
             one.len() == other.len()
                 && one
                     .iter()
-                    .all(|(name, one)| other.get(name).is_some_and(|it| is_respelt(one, it)))
+                    .all(|(name, one)| other.get(name).is_some_and(|counterpart| is_respelt(one, counterpart)))
         }
         _ => one == other,
     }

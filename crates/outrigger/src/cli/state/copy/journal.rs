@@ -61,11 +61,11 @@ impl Journal {
         location: Option<&str>,
         app_prefix: &str,
     ) -> Result<Self, Failure> {
-        let [from, to] = [source, target].map(|it| match &it.store {
+        let [from, to] = [source, target].map(|side| match &side.store {
             AnyStore::External(store) => store.location().unwrap_or(store.key_prefix()),
             AnyStore::Embedded(_) => "embedded",
         });
-        let to = location.filter(|it| !it.is_empty()).unwrap_or(to);
+        let to = location.filter(|location| !location.is_empty()).unwrap_or(to);
         let store =
             node.notes_of_command(&format!("copy {}", name_of(&[&args.from, from, &args.to, to])));
         let store = store.inspect_err(|failure| {
@@ -100,7 +100,7 @@ impl Journal {
         let Some(store) = self.store.clone().map(AnyStore::from) else { return Ok(()) };
         let mut walk = store.walk("");
         while let Some(page) = walk.next().await.map_err(|error| failed(NAME, "read", &error))? {
-            self.apply(page.iter().map(|it| Change::Delete(Delete::new(&it.key))).collect())
+            self.apply(page.iter().map(|row| Change::Delete(Delete::new(&row.key))).collect())
                 .await?;
         }
         Ok(())
@@ -141,7 +141,7 @@ impl Journal {
         in_target: &str,
     ) -> Result<Option<String>, Failure> {
         let found = self.get(&[name_of_actors(in_target)]).await?.pop().flatten();
-        Ok(found.map(|it| String::from_utf8_lossy(&it).into_owned()))
+        Ok(found.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     /// The hash that was noted for each of `keys`.
@@ -152,7 +152,7 @@ impl Journal {
     async fn get(&self, names: &[String]) -> Result<Vec<Option<Bytes>>, Failure> {
         let Some(store) = &self.store else { return Ok(vec![None; names.len()]) };
         let found = store.get_many(names).await.map_err(|error| failed(NAME, "read", &error))?;
-        Ok(found.into_iter().map(|item| item.map(|it| it.data)).collect())
+        Ok(found.into_iter().map(|item| item.map(|item| item.data)).collect())
     }
 
     /// Stores the note of each key, or removes it.
@@ -164,7 +164,7 @@ impl Journal {
                 .map_or(KEPT_FOR, |at| at.since(world.wall().plus(EXPIRY_MARGIN)).min(KEPT_FOR))
         };
         let change =
-            |(key, note): (&str, Option<Note>)| match note.map(|it| (lifetime(&it), it.hash)) {
+            |(key, note): (&str, Option<Note>)| match note.map(|note| (lifetime(&note), note.hash)) {
                 Some((time, hash)) if !time.is_zero() => {
                     Change::Set(Set::new(name_of(&[key]), hash).expiring(Ttl::After(time)))
                 }
@@ -194,5 +194,5 @@ fn name_of_unencrypted(prefix: &str) -> String {
 
 /// The keys of other systems may be too long for the embedded store.
 fn name_of(parts: &[&str]) -> String {
-    format!("{:x}", digest(parts.iter().map(|it| it.as_bytes())).slice(..HASH_BYTES))
+    format!("{:x}", digest(parts.iter().map(|part| part.as_bytes())).slice(..HASH_BYTES))
 }

@@ -178,7 +178,7 @@ impl<'a> Copy<'a> {
                         let is_events = !source
                             .encryption
                             .decrypt(item)
-                            .is_ok_and(|it| it.data.starts_with(b"{"));
+                            .is_ok_and(|plain| plain.data.starts_with(b"{"));
                         self.waiting.extend(is_events.then_some(key));
                     }
                     Treatment::Outbox | Treatment::Skipped => {}
