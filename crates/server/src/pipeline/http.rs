@@ -223,7 +223,7 @@ pub(crate) fn handle_from(
     let serving: BoxFuture<'static, Reply> = Box::pin(async move {
         let own = Arc::clone(&host);
         let serve_it =
-            |request| -> BoxFuture<'static, Reply> { Box::pin(serve(client, own, surface, it)) };
+            |request| -> BoxFuture<'static, Reply> { Box::pin(serve(client, own, surface, request)) };
         detached(&host, request, serve_it).await.unwrap_or_else(Fault::into_reply)
     });
     Either::Right(serving)
