@@ -3,16 +3,23 @@
 //!
 //! Built from [`HostParts`], then read-only, apart from what is swapped whole (components, configuration) and the state of
 //! the blocks. A process that runs ten apps has ten hosts.
+//!
+//! A host has blocks, and their handlers and roles are given that host. So the description of a block, and what its handlers are
+//! written with, are parts of this module.
 
+pub(crate) mod access_log;
 pub(crate) mod attributes;
+pub(crate) mod block;
 pub(crate) mod caller;
 pub(crate) mod forwarded;
+pub mod grpc;
+pub mod hold;
+pub mod http;
 pub(crate) mod readiness;
 pub(crate) mod registry_view;
 pub(crate) mod settings;
 
 use crate::{
-    Blocks,
     components::Components,
     metrics::{AppMetrics, policies::Direction},
     outages::{Kind, Outages, State},
@@ -21,6 +28,7 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use attributes::AppMetadata;
+use block::Blocks;
 use caller::CallerIdentity;
 use outrigger_calls::{AppChannel, CallPolicy, Directory, Forwarding, Invoker, Opaque};
 use outrigger_kernel::{AppName, Wall, World};

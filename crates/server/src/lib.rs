@@ -26,7 +26,8 @@
 //! | [`errors`] | how an error is rendered, and the codes that belong to no block |
 //! | [`problems`], `backlog` | what is wrong and what waits, gathered from all blocks |
 //! | [`metrics`], [`trace`], [`observation`] | metrics, spans, and the reports from which counts are made |
-//! | `http/typed.rs`, `http/admin.rs` | how a route is declared; the token check of `Admin` and `Owner` routes |
+//! | [`openapi`] | the OpenAPI document, made from the routes of all blocks |
+//! | `host/http/typed.rs`, `host/http/admin.rs` | how a route is declared; the token check of `Admin` and `Owner` routes |
 //! | `callbacks.rs` | which paths of an app are callbacks |
 //! | `calls/presence.rs` | whether an app is down or has failed a request |
 //! | `outages.rs` | when a dependency counts as unreachable, and where that shows |
@@ -34,20 +35,18 @@
 //! | [`hold`] | which requests a store that is on hold refuses |
 //! | `recovery.rs` | the part of a block in a restore |
 //!
-//! The modules stand in three layers. Plain types, such as errors, components and metrics, know no host. Above them is the core:
-//! `host`, `block`, `roles`, `http` and `grpc`, with `hold` and `access_log`, which every handler passes. These depend on each
-//! other, because a host has the blocks whose handlers are given that host. The features, the pipeline and the listeners are on top.
+//! The modules stand in three layers. Plain types, such as errors, components and metrics, know no host. Above them is `host`,
+//! with all that a block is written against: `block` and its `roles`, `http`, `grpc` and `hold`. They are exported from here.
+//! The features, the pipeline and the listeners are on top.
 //!
 //! Invariants: every request gets a response, with a stable code when it fails; nothing a client sends makes this crate
 //! panic, grow without bound or wait forever; a request that fails has written nothing.
 #![forbid(unsafe_code)]
 
-mod access_log;
 mod adopts;
 mod app_service;
 pub mod backlog;
 mod base;
-mod block;
 mod body_memory;
 mod callbacks;
 pub mod calls;
@@ -56,11 +55,8 @@ pub mod components;
 pub mod errors;
 pub mod factory;
 mod from_store;
-pub mod grpc;
 pub mod health;
-pub mod hold;
 mod host;
-pub mod http;
 pub mod idempotency;
 pub mod key_prefix;
 mod listed_runtime;
@@ -69,6 +65,7 @@ pub mod metadata;
 pub mod middleware;
 pub mod names;
 pub mod oauth;
+pub mod openapi;
 mod outages;
 pub mod ownership;
 mod peer_status;
@@ -84,7 +81,6 @@ pub mod recovery;
 pub mod registry;
 mod reply;
 mod request;
-pub mod roles;
 pub mod scoping;
 mod setup;
 mod telemetry;
@@ -93,7 +89,6 @@ mod unsupported;
 
 pub use self::http::Surface;
 pub use adopts::Adopts;
-pub use block::{Block, Blocks, Description};
 pub use body_memory::BodyMemory;
 pub use callbacks::FoldedPath;
 pub use components::{
@@ -106,6 +101,8 @@ pub use health::{note_restart, watch_app, watch_outages, watch_standby, watch_st
 pub use host::{
     Host, HostParts, HostState, Shutdown,
     attributes::AppMetadata,
+    block::{Block, Blocks, Description, roles},
+    grpc, hold, http,
     readiness::Health,
     registry_view::{RegisteredNode, RegistryView},
     settings::{AdminToken, AppConnection, AppHealthCheck, Settings},

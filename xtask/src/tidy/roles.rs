@@ -4,7 +4,7 @@ use crate::tree::Tree;
 use std::path::Path;
 
 /// Where the struct `Roles` is, with a field for each role.
-const ROLES: &str = "crates/server/src/roles/mod.rs";
+const ROLES: &str = "crates/server/src/host/block/roles/mod.rs";
 
 pub(super) fn unlisted(tree: &Tree) -> Vec<String> {
     let declared = tree.text(Path::new(ROLES)).unwrap_or_default();
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn finds_the_role_that_is_implemented_but_not_listed() {
         let tree = Tree::of(&[
-            (ROLES, include_str!("../../../crates/server/src/roles/mod.rs")),
+            (ROLES, include_str!("../../../crates/server/src/host/block/roles/mod.rs")),
             ("crates/blocks/a/src/block.rs", "storage: Some(&Self)\nimpl Storage for ABlock {"),
             ("crates/blocks/a/src/restored.rs", "impl Recovery for ABlock {"),
         ]);

@@ -7,7 +7,7 @@ use super::{
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
-    access_log::{self, open_spans::OpenSpans},
+    host::access_log::{self, open_spans::OpenSpans},
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
     grpc::{Answer, Arriving, Call, Rpc, rpc},
     names,
@@ -298,6 +298,6 @@ pub(crate) async fn proxy(
         Some(&mut answer),
     );
     let open = answer.extensions_mut().remove::<Arc<OpenSpans>>();
-    access_log::passed(&x, path.as_str(), address, took, status, open.as_deref());
+    host::access_log::passed(&x, path.as_str(), address, took, status, open.as_deref());
     answer.map(tonic::body::Body::new)
 }

@@ -7,7 +7,7 @@ use super::{
     operation::{Callee, callee_span},
 };
 use crate::{
-    access_log::open_spans::OpenSpans,
+    host::access_log::open_spans::OpenSpans,
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},

@@ -5,7 +5,7 @@ use super::{
     hanging,
 };
 use crate::{
-    access_log::open_spans::OpenSpans,
+    host::access_log::open_spans::OpenSpans,
     errors::http_of,
     host::Host,
     observation::{CallFacts, EdgeKind, Observation, Outcome},

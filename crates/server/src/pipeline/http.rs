@@ -9,7 +9,7 @@
 
 use super::cross_origin::{allow_origin, preflight};
 use crate::{
-    access_log,
+    host::access_log,
     body_memory::{Held, held},
     calls,
     errors::{Fault, malformed},
@@ -126,7 +126,7 @@ async fn serve(
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }
-    access_log::http(&exchange, started, took, &mut reply, code);
+    host::access_log::http(&exchange, started, took, &mut reply, code);
     reply
 }
 

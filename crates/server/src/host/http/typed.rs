@@ -1,6 +1,6 @@
 //! Typed routes: [`routes!`](crate::routes) declares an [`Operation`] for each, and its handler gets a [`Request`].
 //!
-//! The same types give the [OpenAPI document](super::openapi) and the [`Call`](super::Call) with which commands use the route.
+//! The same types give the [OpenAPI document](crate::openapi) and the [`Call`](super::Call) with which commands use the route.
 
 pub use super::call::Operation;
 

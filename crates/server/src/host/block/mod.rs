@@ -1,17 +1,16 @@
 //! [`Block`]: what a capability of the runtime tells about itself, and [`Blocks`]: the list of them that a runtime serves.
 
+pub mod roles;
+
 use crate::{
     errors::Entry,
     factory::Factory,
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
     metrics::Declared,
-    roles::{
-        Callbacks, ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Recovery, Roles,
-        Scaling, Storage,
-    },
 };
 use outrigger_command::CommandSet;
+use roles::{Callbacks, ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Recovery, Roles, Scaling, Storage};
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 
 /// The parts of a block that the server and the reference pages list.

@@ -2,19 +2,19 @@
 
 mod generators;
 
-pub use super::document::{Document, Responses};
+pub use crate::http::document::{Document, Responses};
 
-use super::{
+use crate::{
+    Blocks, Description,
+    errors::{ErrorBody, Fault},
+    http::{
     Exchange, Request,
     answer::{Answer, Json},
     call::Operation,
     json::Any,
     query::Parameters,
     route::{Access, Route},
-};
-use crate::{
-    Blocks, Description,
-    errors::{ErrorBody, Fault},
+},
     names,
 };
 use http::Method;
@@ -28,7 +28,7 @@ const INTRODUCTION: &str = "The HTTP API of Outrigger. Where a route is Dapr's, 
     request metadata. A path that matches no route is a call of the app that the header `dapr-app-id` names.";
 
 /// The methods that are listed for a route that takes any.
-pub(super) const USUAL_METHODS: &[Method] =
+const USUAL_METHODS: &[Method] =
     &[Method::POST, Method::GET, Method::PUT, Method::PATCH, Method::DELETE];
 
 crate::routes! {

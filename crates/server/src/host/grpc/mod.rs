@@ -8,7 +8,7 @@ pub(crate) mod body;
 pub use body::Arriving;
 
 use crate::{
-    access_log,
+    host::access_log,
     body_memory::Sending,
     errors::Fault,
     host::Host,

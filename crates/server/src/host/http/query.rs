@@ -116,7 +116,7 @@ macro_rules! parameters {
                 $($crate::http::query::Field::write(&self.$field, $wire, uri);)+
             }
 
-            fn document(document: &mut $crate::http::openapi::Document) -> Vec<$crate::http::json::Any> {
+            fn document(document: &mut $crate::openapi::Document) -> Vec<$crate::http::json::Any> {
                 vec![$(document.parameter::<<$type as $crate::http::query::Field>::Sent>($wire, concat!($($field_doc),+))),+]
             }
         }

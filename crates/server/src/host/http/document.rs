@@ -7,11 +7,11 @@ use serde_json::{Map, Value, json};
 
 /// A document that is being written.
 pub struct Document {
-    pub(super) requests: SchemaGenerator,
-    pub(super) responses: SchemaGenerator,
-    pub(super) paths: Map<String, Value>,
+    pub(crate) requests: SchemaGenerator,
+    pub(crate) responses: SchemaGenerator,
+    pub(crate) paths: Map<String, Value>,
     /// The block whose routes are being added.
-    pub(super) block: &'static str,
+    pub(crate) block: &'static str,
 }
 
 impl Document {
@@ -24,8 +24,8 @@ impl Document {
 
 /// The responses of one operation.
 pub struct Responses<'a> {
-    pub(super) generator: &'a mut SchemaGenerator,
-    pub(super) all: Map<String, Value>,
+    pub(crate) generator: &'a mut SchemaGenerator,
+    pub(crate) all: Map<String, Value>,
 }
 
 impl Responses<'_> {

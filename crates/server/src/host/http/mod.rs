@@ -5,13 +5,13 @@ pub mod answer;
 pub(crate) mod call;
 pub(crate) mod document;
 pub mod json;
-pub mod openapi;
 pub mod query;
 pub mod route;
 pub mod typed;
 
 pub use crate::{
     host::settings::AdminToken,
+    openapi,
     pipeline::http::handle,
     reply::{ErrorCode, Reply, data, empty, reply, set_header},
     request::Query,
