@@ -7,9 +7,9 @@ use super::{
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
-    host::access_log::{self, open_spans::OpenSpans},
+    host::access_log::open_spans::OpenSpans,
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
-    grpc::{Answer, Arriving, Call, Rpc, rpc},
+    grpc::{Answer, Arriving, Call, Rpc, log, rpc},
     names,
     trace::SpanStatus,
 };
@@ -298,6 +298,6 @@ pub(crate) async fn proxy(
         Some(&mut answer),
     );
     let open = answer.extensions_mut().remove::<Arc<OpenSpans>>();
-    host::access_log::passed(&x, path.as_str(), address, took, status, open.as_deref());
+    host::log::proxied(&x, path.as_str(), address, took, status, open.as_deref());
     answer.map(tonic::body::Body::new)
 }

@@ -9,12 +9,11 @@
 
 use super::cross_origin::{allow_origin, preflight};
 use crate::{
-    host::access_log,
     body_memory::{Held, held},
     calls,
     errors::{Fault, malformed},
     host::Host,
-    http::{Exchange, Surface, admin, route::Matched},
+    http::{Exchange, Surface, admin, log, route::Matched},
     idempotency::{detached, has_key},
     middleware::Pipeline,
     reply::{ErrorCode, Reply, Whole, reply},
@@ -126,7 +125,7 @@ async fn serve(
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }
-    host::access_log::http(&exchange, started, took, &mut reply, code);
+    host::log::served(&exchange, started, took, &mut reply, code);
     reply
 }
 

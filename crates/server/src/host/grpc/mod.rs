@@ -4,11 +4,11 @@
 //! and the SDKs have no admin token, so an operator's action gets an HTTP route and no method.
 
 pub(crate) mod body;
+pub(crate) mod log;
 
 pub use body::Arriving;
 
 use crate::{
-    host::access_log,
     body_memory::Sending,
     errors::Fault,
     host::Host,
@@ -241,7 +241,7 @@ impl Call {
         let message = answer.as_ref().err().map_or("", Status::message);
         let took = self.started.elapsed(&*host.world);
         host.metrics.grpc_served(path, code, took);
-        access_log::grpc(&self, rpc.name, took, code, message);
+        log::served(&self, rpc.name, took, code, message);
         if let Some(fault) = answer.as_ref().err().and_then(Fault::of) {
             host.metrics.failed(rpc.api, fault.code());
         }

@@ -5,6 +5,7 @@ pub mod answer;
 pub(crate) mod call;
 pub(crate) mod document;
 pub mod json;
+pub(crate) mod log;
 pub mod query;
 pub mod route;
 pub mod typed;
