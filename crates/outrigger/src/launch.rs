@@ -101,7 +101,7 @@ pub(crate) fn gateway(layers: &Layers, environment: &Environment) -> Result<Laun
 
 /// The gateway for the routes among the resources of `apps`, if there are any and no app has its id.
 fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunch>, Failure> {
-    let is_route = |it: &outrigger_resources::Resource| matches!(&it.body, outrigger_resources::Body::Gateway(it) if it.is_route());
+    let is_route = |resource: &outrigger_resources::Resource| match &resource.body { outrigger_resources::Body::Gateway(document) => document.is_route(), _ => false };
     let mut distinct: Vec<_> = apps.iter().map(|app| &app.settings).collect();
     distinct.dedup_by_key(|settings| &settings.resources);
     let Some(beside) = distinct

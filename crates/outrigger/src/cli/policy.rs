@@ -263,9 +263,9 @@ pub(super) fn print_for_calls(
 ) -> Result<(), Failure> {
     let bodies = || loaded.applying(&app.id, &app.namespace);
     let resiliencies =
-        bodies().filter_map(|it| if let Body::Resiliency(it) = it { Some(&**it) } else { None });
+        bodies().filter_map(|body| match body { Body::Resiliency(resiliency) => Some(&**resiliency), _ => None });
     let is_external =
-        bodies().any(|it| matches!(it, Body::HttpEndpoint(it) if it.head.name == target));
+        bodies().any(|body| matches!(body, Body::HttpEndpoint(endpoint) if endpoint.head.name == target));
     let rows =
         call_rows(&Policies::new(resiliencies.collect()), target, end(layers, app), is_external)?;
     // The first part is the timeout of a sidecar's calls, in place of which the rule has its own.

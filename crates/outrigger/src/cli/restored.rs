@@ -90,10 +90,10 @@ fn row(work: &Unfinished, state: &str) -> Value {
 
 pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Context) -> Outcome {
     let (selection, ruling) = match subcommand {
-        RestoredCommand::List(it) => (it, None),
-        RestoredCommand::Resume(it) => (it, Some(Ruling::Resume)),
-        RestoredCommand::Complete(it) => (it, Some(Ruling::Complete)),
-        RestoredCommand::Undo(it) => (it, Some(Ruling::Undo)),
+        RestoredCommand::List(selection) => (selection, None),
+        RestoredCommand::Resume(selection) => (selection, Some(Ruling::Resume)),
+        RestoredCommand::Complete(selection) => (selection, Some(Ruling::Complete)),
+        RestoredCommand::Undo(selection) => (selection, Some(Ruling::Undo)),
         RestoredCommand::Release { take_over: false, .. } => {
             return Err(Failure::new("OUTR-0001", Exit::Usage, "a released store takes over the work of the old one")
                 .why("it sends stored work out again, empties outboxes, and deletes the payloads of claim checks")

@@ -147,7 +147,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
     }
     output::rows(format, &columns("VERDICT"), &explained.rules);
     output::line("");
-    explained.outcome.iter().for_each(|it| output::line(it));
+    for line in &explained.outcome { output::line(line); }
     for backend in &explained.backends {
         output::line(&format!("\nThe policies of {backend}:"));
         super::policy::print_for_calls(&loaded, (&layers, &app), backend)?;

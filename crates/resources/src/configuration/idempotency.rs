@@ -44,7 +44,7 @@ impl Idempotency {
         fields: &mut Fields<'_>,
         earlier: Option<Self>,
     ) -> Option<Self> {
-        let mut it = earlier.unwrap_or(Self::DEFAULT);
+        let mut settings = earlier.unwrap_or(Self::DEFAULT);
         if let Some(paths) = fields.texts(report, "paths") {
             let glob = |path: &String| {
                 let glob =
@@ -55,23 +55,23 @@ impl Idempotency {
                         });
                 glob.ok()
             };
-            it.paths = paths.iter().filter_map(glob).collect();
+            settings.paths = paths.iter().filter_map(glob).collect();
         }
-        it.is_required = fields.switch(report, "required").unwrap_or(it.is_required);
-        it.lifetime = fields.duration(report, "lifetime", None).unwrap_or(it.lifetime);
-        if !(LIFETIMES.0..=LIFETIMES.1).contains(&it.lifetime) {
+        settings.is_required = fields.switch(report, "required").unwrap_or(settings.is_required);
+        settings.lifetime = fields.duration(report, "lifetime", None).unwrap_or(settings.lifetime);
+        if !(LIFETIMES.0..=LIFETIMES.1).contains(&settings.lifetime) {
             let message =
                 format!("{} must be between a second and a year", fields.path_of("lifetime"));
             report.error(codes::BAD_VALUE, fields.position_of("lifetime"), message);
         }
         if let Some(names) = fields.texts(report, "scopeHeaders") {
-            it.scope_headers = names.iter().map(|name| name.trim().to_ascii_lowercase()).collect();
+            settings.scope_headers = names.iter().map(|name| name.trim().to_ascii_lowercase()).collect();
         }
-        it.stores_server_errors =
-            fields.switch(report, "storeServerErrors").unwrap_or(it.stores_server_errors);
+        settings.stores_server_errors =
+            fields.switch(report, "storeServerErrors").unwrap_or(settings.stores_server_errors);
         let repeats =
             fields.choice(report, "onInterruption", &[("refuse", false), ("repeat", true)]);
-        it.repeats_interrupted = repeats.unwrap_or(it.repeats_interrupted);
-        fields.switch(report, "enabled").unwrap_or(true).then_some(it)
+        settings.repeats_interrupted = repeats.unwrap_or(settings.repeats_interrupted);
+        fields.switch(report, "enabled").unwrap_or(true).then_some(settings)
     }
 }

@@ -48,7 +48,7 @@ fn template(value: Value) -> Result<Template, String> {
         Value::Object(members) => Template::Map(
             members
                 .into_iter()
-                .map(|(name, it)| Ok((name, template(it)?)))
+                .map(|(name, member)| Ok((name, template(member)?)))
                 .collect::<Result<_, String>>()?,
         ),
         other => Template::Literal(other),

@@ -97,7 +97,7 @@ impl Filters {
         owner: &mut Fields<'_>,
         options: Option<&mut RuleOptions>,
     ) -> Self {
-        let mut all = Self::default();
+        let mut filters = Self::default();
         let mut seen = Vec::new();
         let types = &TYPES[..if options.is_some() { TYPES.len() } else { 2 }];
         let mut unused = RuleOptions::default();
@@ -113,52 +113,52 @@ impl Filters {
                 wrong(report, filter, "type", "is that of an earlier filter: join the two");
             }
             seen.push(field);
-            if section(report, filter, field, |report, it| all.add(report, it, field, options))
+            if section(report, filter, field, |report, settings| filters.add(report, settings, field, options))
                 .is_none()
             {
                 filter.missing(report, field);
             }
         });
-        all.is_empty_list = seen.is_empty() && owner.has("filters");
-        all
+        filters.is_empty_list = seen.is_empty() && owner.has("filters");
+        filters
     }
 
     fn add(
         &mut self,
         report: &mut Report,
-        it: &mut Fields<'_>,
+        settings: &mut Fields<'_>,
         field: &str,
         options: &mut RuleOptions,
     ) {
-        let host = |report: &mut Report, it: &mut Fields<'_>| {
-            it.text(report, "hostname").map(|text| hostname(report, it, "hostname", text))
+        let host = |report: &mut Report, settings: &mut Fields<'_>| {
+            settings.text(report, "hostname").map(|text| hostname(report, settings, "hostname", text))
         };
         match field {
-            "requestHeaderModifier" => self.request = HeaderChanges::read(report, it),
-            "responseHeaderModifier" => self.response = HeaderChanges::read(report, it),
+            "requestHeaderModifier" => self.request = HeaderChanges::read(report, settings),
+            "responseHeaderModifier" => self.response = HeaderChanges::read(report, settings),
             "urlRewrite" => {
                 (self.hostname, self.path) =
-                    (host(report, it), section(report, it, "path", NewPath::read))
+                    (host(report, settings), section(report, settings, "path", NewPath::read))
             }
             "requestRedirect" => {
                 let statuses =
                     [("301", 301), ("302", 302), ("303", 303), ("307", 307), ("308", 308)];
                 self.redirect = Some(Redirect {
-                    scheme: one_of(report, it, "scheme", &["http", "https"]),
-                    hostname: host(report, it),
-                    port: it.integer(report, "port", 1..=u16::MAX),
-                    path: section(report, it, "path", NewPath::read),
-                    status: it.choice(report, "statusCode", &statuses).unwrap_or(302),
+                    scheme: one_of(report, settings, "scheme", &["http", "https"]),
+                    hostname: host(report, settings),
+                    port: settings.integer(report, "port", 1..=u16::MAX),
+                    path: section(report, settings, "path", NewPath::read),
+                    status: settings.choice(report, "statusCode", &statuses).unwrap_or(302),
                 });
             }
-            "requestMirror" => options.mirrors.extend(Mirror::read(report, it)),
-            "cors" => self.cors = Some(Cors::read(report, it)),
+            "requestMirror" => options.mirrors.extend(Mirror::read(report, settings)),
+            "cors" => self.cors = Some(Cors::read(report, settings)),
             _ => {
-                one_of(report, it, "group", &[OWN_GROUP]);
-                one_of(report, it, "kind", &["RoutePolicy"]);
-                let name = it.required(report, "name");
+                one_of(report, settings, "group", &[OWN_GROUP]);
+                one_of(report, settings, "kind", &["RoutePolicy"]);
+                let name = settings.required(report, "name");
                 if self.policy.iter().chain(&options.policies).any(|earlier| *earlier == name) {
-                    wrong(report, it, "name", "is that of an earlier policy of this rule");
+                    wrong(report, settings, "name", "is that of an earlier policy of this rule");
                 } else if self.policy.is_some() {
                     options.policies.push(name);
                 } else {
@@ -171,8 +171,8 @@ impl Filters {
 
 impl HeaderChanges {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
-        let header = |report: &mut Report, it: &mut Fields<'_>| {
-            (it.required(report, "name"), it.string(report, "value").unwrap_or_default())
+        let header = |report: &mut Report, header: &mut Fields<'_>| {
+            (header.required(report, "name"), header.string(report, "value").unwrap_or_default())
         };
         let set = each(report, fields, "set", header);
         let add = each(report, fields, "add", header);
@@ -230,12 +230,12 @@ impl Cors {
 impl Mirror {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Option<Self> {
         const PERCENT: u32 = 100;
-        let fraction = section(report, fields, "fraction", |report, it| {
-            let denominator = it.integer(report, "denominator", 1..=u32::MAX).unwrap_or(PERCENT);
-            if !it.is_text("numerator") {
-                it.missing(report, "numerator");
+        let fraction = section(report, fields, "fraction", |report, fraction| {
+            let denominator = fraction.integer(report, "denominator", 1..=u32::MAX).unwrap_or(PERCENT);
+            if !fraction.is_text("numerator") {
+                fraction.missing(report, "numerator");
             }
-            (it.integer(report, "numerator", 0..=denominator).unwrap_or(0), denominator)
+            (fraction.integer(report, "numerator", 0..=denominator).unwrap_or(0), denominator)
         });
         let percent = fields.integer(report, "percent", 0..=PERCENT);
         if fraction.is_some() && percent.is_some() {

@@ -30,58 +30,58 @@ pub(super) fn read(
     for field in ["gatewayClassName", "infrastructure", "allowedListeners"] {
         spec.get(field);
     }
-    let mut all = GatewayOptions::default();
-    let addresses = addresses(report, spec, &mut all.notices);
+    let mut gateway = GatewayOptions::default();
+    let addresses = addresses(report, spec, &mut gateway.notices);
     let has_proxy_protocol = has_proxy_protocol(report, spec, notes.0);
     let frontend =
-        section(report, spec, "tls", |report, it| section(report, it, "frontend", Frontend::read));
+        section(report, spec, "tls", |report, tls| section(report, tls, "frontend", Frontend::read));
     let frontend = frontend.flatten().unwrap_or_default();
-    let listeners = each(report, spec, "listeners", |report, it| {
-        if let Some(protocol @ ("TCP" | "TLS" | "UDP")) = it.text(report, "protocol") {
+    let listeners = each(report, spec, "listeners", |report, entry| {
+        if let Some(protocol @ ("TCP" | "TLS" | "UDP")) = entry.text(report, "protocol") {
             // As in the Gateway API, that costs only this listener.
-            all.notices.push(format!(
+            gateway.notices.push(format!(
                 "the listener {} is not served: its protocol is {protocol}",
-                it.required(report, "name")
+                entry.required(report, "name")
             ));
-            while it.take_unread(|_| true).is_some() {}
+            while entry.take_unread(|_| true).is_some() {}
             return None;
         }
         let mut listener = Listener {
-            name: it.required(report, "name"),
+            name: entry.required(report, "name"),
             addresses: addresses.clone(),
-            port: port(report, it),
-            hostname: it
+            port: port(report, entry),
+            hostname: entry
                 .text(report, "hostname")
-                .map(|text| hostname(report, it, "hostname", text))
+                .map(|text| hostname(report, entry, "hostname", text))
                 .unwrap_or_default(),
             certificates: Vec::new(),
         };
-        let kinds = section(report, it, "allowedRoutes", |report, it| {
-            route_kinds(report, it, &mut all.notices)
+        let kinds = section(report, entry, "allowedRoutes", |report, allowed| {
+            route_kinds(report, allowed, &mut gateway.notices)
         });
         let mut options = ListenerOptions {
             route_kinds: kinds.unwrap_or_default(),
             has_proxy_protocol,
             ..ListenerOptions::default()
         };
-        section(report, it, "tls", |report, it| tls(report, it, &mut listener, &mut options));
+        section(report, entry, "tls", |report, settings| tls(report, settings, &mut listener, &mut options));
         let has_certificate = !listener.certificates.is_empty() || options.acme.is_some();
-        if one_of(report, it, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS") {
+        if one_of(report, entry, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS") {
             if !has_certificate {
                 // The file was written for a cloud, which holds the certificate.
-                listener.certificates.push(folder_name(report, it));
-                all.notices.push(format!(
+                listener.certificates.push(folder_name(report, entry));
+                gateway.notices.push(format!(
                     "{} names no certificate, so it takes the folder {} of --tls-dir",
-                    it.path(),
+                    entry.path(),
                     listener.name
                 ));
             }
             options.client_validation =
                 options.client_validation.or_else(|| frontend.of(listener.port));
         } else if has_certificate || options.client_validation.is_some() {
-            wrong(report, it, "tls", "needs the protocol HTTPS");
+            wrong(report, entry, "tls", "needs the protocol HTTPS");
         }
-        all.listeners.push(options);
+        gateway.listeners.push(options);
         Some(listener)
     });
     let listeners: Vec<_> = listeners.into_iter().flatten().collect();
@@ -93,8 +93,8 @@ pub(super) fn read(
             "needs one for HTTP or HTTPS; TCP, TLS and UDP are not served",
         );
     }
-    frontend.refuse_unused(report, spec, &listeners, &all.listeners);
-    notes.keep(0, &all);
+    frontend.refuse_unused(report, spec, &listeners, &gateway.listeners);
+    notes.keep(0, &gateway);
     listeners
 }
 
@@ -132,16 +132,16 @@ fn has_proxy_protocol(
 }
 
 fn addresses(report: &mut Report, spec: &mut Fields<'_>, notices: &mut Vec<String>) -> Vec<IpAddr> {
-    let addresses = each(report, spec, "addresses", |report, it| {
-        let kind = it.text(report, "type").unwrap_or("IPAddress");
-        let value = it.text(report, "value").unwrap_or_default();
-        if !spellings::is_slip(kind, "IPAddress") || !it.has("value") {
-            notices.push(format!("{} is for a load balancer and has no effect; without an IP address the gateway listens at 127.0.0.1", it.path()));
+    let addresses = each(report, spec, "addresses", |report, address| {
+        let kind = address.text(report, "type").unwrap_or("IPAddress");
+        let value = address.text(report, "value").unwrap_or_default();
+        if !spellings::is_slip(kind, "IPAddress") || !address.has("value") {
+            notices.push(format!("{} is for a load balancer and has no effect; without an IP address the gateway listens at 127.0.0.1", address.path()));
             return None;
         }
         value
             .parse()
-            .inspect_err(|_| wrong(report, it, "value", "is an IP address, such as 0.0.0.0"))
+            .inspect_err(|_| wrong(report, address, "value", "is an IP address, such as 0.0.0.0"))
             .ok()
     });
     addresses.into_iter().flatten().collect()
@@ -152,15 +152,15 @@ fn route_kinds(
     allowed: &mut Fields<'_>,
     notices: &mut Vec<String>,
 ) -> Vec<String> {
-    section(report, allowed, "namespaces", |report, it| {
-        it.get("selector");
-        if one_of(report, it, "from", &["Same", "All", "Selector"]) == Some("Selector") {
-            notices.push(format!("{} has no effect: the listener takes each route in the gateway's files that names it", it.path_of("selector")));
+    section(report, allowed, "namespaces", |report, namespaces| {
+        namespaces.get("selector");
+        if one_of(report, namespaces, "from", &["Same", "All", "Selector"]) == Some("Selector") {
+            notices.push(format!("{} has no effect: the listener takes each route in the gateway's files that names it", namespaces.path_of("selector")));
         }
     });
-    each(report, allowed, "kinds", |report, it| {
-        it.get("group");
-        it.required(report, "kind")
+    each(report, allowed, "kinds", |report, kind| {
+        kind.get("group");
+        kind.required(report, "kind")
     })
 }
 
@@ -214,11 +214,11 @@ fn folders(
     name: &'static str,
     kinds: &[&'static str],
 ) -> Vec<String> {
-    each(report, fields, name, |report, it| {
-        it.get("group");
-        it.get("namespace");
-        one_of(report, it, "kind", kinds);
-        folder_name(report, it)
+    each(report, fields, name, |report, reference| {
+        reference.get("group");
+        reference.get("namespace");
+        one_of(report, reference, "kind", kinds);
+        folder_name(report, reference)
     })
 }
 
@@ -252,17 +252,17 @@ struct Frontend {
 
 impl Frontend {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
-        let below = |report: &mut Report, it: &mut Fields<'_>, name| {
-            section(report, it, name, |report, it| section(report, it, "validation", validation))
+        let below = |report: &mut Report, parent: &mut Fields<'_>, name| {
+            section(report, parent, name, |report, inner| section(report, inner, "validation", validation))
                 .flatten()
         };
         let mut frontend = Self { default: below(report, fields, "default"), ..Self::default() };
-        each(report, fields, "perPort", |report, it| {
-            if !it.has("tls") {
-                it.missing(report, "tls");
+        each(report, fields, "perPort", |report, entry| {
+            if !entry.has("tls") {
+                entry.missing(report, "tls");
             }
-            if frontend.by_port.insert(port(report, it), below(report, it, "tls")).is_some() {
-                wrong(report, it, "port", "is named twice");
+            if frontend.by_port.insert(port(report, entry), below(report, entry, "tls")).is_some() {
+                wrong(report, entry, "port", "is named twice");
             }
         });
         frontend
@@ -281,10 +281,10 @@ impl Frontend {
         options: &[ListenerOptions],
     ) {
         let guarded =
-            listeners.iter().zip(options).filter(|(_, it)| it.client_validation.is_some());
-        let guarded: Vec<u16> = guarded.map(|(it, _)| it.port).collect();
+            listeners.iter().zip(options).filter(|(_, options)| options.client_validation.is_some());
+        let guarded: Vec<u16> = guarded.map(|(listener, _)| listener.port).collect();
         let has_stray_port =
-            self.by_port.iter().any(|(port, it)| it.is_some() && !guarded.contains(port));
+            self.by_port.iter().any(|(port, validation)| validation.is_some() && !guarded.contains(port));
         if has_stray_port || self.default.is_some() && guarded.is_empty() {
             wrong(
                 report,

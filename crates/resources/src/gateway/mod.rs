@@ -78,7 +78,8 @@ impl GatewayResource {
     #[must_use]
     pub fn files(&self) -> Vec<&std::path::PathBuf> {
         let Ok(Spec::Policy(policy)) = &self.spec else { return Vec::new() };
-        policy.openapi.iter().map(|(it, _)| it).chain(&policy.proto).map(|it| &it.path).collect()
+        let openapi = policy.openapi.iter().map(|(file, _)| file);
+        openapi.chain(&policy.proto).map(|file| &file.path).collect()
     }
 
     /// The rules that have a policy, if it is a valid route.
@@ -122,25 +123,25 @@ pub(crate) fn is_guarded_gateway(root: &Node) -> bool {
 /// serve its requests if it were skipped.
 fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option<&'static str> {
     let version = fields.text(report, "apiVersion").unwrap_or_default();
-    let given = fields.text(report, "kind").unwrap_or_default();
+    let written_kind = fields.text(report, "kind").unwrap_or_default();
     let kinds: &[&'static str] = match version.split_once('/') {
         Some((GROUP, _)) => &STANDARD_KINDS,
         _ if version == API_VERSION => &["RoutePolicy", "Composition"],
         _ => &[],
     };
-    if let Some(kind) = kinds.iter().find(|kind| kind.eq_ignore_ascii_case(given)) {
+    if let Some(kind) = kinds.iter().find(|kind| kind.eq_ignore_ascii_case(written_kind)) {
         return Some(kind);
     }
     let group = version.split('/').next().unwrap_or_default();
-    let kind = match STANDARD_KINDS.into_iter().find(|kind| is_slip(given, kind)) {
+    let kind = match STANDARD_KINDS.into_iter().find(|kind| is_slip(written_kind, kind)) {
         Some(kind) if is_slip(group, GROUP) => kind,
         _ if is_guarded_gateway(root) => "Gateway",
-        _ if is_guarded_route(root) => nearest(given, STANDARD_KINDS).unwrap_or("HTTPRoute"),
+        _ if is_guarded_route(root) => nearest(written_kind, STANDARD_KINDS).unwrap_or("HTTPRoute"),
         _ => return None,
     };
-    let key = if kind == given { "apiVersion" } else { "kind" };
+    let key = if kind == written_kind { "apiVersion" } else { "kind" };
     let message =
-        format!("there is no kind \"{given}\" in \"{version}\", so this {kind} would be skipped");
+        format!("there is no kind \"{written_kind}\" in \"{version}\", so this {kind} would be skipped");
     let issue =
         Issue::error(codes::PROTECTION_SKIPPED, report.origin(fields.position_of(key)), message);
     report.push(issue.remedy(format!("Write apiVersion: {GROUP}/v1 and kind: {kind}.")));
@@ -150,8 +151,8 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
 /// `None` if the document is of another kind. `file` is the report on its file, which does not get its mistakes.
 pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     let origin = file.origin(root.position);
-    let mut own = file.apart();
-    let report = &mut own;
+    let mut own_report = file.apart();
+    let report = &mut own_report;
     let mut top = Fields::open(report, root, String::new())?;
     let fields = &mut top;
     let kind = identify(report, fields, root)?;
@@ -172,7 +173,7 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     }
     top.finish(report);
     head.mentions = Mentions(std::mem::take(&mut report.mentions));
-    let spec = spec.filter(|_| report.errors() == 0).ok_or_else(|| own.into_issues());
+    let spec = spec.filter(|_| report.errors() == 0).ok_or_else(|| own_report.into_issues());
     Some(GatewayResource { head, kind, origin, spec })
 }
 
@@ -184,9 +185,9 @@ fn section<T>(
     read: impl FnOnce(&mut Report, &mut Fields<'_>) -> T,
 ) -> Option<T> {
     let mut inner = fields.object(report, name)?;
-    let found = read(report, &mut inner);
+    let value = read(report, &mut inner);
     inner.finish(report);
-    Some(found)
+    Some(value)
 }
 
 /// Reads each mapping of the list `name`.
@@ -198,9 +199,9 @@ fn each<T>(
 ) -> Vec<T> {
     let items = fields.objects(report, name).unwrap_or_default();
     let read = |mut item| {
-        let found = read(report, &mut item);
+        let value = read(report, &mut item);
         item.finish(report);
-        found
+        value
     };
     items.into_iter().map(read).collect()
 }

@@ -77,50 +77,50 @@ impl RoutePolicy {
 
     pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>, notes: &mut Notes<'_>) -> Self {
         let mut options = PolicyOptions::read(report, spec);
-        let jwt = section(report, spec, "jwt", |report, it| {
-            let audiences = it.texts(report, "audience").unwrap_or_default();
+        let jwt = section(report, spec, "jwt", |report, jwt| {
+            let audiences = jwt.texts(report, "audience").unwrap_or_default();
             if audiences.is_empty() || audiences.iter().any(|audience| audience.trim().is_empty()) {
-                it.missing(report, "audience");
+                jwt.missing(report, "audience");
             }
             let mut audiences = audiences.into_iter();
             let audience = audiences.next().unwrap_or_default();
             options.more_audiences = audiences.collect();
-            options.omits_large_claims = it.switch(report, "omitLargeClaims").unwrap_or(false);
-            options.token_cookie = it.string(report, "cookie");
+            options.omits_large_claims = jwt.switch(report, "omitLargeClaims").unwrap_or(false);
+            options.token_cookie = jwt.string(report, "cookie");
             Jwt {
-                issuer: it.required(report, "issuer"),
+                issuer: jwt.required(report, "issuer"),
                 audience,
-                jwks_url: it.string(report, "jwksURL"),
-                require_expiry: it.switch(report, "requireExpiry").unwrap_or_default(),
+                jwks_url: jwt.string(report, "jwksURL"),
+                require_expiry: jwt.switch(report, "requireExpiry").unwrap_or_default(),
             }
         });
-        let api_key = section(report, spec, "apiKey", |report, it| {
-            it.text(report, "header").unwrap_or("x-api-key").to_owned()
+        let api_key = section(report, spec, "apiKey", |report, api_key| {
+            api_key.text(report, "header").unwrap_or("x-api-key").to_owned()
         });
         let has_subjects = jwt.is_some() || api_key.is_some() || options.external_auth.is_some();
-        let rate_limit = section(report, spec, "rateLimit", |report, it| {
-            let calls = it.integer(report, "calls", 1..=u32::MAX);
-            let period = it.duration(report, "period", None);
-            let is_by_subject = one_of(report, it, "by", &["subject", "client"])
+        let rate_limit = section(report, spec, "rateLimit", |report, limit| {
+            let calls = limit.integer(report, "calls", 1..=u32::MAX);
+            let period = limit.duration(report, "period", None);
+            let is_by_subject = one_of(report, limit, "by", &["subject", "client"])
                 .map_or(has_subjects, |by| by == "subject");
             if calls.is_none() || period.is_none_or(|period| period.is_zero()) {
-                wrong(report, it, "calls", "and period are needed, as in {calls: 100, period: 1m}");
+                wrong(report, limit, "calls", "and period are needed, as in {calls: 100, period: 1m}");
             }
-            options.is_limit_shared = it.switch(report, "shared").unwrap_or(false);
+            options.is_limit_shared = limit.switch(report, "shared").unwrap_or(false);
             RateLimit {
                 calls: calls.unwrap_or(1),
                 period: period.unwrap_or_default(),
                 is_by_subject,
             }
         });
-        let openapi = section(report, spec, "openapi", |report, it| {
+        let openapi = section(report, spec, "openapi", |report, openapi| {
             (
-                File::read(report, it, "file"),
-                one_of(report, it, "mode", &["enforce", "report"]) != Some("report"),
+                File::read(report, openapi, "file"),
+                one_of(report, openapi, "mode", &["enforce", "report"]) != Some("report"),
             )
         });
         let allow = spec.string(report, "allow");
-        let proto = section(report, spec, "grpcJson", |report, it| File::read(report, it, "proto"));
+        let proto = section(report, spec, "grpcJson", |report, grpc_json| File::read(report, grpc_json, "proto"));
         notes.keep(0, &options);
         Self { jwt, api_key, allow, rate_limit, openapi, proto }
     }
@@ -130,30 +130,30 @@ impl PolicyOptions {
     fn read(report: &mut Report, spec: &mut Fields<'_>) -> Self {
         let mut options =
             Self { max_body_bytes: size(report, spec, "maxBodySize"), ..Self::default() };
-        section(report, spec, "addresses", |report, it| {
-            options.allowed_addresses = it.texts(report, "allow").unwrap_or_default();
-            options.denied_addresses = it.texts(report, "deny").unwrap_or_default();
-            if it.has("allow") && options.allowed_addresses.is_empty() {
-                wrong(report, it, "allow", "is empty: name the ranges, or remove it");
+        section(report, spec, "addresses", |report, addresses| {
+            options.allowed_addresses = addresses.texts(report, "allow").unwrap_or_default();
+            options.denied_addresses = addresses.texts(report, "deny").unwrap_or_default();
+            if addresses.has("allow") && options.allowed_addresses.is_empty() {
+                wrong(report, addresses, "allow", "is empty: name the ranges, or remove it");
             }
         });
-        options.external_auth = section(report, spec, "externalAuth", |report, it| ExternalAuth {
-            url: it.required(report, "url"),
-            subject_header: it
+        options.external_auth = section(report, spec, "externalAuth", |report, auth| ExternalAuth {
+            url: auth.required(report, "url"),
+            subject_header: auth
                 .text(report, "subjectHeader")
                 .unwrap_or("x-auth-request-user")
                 .to_owned(),
-            response_headers: it.texts(report, "responseHeaders").unwrap_or_default(),
-            sign_in: it.string(report, "signIn"),
-            session_cookie: it.string(report, "sessionCookie"),
+            response_headers: auth.texts(report, "responseHeaders").unwrap_or_default(),
+            sign_in: auth.string(report, "signIn"),
+            session_cookie: auth.string(report, "sessionCookie"),
         });
-        options.compression = section(report, spec, "compression", |report, it| Compression {
-            min_bytes: size(report, it, "minSize").unwrap_or(COMPRESSED_FROM),
-            types: it.texts(report, "types").unwrap_or_default(),
+        options.compression = section(report, spec, "compression", |report, compression| Compression {
+            min_bytes: size(report, compression, "minSize").unwrap_or(COMPRESSED_FROM),
+            types: compression.texts(report, "types").unwrap_or_default(),
         });
-        options.request_id = section(report, spec, "requestId", |report, it| {
+        options.request_id = section(report, spec, "requestId", |report, request_id| {
             // Caches and fallbacks know that these two differ between equal requests.
-            one_of(report, it, "header", &["x-request-id", "x-correlation-id"])
+            one_of(report, request_id, "header", &["x-request-id", "x-correlation-id"])
                 .unwrap_or("x-request-id")
                 .to_owned()
         });

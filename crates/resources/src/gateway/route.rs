@@ -115,23 +115,23 @@ impl Route {
         is_grpc: bool,
         notes: &mut Notes<'_>,
     ) -> Self {
-        let parents = each(report, spec, "parentRefs", |report, it| {
-            it.get("namespace");
-            one_of(report, it, "group", &[GROUP]);
-            one_of(report, it, "kind", &["Gateway"]);
+        let parents = each(report, spec, "parentRefs", |report, parent| {
+            parent.get("namespace");
+            one_of(report, parent, "group", &[GROUP]);
+            one_of(report, parent, "kind", &["Gateway"]);
             Parent {
-                gateway: it.required(report, "name"),
-                listener: it.string(report, "sectionName"),
-                port: it.integer(report, "port", 1..=u16::MAX),
+                gateway: parent.required(report, "name"),
+                listener: parent.string(report, "sectionName"),
+                port: parent.integer(report, "port", 1..=u16::MAX),
             }
         });
         let hostnames = spec.texts(report, "hostnames").unwrap_or_default();
         let hostnames =
             hostnames.iter().map(|text| hostname(report, spec, "hostnames", text)).collect();
         let mut rules = Vec::new();
-        each(report, spec, "rules", |report, it| {
+        each(report, spec, "rules", |report, entry| {
             let mut options = RuleOptions::default();
-            let rule = Rule::read(report, it, is_grpc, &mut options);
+            let rule = Rule::read(report, entry, is_grpc, &mut options);
             notes.keep(rules.len(), &options);
             rules.push(rule);
         });
@@ -193,8 +193,8 @@ impl Rule {
                 "has a redirect, so the rule can have no backend and no rewrite",
             );
         }
-        let timeouts = section(report, rule, "timeouts", |report, it| {
-            (it.duration(report, "request", None), it.duration(report, "backendRequest", None))
+        let timeouts = section(report, rule, "timeouts", |report, timeouts| {
+            (timeouts.duration(report, "request", None), timeouts.duration(report, "backendRequest", None))
         });
         let (timeout, backend_timeout) = timeouts.unwrap_or_default();
         let origin = report.origin(rule.position());
@@ -205,11 +205,11 @@ impl Rule {
 }
 
 fn values(report: &mut Report, fields: &mut Fields<'_>, name: &'static str) -> Vec<ValueMatch> {
-    each(report, fields, name, |report, it| ValueMatch {
-        is_regex: one_of(report, it, "type", &["Exact", "RegularExpression"])
+    each(report, fields, name, |report, condition| ValueMatch {
+        is_regex: one_of(report, condition, "type", &["Exact", "RegularExpression"])
             == Some("RegularExpression"),
-        name: it.required(report, "name"),
-        value: it.required(report, "value"),
+        name: condition.required(report, "name"),
+        value: condition.required(report, "value"),
     })
 }
 
@@ -220,13 +220,13 @@ impl Match {
             ("PathPrefix", PathMatch::Prefix),
             ("RegularExpression", PathMatch::Regex),
         ];
-        let path = section(report, fields, "path", |report, it| {
-            let kind = it.choice(report, "type", &kinds).unwrap_or_default();
-            let path = it.text(report, "value").unwrap_or("/");
+        let path = section(report, fields, "path", |report, path_match| {
+            let kind = path_match.choice(report, "type", &kinds).unwrap_or_default();
+            let path = path_match.text(report, "value").unwrap_or("/");
             if kind != PathMatch::Regex && (!path.starts_with('/') || path.contains(['*', '{'])) {
                 wrong(
                     report,
-                    it,
+                    path_match,
                     "value",
                     "begins with /, and has no * or {: a prefix matches all below it",
                 );
@@ -240,10 +240,10 @@ impl Match {
     }
 
     fn read_grpc(report: &mut Report, fields: &mut Fields<'_>) -> Self {
-        let path = section(report, fields, "method", |report, it| {
-            let is_regex = one_of(report, it, "type", &["Exact", "RegularExpression"])
+        let path = section(report, fields, "method", |report, method_match| {
+            let is_regex = one_of(report, method_match, "type", &["Exact", "RegularExpression"])
                 == Some("RegularExpression");
-            match (is_regex, it.text(report, "service"), it.text(report, "method")) {
+            match (is_regex, method_match.text(report, "service"), method_match.text(report, "method")) {
                 (false, Some(service), Some(method)) => {
                     (PathMatch::Exact, format!("/{service}/{method}"))
                 }
@@ -274,8 +274,8 @@ impl Session {
             "outrigger-session"
         });
         let lifetime = fields.duration(report, "absoluteTimeout", None);
-        let kind = section(report, fields, "cookieConfig", |report, it| {
-            one_of(report, it, "lifetimeType", &["Session", "Permanent"])
+        let kind = section(report, fields, "cookieConfig", |report, cookie| {
+            one_of(report, cookie, "lifetimeType", &["Session", "Permanent"])
         });
         let is_permanent = kind.flatten() == Some("Permanent");
         if is_permanent && lifetime.is_none() {

@@ -22,10 +22,10 @@ type Documents = BTreeMap<String, Vec<(Head, Option<Definition>, Origin)>>;
 pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
     let mut documents = Documents::new();
     for Resource { origin, body } in &*resources {
-        if let Body::Workflow(it) = body {
-            documents.entry(it.head.name.clone()).or_default().push((
-                it.head.clone(),
-                it.saga.clone(),
+        if let Body::Workflow(workflow) = body {
+            documents.entry(workflow.head.name.clone()).or_default().push((
+                workflow.head.clone(),
+                workflow.saga.clone(),
                 origin.clone(),
             ));
         }
@@ -33,20 +33,20 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
     let mut seen = BTreeMap::<String, usize>::new();
     let mut triggers = BTreeMap::<String, Vec<Head>>::new();
     resources.retain_mut(|Resource { origin, body }| {
-        let Body::Workflow(own) = body else { return true };
-        let head = &own.head;
+        let Body::Workflow(workflow) = body else { return true };
+        let head = &workflow.head;
         let is_near = |other: &Head| head.shares_apps_with(other);
         let namesakes = seen.entry(head.name.clone()).or_default();
         let mut earlier = documents[&head.name][..*namesakes].iter();
         *namesakes += 1;
-        if let Some((.., first)) = earlier.find(|(it, ..)| is_near(it)) {
+        if let Some((.., first)) = earlier.find(|(other, ..)| is_near(other)) {
             let message =
                 format!("the saga or workflow {} is defined at {first} already", head.name);
             issues.push(Issue::error(codes::DUPLICATE_NAME, origin.clone(), message));
             return false;
         }
         // Consumer groups and the ids of instances are made of these names.
-        let names = own.triggers.iter().map(|(name, _)| match &**name {
+        let names = workflow.triggers.iter().map(|(name, _)| match &**name {
             "" => head.name.clone(),
             name => format!("{}--{name}", head.name),
         });
@@ -59,7 +59,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             return false;
         }
         names.for_each(|name| triggers.entry(name).or_default().push(head.clone()));
-        let Some(saga) = &mut own.saga else { return true };
+        let Some(saga) = &mut workflow.saga else { return true };
         let mut linker = Linker {
             documents: &documents,
             is_near: &is_near,

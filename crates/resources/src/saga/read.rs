@@ -130,7 +130,7 @@ impl Reader<'_> {
             Trigger::Schedule { .. } => None,
         };
         let at = fields.position_of("name");
-        if earlier.iter().any(|(other, it)| *other == name && source(it) == source(&trigger)) {
+        if earlier.iter().any(|(other_name, other)| *other_name == name && source(other) == source(&trigger)) {
             let message = "triggers with a schedule, or with the same topic, need different names";
             let issue = Issue::error(codes::DUPLICATE_NAME, self.report.origin(at), message);
             self.report.push(issue.remedy("Give the trigger that is new a `name`."));

@@ -105,7 +105,7 @@ impl Reader<'_> {
         let is_selection = |names: Vec<String>| names.len() > 1 && variables.contains(&&*names[0]);
         let read = match node.to_json() {
             // `NO` is a country.
-            serde_json::Value::Bool(it) if !text.eq_ignore_ascii_case(&it.to_string()) => {
+            serde_json::Value::Bool(switch) if !text.eq_ignore_ascii_case(&switch.to_string()) => {
                 Ok(Template::Literal(text.clone().into()))
             }
             serde_json::Value::String(_)

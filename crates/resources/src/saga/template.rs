@@ -221,7 +221,7 @@ impl Template {
                 Json::Array(items.iter().map(|item| item.value(scope)).collect::<Result<_, _>>()?)
             }
             Self::Map(members) => {
-                let members = members.iter().map(|(name, it)| Ok((name.clone(), it.value(scope)?)));
+                let members = members.iter().map(|(name, member)| Ok((name.clone(), member.value(scope)?)));
                 Json::Object(members.collect::<Result<_, String>>()?)
             }
         })
@@ -233,7 +233,7 @@ impl Template {
     /// As [`Template::value`], and for null.
     pub fn text(&self, scope: &Json) -> Result<String, String> {
         match (self.value(scope)?, self) {
-            (value, Self::Value(it)) if value.is_null() => Err(format!("`{}` is null", it.text)),
+            (value, Self::Value(expression)) if value.is_null() => Err(format!("`{}` is null", expression.text)),
             (value, _) => Ok(value.into_text()),
         }
     }
@@ -248,10 +248,10 @@ impl Template {
             let text = part.text(scope)?;
             let encoded = match part {
                 Self::Value(_) if path.contains('?') => url::query_value(&text),
-                Self::Value(it) if ["", ".", ".."].contains(&&*text) => {
+                Self::Value(expression) if ["", ".", ".."].contains(&&*text) => {
                     return Err(format!(
                         "`{}` is {text:?}, which cannot be a part of a path",
-                        it.text
+                        expression.text
                     ));
                 }
                 Self::Value(_) => url::segment(&text),

@@ -281,9 +281,9 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
     for rule in &route.rules {
         let guard_of = |name: &String| {
             let named = policies.get(name.as_str())?.iter();
-            let reached = named.filter(|(it, _)| it.head.shares_apps_with(&document.head));
+            let reached = named.filter(|(resource, _)| resource.head.shares_apps_with(&document.head));
             reached
-                .map(|(it, policy)| requirements(it, policy).unwrap_or_else(|| "open".to_owned()))
+                .map(|(resource, policy)| requirements(resource, policy).unwrap_or_else(|| "open".to_owned()))
                 .reduce(|one, other| format!("{one}; at another gateway: {other}"))
         };
         let guards: Vec<_> = document

@@ -134,7 +134,7 @@ impl<'a> AppGroup<'a> {
             let bodies = self.resources.iter().map(|resource| &resource.body);
             return bodies
                 .filter_map(
-                    |body| if let Body::Configuration(it) = body { Some(&**it) } else { None },
+                    |body| if let Body::Configuration(configuration) = body { Some(&**configuration) } else { None },
                 )
                 .collect();
         }

@@ -65,7 +65,7 @@ async fn serve(
     let components = host.components.load();
     let pipeline_result = match components.http_pipeline.as_ref() {
         None => Ok(()),
-        Some(it) => Box::pin(run_pipeline(&host, it, surface, client, &mut parts)).await,
+        Some(pipeline) => Box::pin(run_pipeline(&host, pipeline, surface, client, &mut parts)).await,
     };
     let request_bytes = body.size_hint().exact();
     let trace =

@@ -129,7 +129,7 @@ impl Survey {
         for node in &mut nodes {
             // The others have yet to notice a node that has just started.
             if node.status().is_some_and(|status| status.health.knows_links) {
-                let failing = reports.iter().filter(|(_, it)| it.cannot_reach(node.member.node));
+                let failing = reports.iter().filter(|(_, health)| health.cannot_reach(node.member.node));
                 node.unreachable_from = failing.map(|(address, _)| address.clone()).collect();
             }
         }

@@ -275,7 +275,7 @@ fn warn(args: &CopyArgs, source: &OpenStateStore, target: &OpenStateStore) {
 
 /// The prefix of all keys that are copied. A sharded store has the keys of one app alone.
 fn only_prefix(stores: [&AnyStore; 2]) -> String {
-    let prefix = stores.into_iter().find_map(|it| match it {
+    let prefix = stores.into_iter().find_map(|store| match store {
         AnyStore::External(store) if !store.key_prefix().is_empty() => {
             Some(store.key_prefix().to_owned())
         }

@@ -84,7 +84,7 @@ impl Journal {
             Self { store: store.ok(), is_complete: false, completion, is_dry_run: args.dry_run };
         // A target that cannot be listed counts as in use. An empty one has been cleared for a new attempt.
         let is_in_use = !matches!(target.store.walk("").find(|_| true).await, Ok(None))
-            || matches!(&target.store, AnyStore::Embedded(it) if it.has_counters("").await != Ok(false));
+            || matches!(&target.store, AnyStore::Embedded(store) if store.has_counters("").await != Ok(false));
         if !is_in_use {
             journal.clear().await?;
         }
