@@ -5,7 +5,10 @@ use nix::{
     poll::{PollFd, PollFlags, poll},
 };
 use parking_lot::Mutex;
-use std::{io::{self, Write}, os::fd::{AsFd, BorrowedFd}};
+use std::{
+    io::{self, Write},
+    os::fd::{AsFd, BorrowedFd},
+};
 
 /// How long a line waits for a reader that has not stalled before, in milliseconds.
 const WRITE_TIMEOUT_MS: u16 = 2_000;

@@ -179,11 +179,14 @@ fn shell_name(field: &str) -> String {
 /// Prints a line that holds users' text: without control characters, and on a terminal wrapped between words. Further lines are
 /// indented below the first.
 pub fn text(text: &str) {
-    let width = terminal_size::terminal_size()
-        .filter(|_| std::io::IsTerminal::is_terminal(&std::io::stdout()));
-    wrapped(text, width.map_or(usize::MAX, |(width, _)| usize::from(width.0).max(40)))
-        .iter()
-        .for_each(|part| line(part));
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let width = match terminal_size::terminal_size() {
+        Some((width, _)) if is_terminal => usize::from(width.0).max(40),
+        _ => usize::MAX,
+    };
+    for part in wrapped(text, width) {
+        line(&part);
+    }
 }
 
 fn wrapped(text: &str, width: usize) -> Vec<String> {

@@ -7,9 +7,12 @@
 use crate::{Environment, client::Address};
 use outrigger_kernel::AppName;
 use outrigger_platform as platform;
-use serde::{Deserialize, Serialize};
 use parking_lot::Mutex;
-use std::{fs, io, path::{Path, PathBuf}};
+use serde::{Deserialize, Serialize};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 /// A running runtime.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,7 +34,10 @@ pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<Strin
         let fits = widths.iter().map(|width| width + GAP.len()).sum::<usize>()
             <= max_width.saturating_add(GAP.len())
             && beside.iter().zip(&widths).all(|(column, width)| longest(*column, word) <= *width);
-        match (1..beside.len()).max_by_key(|at| longest(beside[*at], whole)).filter(|_| !fits) {
+        if fits {
+            break widths;
+        }
+        match (1..beside.len()).max_by_key(|at| longest(beside[*at], whole)) {
             Some(widest) => below.push(beside.remove(widest)),
             None => break widths,
         }

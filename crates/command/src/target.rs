@@ -81,7 +81,7 @@ impl TargetArgs {
     /// # Errors
     /// As [`TargetArgs::client`].
     pub fn clients(&self, context: &Context) -> Result<Vec<Client>, Failure> {
-        let Some(id) = self.app_id.as_deref().filter(|_| self.port.sockets.is_none()) else {
+        let (Some(id), None) = (&self.app_id, &self.port.sockets) else {
             return Ok(vec![self.client(context)?]);
         };
         let first = self.port.instance(id, context)?;
@@ -129,7 +129,8 @@ impl PortArgs {
         let is_chosen = |app: &RunningApp| {
             is_meant(context, app, Some(id)) && Some(app.http_port) == self.http_port
         };
-        let inherited = context.environment.get("DAPR_HTTP_PORT").and_then(|port| port.parse().ok());
+        let inherited =
+            context.environment.get("DAPR_HTTP_PORT").and_then(|port| port.parse().ok());
         match (context.running_apps().find(is_chosen), self.http_port) {
             (Some(chosen), _) => Ok(chosen),
             (None, Some(port)) if Some(port) != inherited => {
@@ -237,7 +238,9 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let given = given_namespace(context);
     let meant = named().find(|app| id.contains('/') || app.is_in(given.unwrap_or_default()));
     let found = meant.or_else(|| named().next());
-    if let Some(app) = found.filter(|_| !id.contains('/')) {
+    if let Some(app) = found
+        && !id.contains('/')
+    {
         let namespace = namespace_or_default(app.namespace.as_deref().unwrap_or_default());
         match given {
             Some(_) if meant.is_none() => return Err(in_another_namespace(context, app)),

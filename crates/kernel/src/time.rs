@@ -77,4 +77,3 @@ pub fn whole_micros(duration: Duration) -> u64 {
 pub fn whole_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
-

@@ -101,7 +101,10 @@ pub(crate) fn gateway(layers: &Layers, environment: &Environment) -> Result<Laun
 
 /// The gateway for the routes among the resources of `apps`, if there are any and no app has its id.
 fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunch>, Failure> {
-    let is_route = |resource: &outrigger_resources::Resource| match &resource.body { outrigger_resources::Body::Gateway(document) => document.is_route(), _ => false };
+    let is_route = |resource: &outrigger_resources::Resource| match &resource.body {
+        outrigger_resources::Body::Gateway(document) => document.is_route(),
+        _ => false,
+    };
     let mut distinct: Vec<_> = apps.iter().map(|app| &app.settings).collect();
     distinct.dedup_by_key(|settings| &settings.resources);
     let Some(beside) = distinct
@@ -121,8 +124,9 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
         api.admin_token = api.admin_token.take().or_else(|| app.api.admin_token.clone());
     }
     let port = settings.gateway.as_ref().map(|gateway| gateway.listen.port());
-    if let Some(app) =
-        apps.iter().find(|app| app.settings.channel.as_ref().is_some_and(|channel| channel.port == port))
+    if let Some(app) = apps
+        .iter()
+        .find(|app| app.settings.channel.as_ref().is_some_and(|channel| channel.port == port))
     {
         let what =
             format!("the app {} has the port of the gateway that its routes get", app.settings.id);

@@ -113,7 +113,10 @@ fn read_kind(report: &mut Report, root: &Node, base: &Configuration) -> Option<R
     };
     fields.get("status");
     fields.finish(report);
-    body.filter(|_| report.errors() == errors).map(|body| Resource { origin, body })
+    if report.errors() != errors {
+        return None;
+    }
+    Some(Resource { origin, body: body? })
 }
 
 /// Notes that a document of this kind is kept, and has no effect.
@@ -139,7 +142,8 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
     // Without a document that was meant as a resource, the app would be open, or keep its data in a default store.
-    let is_meant = api_version.is_some_and(|version| version.starts_with(GROUP) || version == saga::API_VERSION)
+    let is_meant = api_version
+        .is_some_and(|version| version.starts_with(GROUP) || version == saga::API_VERSION)
         || kind == Some("Saga")
         || kind.is_some_and(|kind| nearest(kind, KINDS.iter().map(|(known, _)| *known)).is_some());
     let severity = if is_meant { Severity::Error } else { Severity::Warning };

@@ -109,10 +109,13 @@ impl Json {
                 members.collect::<Result<_, _>>().map(Self::Object)
             }
             Some(b'-' | b'0'..=b'9') => {
-                let number = serde_json::from_str::<Value>(text).ok();
-                let printed = number.as_ref().map(Value::to_string);
-                let number = number.filter(|_| printed.as_deref() == Some(text));
-                Ok(number.map_or_else(|| Self::Digits(raw.to_owned()), Self::Plain))
+                if let Ok(number) = serde_json::from_str::<Value>(text) {
+                    let printed = number.to_string();
+                    if printed == text {
+                        return Ok(Self::Plain(number));
+                    }
+                }
+                Ok(Self::Digits(raw.to_owned()))
             }
             _ => serde_json::from_str(text).map(Self::Plain),
         }

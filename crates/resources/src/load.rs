@@ -244,7 +244,10 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
     let text = text.replace("\n\u{feff}", "\n");
     let mut unset = BTreeSet::new();
     let mut expand = |text: &str, position: Position| {
-        let env = env.filter(|_| text.contains('$'))?;
+        let env = env?;
+        if !text.contains('$') {
+            return None;
+        }
         Some(expanded(text, &mut |name| {
             env(name).unwrap_or_else(|| {
                 unset.insert((position, name.to_owned()));

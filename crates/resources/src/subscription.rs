@@ -136,7 +136,8 @@ fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
 /// Whether a topic is a wildcard pattern, as some brokers have: `orders/#`, `orders/+/new`, `orders.*`.
 #[must_use]
 pub fn is_topic_pattern(topic: &str) -> bool {
-    topic.ends_with('*') || topic.split(['/', '.']).any(|segment| matches!(segment, "*" | "#" | "+" | ">"))
+    topic.ends_with('*')
+        || topic.split(['/', '.']).any(|segment| matches!(segment, "*" | "#" | "+" | ">"))
 }
 
 fn one_route(report: &mut Report, spec: &mut Fields<'_>) -> Routes {

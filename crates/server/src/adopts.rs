@@ -39,7 +39,8 @@ impl Adopts {
         let embedded = text.trim().strip_prefix(EMBEDDED);
         let name = embedded.unwrap_or(text).trim();
         // With a slash, it could name the work of another app or namespace.
-        let has_separator = name.contains(|character: char| character.is_whitespace() || ",;:/|{".contains(character));
+        let has_separator = name
+            .contains(|character: char| character.is_whitespace() || ",;:/|{".contains(character));
         let is_name = !has_separator && (1..=NAME_BYTES_MAX).contains(&name.len());
         is_name.then(|| Self { name: name.to_owned(), is_embedded: embedded.is_some() })
     }
@@ -53,7 +54,8 @@ impl Adopts {
     /// Whether `component` has this `name`, or adopts it.
     #[must_use]
     pub fn answers_to(component: &Component, name: &str) -> bool {
-        component.head.name == name || Self::written_in(component).is_some_and(|adopts| adopts.name == name)
+        component.head.name == name
+            || Self::written_in(component).is_some_and(|adopts| adopts.name == name)
     }
 
     /// Tells a user to give this entry to `heir`, a kind of component.

@@ -33,7 +33,8 @@ impl FoldedPath {
     /// so to them `/a;%2Fx/b` is `/a/b`.
     pub fn all(path: &str) -> impl Iterator<Item = Self> + use<> {
         let without_parameters = (path.contains(';') && path.contains('%')).then(|| {
-            let names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
+            let names =
+                path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
             Self::new(&Vec::from_iter(names).join("/"))
         });
         std::iter::once(Self::new(path)).chain(without_parameters)

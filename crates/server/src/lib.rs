@@ -109,10 +109,10 @@ pub use host::{
     storage_name,
 };
 pub use listener::{
-    BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
-    REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade,
-    Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients, serve_direct, serve_grpc,
-    serve_guest, serve_hosts, serve_http, serve_metrics, serve_peers,
+    BrowserRequests, Client, ClientRequests, DirectCallers, HOST_KEEP_ALIVE, HOST_PING, KeepAlive,
+    Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests,
+    Upgrade, Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients, serve_direct,
+    serve_grpc, serve_guest, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
 pub use peer_status::HostStatus;
 pub use pipeline::http::handle;

@@ -5,13 +5,20 @@
 //! while nothing is unavailable.
 
 use outrigger_kernel::{Mono, Wall, World, markers::Marker, whole_millis};
+use parking_lot::RwLock;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use parking_lot::RwLock;
-use std::{fmt, sync::{Arc, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 /// The most callees of an app that are listed, and the most breakers: apps choose their names.
 const PER_KIND_MAX: usize = 100;
@@ -222,7 +229,9 @@ impl Outages {
     /// The dependencies of an app, those of its process included, that are not known to be up.
     pub(crate) fn troubles(&self, app_id: &str) -> Vec<Entry> {
         let concerns = |one: &&Entry| one.app_id.is_empty() || one.app_id == app_id;
-        self.0.entries.read()
+        self.0
+            .entries
+            .read()
             .iter()
             .filter(concerns)
             .filter(|one| one.state != State::Up)

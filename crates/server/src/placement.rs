@@ -94,6 +94,7 @@ impl Assembly<'_> {
     /// Whether the app's namespace is isolated.
     #[must_use]
     pub fn isolation(&self) -> Isolation {
-        self.service::<PlacementWatch>().map_or(Isolation::Shared, |placement| placement.borrow().isolation)
+        self.service::<PlacementWatch>()
+            .map_or(Isolation::Shared, |placement| placement.borrow().isolation)
     }
 }

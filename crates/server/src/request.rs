@@ -44,8 +44,10 @@ pub(crate) fn decode(part: &str) -> Result<Cow<'_, str>, Fault> {
     }
     let digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count();
     let is_whole = part.split('%').skip(1).all(|rest| digits(rest) == 2);
-    let decoded = percent_decode_str(part).decode_utf8().ok().filter(|_| is_whole);
-    decoded.ok_or_else(|| malformed("a percent-encoding is broken, or is not UTF-8 text"))
+    match percent_decode_str(part).decode_utf8() {
+        Ok(decoded) if is_whole => Ok(decoded),
+        _ => Err(malformed("a percent-encoding is broken, or is not UTF-8 text")),
+    }
 }
 
 /// The query of a request.

@@ -126,6 +126,8 @@ impl Assembly<'_> {
         is_asked_for: bool,
     ) -> Result<bool, Failure> {
         let scoping = self.add_scoping(spec, things, is_asked_for)?;
-        scoping.map_or(Ok(false), |scoping| scoping.applies()).map_err(|why| why.into_failure(spec.name))
+        scoping
+            .map_or(Ok(false), |scoping| scoping.applies())
+            .map_err(|why| why.into_failure(spec.name))
     }
 }

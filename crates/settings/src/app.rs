@@ -190,7 +190,8 @@ fn api(layers: &Layers) -> Settings {
     let header = size(layers, "limits.header-size", "limits.header-size-kb", 1 << 10);
     let body = size(layers, "limits.body-size", "limits.body-size-mb", 1 << 20);
     let disabled = layers.list("app.disable-init-endpoints");
-    let is_asked = |name: &str| !disabled.iter().any(|entry| entry.trim().eq_ignore_ascii_case(name));
+    let is_asked =
+        |name: &str| !disabled.iter().any(|entry| entry.trim().eq_ignore_ascii_case(name));
     Settings {
         api_token: layers.owned("api.token"),
         admin_token: layers.text("api.admin-token").and_then(AdminToken::new),
@@ -211,9 +212,9 @@ fn api(layers: &Layers) -> Settings {
 /// A size in bytes. The deprecated setting `old`, counted in `unit`, applies only if `key` is not set.
 fn size(layers: &Layers, key: &str, old: &str, unit: u64) -> usize {
     let old = layers.number(old).and_then(|count| u64::try_from(count).ok());
-    let bytes = match old.filter(|_| !layers.is_set(key)) {
-        Some(count) => count.saturating_mul(unit),
-        None => layers.bytes(key).unwrap_or_default(),
+    let bytes = match old {
+        Some(count) if !layers.is_set(key) => count.saturating_mul(unit),
+        _ => layers.bytes(key).unwrap_or_default(),
     };
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }

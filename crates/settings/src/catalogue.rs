@@ -161,10 +161,12 @@ impl Setting {
 
 /// The variables that an app is not given: those of every secret except the tokens between it and its runtime.
 pub fn withheld_variables() -> Vec<String> {
-    let is_withheld =
-        |setting: &&Setting| setting.secret && !["api.token", "app.api-token"].contains(&setting.key);
-    let names =
-        |setting: &'static Setting| setting.env.iter().map(ToString::to_string).chain([setting.variable()]);
+    let is_withheld = |setting: &&Setting| {
+        setting.secret && !["api.token", "app.api-token"].contains(&setting.key)
+    };
+    let names = |setting: &'static Setting| {
+        setting.env.iter().map(ToString::to_string).chain([setting.variable()])
+    };
     CATALOGUE.iter().filter(is_withheld).flat_map(names).collect()
 }
 

@@ -65,12 +65,17 @@ impl ClusterSettings {
     pub(crate) fn read(layers: &Layers) -> Result<Self, Failure> {
         let wrong = |key: &str, what: &str, help: &str| wrong(layers, key, what, help);
         let given = |key| given(layers, key);
-        let election_timeout = layers
-            .duration("cluster.election-timeout")
-            .filter(|_| layers.is_set("cluster.election-timeout"));
-        let listen = given("peer.listen-address").filter(|_| layers.is_set("peer.listen-address"));
-        let listen =
-            listen.map(|text| listen::address(layers, "peer.listen-address", text)).transpose()?;
+        let election_timeout = if layers.is_set("cluster.election-timeout") {
+            layers.duration("cluster.election-timeout")
+        } else {
+            None
+        };
+        let listen = match given("peer.listen-address") {
+            Some(text) if layers.is_set("peer.listen-address") => {
+                Some(listen::address(layers, "peer.listen-address", text)?)
+            }
+            _ => None,
+        };
         let voters = given("cluster.voters").and_then(|count| count.parse().ok());
         let mut settings = Self { listen, election_timeout, voters, ..Self::default() };
         if let Some(text) = given("cluster.address") {
@@ -97,8 +102,10 @@ impl ClusterSettings {
         } else if let Some(text) = given("cluster.join") {
             let what = "--join takes a token, or addresses together with --cluster-secret";
             let help = "`outrigger cluster token` on a node of the cluster prints a token";
-            let nodes = addresses(text).filter(|_| settings.secret.is_some());
-            settings.join = nodes.ok_or_else(|| wrong("cluster.join", what, help))?;
+            settings.join = match addresses(text) {
+                Some(nodes) if settings.secret.is_some() => nodes,
+                _ => return Err(wrong("cluster.join", what, help)),
+            };
         }
         if settings.asks_for_node()
             && (layers.switch("data.ephemeral") || layers.text("data.store").is_some())
@@ -210,8 +217,10 @@ fn secret_in(layers: &Layers, key: &str) -> Result<Option<Secret>, Failure> {
 /// Normalises an address to `host:port`; `None` if it is invalid.
 pub fn address(text: &str) -> Option<String> {
     let text = text.trim().trim_start_matches("outrigger://").trim_end_matches('/');
-    let authority: Authority =
-        text.parse().ok().filter(|_| text.len() < 300 && !text.contains(['@', ',']))?;
+    if text.len() >= 300 || text.contains(['@', ',']) {
+        return None;
+    }
+    let authority: Authority = text.parse().ok()?;
     let host = authority.host().to_ascii_lowercase();
     let port = if host.len() == text.len() {
         PORT

@@ -49,7 +49,8 @@ impl ConsoleSettings {
         }
         let trace_url = layers.owned("console.trace-url");
         let is_link = |url: &str| {
-            ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) && url.contains("{id}")
+            ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme))
+                && url.contains("{id}")
         };
         if trace_url.as_deref().is_some_and(|url| !is_link(url)) {
             let help = "give an address such as http://localhost:16686/trace/{id}";

@@ -6,9 +6,13 @@ use crate::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_platform as platform;
-use socket2::{Domain, Protocol, Socket, Type};
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, io::ErrorKind, net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener}};
+use socket2::{Domain, Protocol, Socket, Type};
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
+};
 
 /// How many ports after a taken one are tried.
 const FORWARD_MAX: u16 = 200;

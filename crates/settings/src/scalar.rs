@@ -74,11 +74,8 @@ impl Setting {
             ValueType::Text | ValueType::Path | ValueType::List => Ok(()),
             ValueType::Switch => spellings::switch(text).map(drop).map_err(|_| Expected::Switch),
             ValueType::Number => number(text).map(drop),
-            ValueType::Bytes => spellings::size(text)
-                .ok()
-                .filter(|_| !text.trim().starts_with('-'))
-                .map(drop)
-                .ok_or(Expected::Size),
+            ValueType::Bytes if text.trim().starts_with('-') => Err(Expected::Size),
+            ValueType::Bytes => spellings::size(text).map(drop).map_err(|_| Expected::Size),
             ValueType::Port => match number(text)? {
                 ..=65_535 => Ok(()),
                 _ => Err(Expected::Port),

@@ -3,7 +3,15 @@
 use crate::log_stream::LogStream;
 use outrigger_kernel::World;
 use parking_lot::Mutex;
-use std::{fs::File, io::Write, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::Duration};
+use std::{
+    fs::File,
+    io::Write,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
     sync::Notify,

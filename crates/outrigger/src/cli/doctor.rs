@@ -221,8 +221,9 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
         )),
     }
     let used = context.running();
-    let is_folder =
-        |other: &Path| other.canonicalize().is_ok_and(|path| Some(path) == folder.canonicalize().ok());
+    let is_folder = |other: &Path| {
+        other.canonicalize().is_ok_and(|path| Some(path) == folder.canonicalize().ok())
+    };
     let used = used.iter().find(|runtime| runtime.data_dir.as_deref().is_some_and(is_folder));
     match used {
         // The holder of a database keeps only its keys and sockets there.
@@ -299,7 +300,8 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
                 let holder = platform::holder(port.number);
-                if let Some(pid) = holder.as_ref().map(|holder| holder.pid).filter(|pid| ours.contains(pid))
+                if let Some(pid) =
+                    holder.as_ref().map(|holder| holder.pid).filter(|pid| ours.contains(pid))
                 {
                     let check = format!(
                         "your runtime runs (process {pid}); another `run` takes the next free ports"

@@ -60,7 +60,10 @@ fn table(name: &str) -> Option<String> {
         "state-features" => return Some(outrigger_node::state_features::table()),
         "api-errors" => {
             let row = |entry: &&Entry| {
-                format!("| `{}` | {} | {:?} | {} |\n", entry.code, entry.http, entry.grpc, entry.remedy)
+                format!(
+                    "| `{}` | {} | {:?} | {} |\n",
+                    entry.code, entry.http, entry.grpc, entry.remedy
+                )
             };
             (
                 "code | HTTP | gRPC | what to do",

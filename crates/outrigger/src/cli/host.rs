@@ -59,8 +59,10 @@ pub(super) async fn token_name(
     host: &str,
     namespace: Option<&str>,
 ) -> Result<String, Failure> {
-    let name =
-        namespace.map_or_else(|| host.to_owned(), |namespace| HostCredential::bound_name(host, namespace.trim()));
+    let name = namespace.map_or_else(
+        || host.to_owned(),
+        |namespace| HostCredential::bound_name(host, namespace.trim()),
+    );
     // The name may have been given in that form.
     if let Some(bound) = HostCredential::namespace_in(&name) {
         catalog::get(store, bound).await.map_err(store_failed)?.own_range(bound)?;
@@ -87,7 +89,9 @@ pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> 
     let entries = with_list(&common.data, &context, action, async |list| match &subcommand {
         HostCommand::List(_) => list.all().await,
         HostCommand::Revoke { name: Some(name), id, .. } => list.revoke(name, *id).await,
-        HostCommand::Revoke { name: None, .. } => list.revoke_unnamed().await.map(|revoked| vec![revoked]),
+        HostCommand::Revoke { name: None, .. } => {
+            list.revoke_unnamed().await.map(|revoked| vec![revoked])
+        }
     });
     let entries = entries.await?;
     if let (HostCommand::Revoke { name: Some(name), .. }, []) = (&subcommand, &entries[..]) {

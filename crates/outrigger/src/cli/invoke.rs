@@ -68,10 +68,12 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
     // As in Dapr's CLI: in a folder of sockets, use the socket of the called app.
     let caller = args.from.as_deref().or(args.port.sockets.as_ref().map(|_| &*app));
     // The first app is chosen here, since the usual note would point to `--app-id`, which is the callee in this command.
-    let first = context
-        .running_apps()
-        .find(|app| outrigger_command::target::is_meant(&context, app, None))
-        .filter(|_| args.port.http_port.is_none());
+    let first = match args.port.http_port {
+        Some(_) => None,
+        None => context
+            .running_apps()
+            .find(|app| outrigger_command::target::is_meant(&context, app, None)),
+    };
     let caller = caller.or(first.as_ref().map(|first| &*first.app_id));
     let client = args.port.client(caller, &context)?;
     let method = args.method.or(args.method_word).unwrap_or_default();

@@ -101,7 +101,9 @@ fn app_name(folder: &Path) -> String {
     ];
     let given = folder.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let words = Vec::from_iter(
-        given.split(|character: char| !character.is_ascii_alphanumeric()).filter(|word| !word.is_empty()),
+        given
+            .split(|character: char| !character.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty()),
     );
     let mut name = words.join("-");
     if !name.starts_with(char::is_alphabetic) || RESERVED.contains(&name.as_str()) {

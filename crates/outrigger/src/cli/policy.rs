@@ -111,8 +111,9 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
             None => GetPolicy::call(client, [&live.target]).send(&what).await,
             Some(action) => SetPolicy::call(client, [&live.target, action]).send(&what).await,
         };
+        let instance = if clients.len() > 1 { Some(number) } else { None };
         match reply {
-            Ok(reply) => rows.extend(status_rows(&reply, (clients.len() > 1).then_some(number))),
+            Ok(reply) => rows.extend(status_rows(&reply, instance)),
             Err(error) => failure = Some(error),
         }
     }
@@ -262,10 +263,12 @@ pub(super) fn print_for_calls(
     target: &str,
 ) -> Result<(), Failure> {
     let bodies = || loaded.applying(&app.id, &app.namespace);
-    let resiliencies =
-        bodies().filter_map(|body| match body { Body::Resiliency(resiliency) => Some(&**resiliency), _ => None });
-    let is_external =
-        bodies().any(|body| matches!(body, Body::HttpEndpoint(endpoint) if endpoint.head.name == target));
+    let resiliencies = bodies().filter_map(|body| match body {
+        Body::Resiliency(resiliency) => Some(&**resiliency),
+        _ => None,
+    });
+    let is_external = bodies()
+        .any(|body| matches!(body, Body::HttpEndpoint(endpoint) if endpoint.head.name == target));
     let rows =
         call_rows(&Policies::new(resiliencies.collect()), target, end(layers, app), is_external)?;
     // The first part is the timeout of a sidecar's calls, in place of which the rule has its own.
@@ -293,7 +296,7 @@ fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
 
 /// The running app selected by id or port, else the first one.
 fn running_app(id: &str, layers: &Layers, context: &Context) -> Option<RunningApp> {
-    let port = layers.entry("http.port").filter(|_| layers.is_set("http.port"));
+    let port = if layers.is_set("http.port") { layers.entry("http.port") } else { None };
     let port = port.and_then(|port| port.values.first()?.parse::<u16>().ok());
     context
         .running_apps()
@@ -345,7 +348,9 @@ fn call_rows(
         parts.push(policies.reconnect_explained()?);
     }
     let mut rows: Vec<Value> = parts.iter().map(|part| explained("outbound", part)).collect();
-    if let Some(inbound) = policies.inbound(target)?.filter(|_| !is_external) {
+    if let Some(inbound) = policies.inbound(target)?
+        && !is_external
+    {
         rows.extend(inbound.explained().iter().map(|part| explained("inbound", part)));
     }
     Ok(rows)

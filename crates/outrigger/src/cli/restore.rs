@@ -68,7 +68,8 @@ impl HostsArgs {
     /// Applies the choice to `list`, and returns the hosts that still have a valid token.
     async fn apply(self, list: &HostList, now: Wall) -> Result<Vec<String>, AuthorityError> {
         let mut entries = list.all().await?;
-        entries.retain(|entry| entry.revoked.is_none() && entry.credential.check_expiry(now).is_ok());
+        entries
+            .retain(|entry| entry.revoked.is_none() && entry.credential.check_expiry(now).is_ok());
         let mut names: Vec<_> = entries.into_iter().map(|entry| entry.credential.name).collect();
         names.dedup();
         if !self.revoke_hosts {

@@ -121,14 +121,19 @@ pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Cont
 }
 
 async fn is_held(space: &Space) -> Result<bool, Failure> {
-    Ok(tables::read(space, &RESTORE).await.map_err(store_failed)?.is_some_and(|restore| restore.is_held))
+    Ok(tables::read(space, &RESTORE)
+        .await
+        .map_err(store_failed)?
+        .is_some_and(|restore| restore.is_held))
 }
 
 async fn release(space: &Space, format: OutputFormat, context: &Context) -> Outcome {
     let was_held = is_held(space).await?;
     if was_held {
         audit(space, "ReleaseStore", context).await;
-        tables::update(space, &RESTORE, |restore| restore.is_held = false).await.map_err(store_failed)?;
+        tables::update(space, &RESTORE, |restore| restore.is_held = false)
+            .await
+            .map_err(store_failed)?;
     }
     let message = if was_held { "the store is released" } else { "the store is not on hold" };
     output::done(format, message, "released", &json!({ "released": was_held }));
@@ -161,7 +166,9 @@ impl Selection {
         let filters = [(&self.kind, work.kind), (&self.name, &*work.name)];
         is_of_app
             && (self.ids.is_empty() || self.ids.contains(&work.id))
-            && filters.iter().all(|(wanted, own)| wanted.as_ref().is_none_or(|wanted| wanted == own))
+            && filters
+                .iter()
+                .all(|(wanted, own)| wanted.as_ref().is_none_or(|wanted| wanted == own))
     }
 
     async fn find(

@@ -147,7 +147,9 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
     }
     output::rows(format, &columns("VERDICT"), &explained.rules);
     output::line("");
-    for line in &explained.outcome { output::line(line); }
+    for line in &explained.outcome {
+        output::line(line);
+    }
     for backend in &explained.backends {
         output::line(&format!("\nThe policies of {backend}:"));
         super::policy::print_for_calls(&loaded, (&layers, &app), backend)?;

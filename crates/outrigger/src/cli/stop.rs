@@ -80,13 +80,16 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let mut targets = Vec::new();
     for runtime in &running {
         let whole = args.all || (file.is_some() && runtime.run_file == file);
-        let named = |app: &&RunningApp| whole || chosen.iter().any(|choice| app.is_same_app(choice));
+        let named =
+            |app: &&RunningApp| whole || chosen.iter().any(|choice| app.is_same_app(choice));
         let apps: Vec<&RunningApp> = runtime.apps.iter().filter(named).collect();
         if !apps.is_empty() {
             targets.push(StopTarget { runtime, apps });
         }
     }
-    if let Some(file) = file.as_ref().filter(|_| targets.is_empty()) {
+    if let Some(file) = &file
+        && targets.is_empty()
+    {
         let what = format!("nothing runs from {}", file.display());
         if !file.is_file() {
             let failure = Failure::new("OUTR-0022", Exit::NotFound, what);

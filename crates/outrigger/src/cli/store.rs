@@ -108,7 +108,8 @@ impl DataArgs {
             return Ok(());
         }
         let running = self.running(&registry, context).await?;
-        let Some(process) = running.iter().find(|process| earlier.contains(&process.instance.id)) else {
+        let Some(process) = running.iter().find(|process| earlier.contains(&process.instance.id))
+        else {
             return Ok(());
         };
         let apps = Vec::from_iter(process.apps.iter().map(|app| &*app.id)).join(", ");

@@ -6,9 +6,16 @@
 
 use super::{ITEMS, web::Dapr};
 use outrigger_kernel::{Deadline, Wall, World, whole_millis};
-use serde_json::json;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use serde_json::json;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// Maximum number of orders in flight.
 const IN_FLIGHT_MAX: usize = 512;

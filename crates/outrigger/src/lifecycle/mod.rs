@@ -173,7 +173,7 @@ pub(crate) async fn start(
         banner::as_dapr(launch, &sidecars);
     }
     let processes = Processes::start(launch, &sidecars, &options, world)?;
-    let mut up = banner::dapr_ready_line(launch).filter(|_| options.as_dapr);
+    let mut up = if options.as_dapr { banner::dapr_ready_line(launch) } else { None };
     if sidecars.iter().all(|sidecar| sidecar.finds_port()) {
         // Print it before the app's first line. If an app has a configured port, the line waits until it listens.
         up.take().into_iter().for_each(|line| dapr_output::print(Mark::Success, line));

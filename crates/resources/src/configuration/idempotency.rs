@@ -5,10 +5,11 @@ use crate::{
     fields::{Fields, Report},
     spellings::Glob,
 };
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
-/// The shortest and the longest lifetime of a key.
-const LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(366 * 86_400));
+/// The lifetimes that a key may have.
+const LIFETIMES: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(366 * 86_400);
 
 /// How an app's runtime treats the header `Idempotency-Key`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,13 +60,14 @@ impl Idempotency {
         }
         settings.is_required = fields.switch(report, "required").unwrap_or(settings.is_required);
         settings.lifetime = fields.duration(report, "lifetime", None).unwrap_or(settings.lifetime);
-        if !(LIFETIMES.0..=LIFETIMES.1).contains(&settings.lifetime) {
+        if !LIFETIMES.contains(&settings.lifetime) {
             let message =
                 format!("{} must be between a second and a year", fields.path_of("lifetime"));
             report.error(codes::BAD_VALUE, fields.position_of("lifetime"), message);
         }
         if let Some(names) = fields.texts(report, "scopeHeaders") {
-            settings.scope_headers = names.iter().map(|name| name.trim().to_ascii_lowercase()).collect();
+            settings.scope_headers =
+                names.iter().map(|name| name.trim().to_ascii_lowercase()).collect();
         }
         settings.stores_server_errors =
             fields.switch(report, "storeServerErrors").unwrap_or(settings.stores_server_errors);

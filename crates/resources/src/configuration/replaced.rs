@@ -101,10 +101,15 @@ impl Losses {
     fn of_callers(&mut self, earlier: &Configuration, merged: &Configuration) {
         let policies = merged.access_control.policies.as_deref().unwrap_or_default();
         for old in earlier.access_control.policies.iter().flatten() {
-            let denials: Vec<_> =
-                old.operations.iter().filter(|operation| operation.action == Action::Deny).collect();
+            let denials: Vec<_> = old
+                .operations
+                .iter()
+                .filter(|operation| operation.action == Action::Deny)
+                .collect();
             let entry = match policies.iter().find(|new| is_same_caller(old, new)) {
-                Some(new) if denials.iter().all(|denial| new.operations.contains(denial)) => continue,
+                Some(new) if denials.iter().all(|denial| new.operations.contains(denial)) => {
+                    continue;
+                }
                 Some(_) => "a denied operation",
                 None => "the policy",
             };

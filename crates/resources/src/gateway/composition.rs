@@ -74,10 +74,9 @@ impl Composition {
             wrong(report, spec, "parts", "has 1 to 16 parts");
             left.clear();
         }
-        while let Some(at) = left
-            .iter()
-            .position(|part| part.after.iter().all(|name| parts.iter().any(|done| done.name == *name)))
-        {
+        while let Some(at) = left.iter().position(|part| {
+            part.after.iter().all(|name| parts.iter().any(|done| done.name == *name))
+        }) {
             parts.push(left.remove(at));
         }
         if let Some(Part { name, .. }) = left.first() {
@@ -109,11 +108,17 @@ impl Part {
         }
         let expressions = get.split_once("${").map_or("", |(_, rest)| rest);
         let used = expressions.match_indices("parts").filter_map(|(at, word)| {
-            let is_variable = !expressions[..at]
-                .ends_with(|character: char| character.is_alphanumeric() || "._/-".contains(character));
-            let rest = Some(&expressions[at + word.len()..]).filter(|_| is_variable)?;
+            let is_variable = !expressions[..at].ends_with(|character: char| {
+                character.is_alphanumeric() || "._/-".contains(character)
+            });
+            if !is_variable {
+                return None;
+            }
+            let rest = &expressions[at + word.len()..];
             match rest.strip_prefix('.') {
-                Some(rest) => rest.split(|character: char| !character.is_alphanumeric() && character != '_').next(),
+                Some(rest) => rest
+                    .split(|character: char| !character.is_alphanumeric() && character != '_')
+                    .next(),
                 None => rest.strip_prefix('[')?.split(['"', '\'']).nth(1),
             }
         });

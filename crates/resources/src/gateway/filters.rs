@@ -113,8 +113,10 @@ impl Filters {
                 wrong(report, filter, "type", "is that of an earlier filter: join the two");
             }
             seen.push(field);
-            if section(report, filter, field, |report, settings| filters.add(report, settings, field, options))
-                .is_none()
+            if section(report, filter, field, |report, settings| {
+                filters.add(report, settings, field, options)
+            })
+            .is_none()
             {
                 filter.missing(report, field);
             }
@@ -131,14 +133,16 @@ impl Filters {
         options: &mut RuleOptions,
     ) {
         let host = |report: &mut Report, settings: &mut Fields<'_>| {
-            settings.text(report, "hostname").map(|text| hostname(report, settings, "hostname", text))
+            settings
+                .text(report, "hostname")
+                .map(|text| hostname(report, settings, "hostname", text))
         };
         match field {
             "requestHeaderModifier" => self.request = HeaderChanges::read(report, settings),
             "responseHeaderModifier" => self.response = HeaderChanges::read(report, settings),
             "urlRewrite" => {
-                (self.hostname, self.path) =
-                    (host(report, settings), section(report, settings, "path", NewPath::read))
+                self.hostname = host(report, settings);
+                self.path = section(report, settings, "path", NewPath::read);
             }
             "requestRedirect" => {
                 let statuses =
@@ -231,7 +235,8 @@ impl Mirror {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Option<Self> {
         const PERCENT: u32 = 100;
         let fraction = section(report, fields, "fraction", |report, fraction| {
-            let denominator = fraction.integer(report, "denominator", 1..=u32::MAX).unwrap_or(PERCENT);
+            let denominator =
+                fraction.integer(report, "denominator", 1..=u32::MAX).unwrap_or(PERCENT);
             if !fraction.is_text("numerator") {
                 fraction.missing(report, "numerator");
             }
@@ -280,13 +285,11 @@ impl Backend {
             one_of(report, fields, "kind", &["Service", "HTTPEndpoint", "Composition"])
                 == Some("Composition");
         let mut name = fields.required(report, "name");
-        name.extend(
-            fields
-                .text(report, "namespace")
-                .filter(|_| !is_composition)
-                .into_iter()
-                .flat_map(|namespace| [".", namespace]),
-        );
+        if let Some(namespace) = fields.text(report, "namespace")
+            && !is_composition
+        {
+            name.extend([".", namespace]);
+        }
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
             wrong(report, fields, "name", "is the id of an app, or the name of an HTTPEndpoint");
         }

@@ -33,8 +33,9 @@ pub(super) fn read(
     let mut gateway = GatewayOptions::default();
     let addresses = addresses(report, spec, &mut gateway.notices);
     let has_proxy_protocol = has_proxy_protocol(report, spec, notes.0);
-    let frontend =
-        section(report, spec, "tls", |report, tls| section(report, tls, "frontend", Frontend::read));
+    let frontend = section(report, spec, "tls", |report, tls| {
+        section(report, tls, "frontend", Frontend::read)
+    });
     let frontend = frontend.flatten().unwrap_or_default();
     let listeners = each(report, spec, "listeners", |report, entry| {
         if let Some(protocol @ ("TCP" | "TLS" | "UDP")) = entry.text(report, "protocol") {
@@ -64,7 +65,9 @@ pub(super) fn read(
             has_proxy_protocol,
             ..ListenerOptions::default()
         };
-        section(report, entry, "tls", |report, settings| tls(report, settings, &mut listener, &mut options));
+        section(report, entry, "tls", |report, settings| {
+            tls(report, settings, &mut listener, &mut options)
+        });
         let has_certificate = !listener.certificates.is_empty() || options.acme.is_some();
         if one_of(report, entry, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS") {
             if !has_certificate {
@@ -253,8 +256,10 @@ struct Frontend {
 impl Frontend {
     fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
         let below = |report: &mut Report, parent: &mut Fields<'_>, name| {
-            section(report, parent, name, |report, inner| section(report, inner, "validation", validation))
-                .flatten()
+            section(report, parent, name, |report, inner| {
+                section(report, inner, "validation", validation)
+            })
+            .flatten()
         };
         let mut frontend = Self { default: below(report, fields, "default"), ..Self::default() };
         each(report, fields, "perPort", |report, entry| {
@@ -280,11 +285,15 @@ impl Frontend {
         listeners: &[Listener],
         options: &[ListenerOptions],
     ) {
-        let guarded =
-            listeners.iter().zip(options).filter(|(_, options)| options.client_validation.is_some());
+        let guarded = listeners
+            .iter()
+            .zip(options)
+            .filter(|(_, options)| options.client_validation.is_some());
         let guarded: Vec<u16> = guarded.map(|(listener, _)| listener.port).collect();
-        let has_stray_port =
-            self.by_port.iter().any(|(port, validation)| validation.is_some() && !guarded.contains(port));
+        let has_stray_port = self
+            .by_port
+            .iter()
+            .any(|(port, validation)| validation.is_some() && !guarded.contains(port));
         if has_stray_port || self.default.is_some() && guarded.is_empty() {
             wrong(
                 report,

@@ -104,12 +104,11 @@ pub(crate) fn is_guarded_route(root: &Node) -> bool {
         reference.get("kind").and_then(Node::text).is_none_or(|kind| is_slip(kind, "RoutePolicy"))
     };
     let rules = root.get("spec").and_then(|spec| spec.get("rules"));
-    let reference = rules.and_then(|rules| {
-        rules.find_below(&|entry| {
-            (entry.key.eq_ignore_ascii_case("extensionRef") && is_ours(&entry.node)).then_some(())
+    rules.is_some_and(|rules| {
+        rules.any_below(&|entry| {
+            entry.key.eq_ignore_ascii_case("extensionRef") && is_ours(&entry.node)
         })
-    });
-    reference.is_some()
+    })
 }
 
 /// Whether `root` is a `Gateway` that asks for client certificates, whatever its `apiVersion` and `kind` say.
@@ -140,8 +139,9 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
         _ => return None,
     };
     let key = if kind == written_kind { "apiVersion" } else { "kind" };
-    let message =
-        format!("there is no kind \"{written_kind}\" in \"{version}\", so this {kind} would be skipped");
+    let message = format!(
+        "there is no kind \"{written_kind}\" in \"{version}\", so this {kind} would be skipped"
+    );
     let issue =
         Issue::error(codes::PROTECTION_SKIPPED, report.origin(fields.position_of(key)), message);
     report.push(issue.remedy(format!("Write apiVersion: {GROUP}/v1 and kind: {kind}.")));
@@ -173,7 +173,10 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     }
     top.finish(report);
     head.mentions = Mentions(std::mem::take(&mut report.mentions));
-    let spec = spec.filter(|_| report.errors() == 0).ok_or_else(|| own_report.into_issues());
+    let spec = match spec {
+        Some(spec) if report.errors() == 0 => Ok(spec),
+        _ => Err(own_report.into_issues()),
+    };
     Some(GatewayResource { head, kind, origin, spec })
 }
 
@@ -222,12 +225,17 @@ fn one_of(
     name: &'static str,
     allowed: &[&'static str],
 ) -> Option<&'static str> {
-    fields.choice(report, name, &allowed.iter().map(|choice| (*choice, *choice)).collect::<Vec<_>>())
+    fields.choice(
+        report,
+        name,
+        &allowed.iter().map(|choice| (*choice, *choice)).collect::<Vec<_>>(),
+    )
 }
 
 fn hostname(report: &mut Report, fields: &Fields<'_>, name: &str, text: &str) -> String {
     let is_label = |label: &str| {
-        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        !label.is_empty()
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     if text.len() > 253 || !text.strip_prefix("*.").unwrap_or(text).split('.').all(is_label) {
         wrong(

@@ -64,7 +64,10 @@ impl File {
     fn read(report: &mut Report, fields: &mut Fields<'_>, name: &'static str) -> Self {
         let path =
             report.origin(fields.position()).file.with_file_name(fields.required(report, name));
-        Self { modified: std::fs::metadata(&path).and_then(|metadata| metadata.modified()).ok(), path }
+        Self {
+            modified: std::fs::metadata(&path).and_then(|metadata| metadata.modified()).ok(),
+            path,
+        }
     }
 }
 
@@ -104,7 +107,12 @@ impl RoutePolicy {
             let is_by_subject = one_of(report, limit, "by", &["subject", "client"])
                 .map_or(has_subjects, |by| by == "subject");
             if calls.is_none() || period.is_none_or(|period| period.is_zero()) {
-                wrong(report, limit, "calls", "and period are needed, as in {calls: 100, period: 1m}");
+                wrong(
+                    report,
+                    limit,
+                    "calls",
+                    "and period are needed, as in {calls: 100, period: 1m}",
+                );
             }
             options.is_limit_shared = limit.switch(report, "shared").unwrap_or(false);
             RateLimit {
@@ -120,7 +128,9 @@ impl RoutePolicy {
             )
         });
         let allow = spec.string(report, "allow");
-        let proto = section(report, spec, "grpcJson", |report, grpc_json| File::read(report, grpc_json, "proto"));
+        let proto = section(report, spec, "grpcJson", |report, grpc_json| {
+            File::read(report, grpc_json, "proto")
+        });
         notes.keep(0, &options);
         Self { jwt, api_key, allow, rate_limit, openapi, proto }
     }
@@ -137,20 +147,22 @@ impl PolicyOptions {
                 wrong(report, addresses, "allow", "is empty: name the ranges, or remove it");
             }
         });
-        options.external_auth = section(report, spec, "externalAuth", |report, auth| ExternalAuth {
-            url: auth.required(report, "url"),
-            subject_header: auth
-                .text(report, "subjectHeader")
-                .unwrap_or("x-auth-request-user")
-                .to_owned(),
-            response_headers: auth.texts(report, "responseHeaders").unwrap_or_default(),
-            sign_in: auth.string(report, "signIn"),
-            session_cookie: auth.string(report, "sessionCookie"),
-        });
-        options.compression = section(report, spec, "compression", |report, compression| Compression {
-            min_bytes: size(report, compression, "minSize").unwrap_or(COMPRESSED_FROM),
-            types: compression.texts(report, "types").unwrap_or_default(),
-        });
+        options.external_auth =
+            section(report, spec, "externalAuth", |report, auth| ExternalAuth {
+                url: auth.required(report, "url"),
+                subject_header: auth
+                    .text(report, "subjectHeader")
+                    .unwrap_or("x-auth-request-user")
+                    .to_owned(),
+                response_headers: auth.texts(report, "responseHeaders").unwrap_or_default(),
+                sign_in: auth.string(report, "signIn"),
+                session_cookie: auth.string(report, "sessionCookie"),
+            });
+        options.compression =
+            section(report, spec, "compression", |report, compression| Compression {
+                min_bytes: size(report, compression, "minSize").unwrap_or(COMPRESSED_FROM),
+                types: compression.texts(report, "types").unwrap_or_default(),
+            });
         options.request_id = section(report, spec, "requestId", |report, request_id| {
             // Caches and fallbacks know that these two differ between equal requests.
             one_of(report, request_id, "header", &["x-request-id", "x-correlation-id"])

@@ -172,7 +172,8 @@ impl Rule {
                 "is not supported: give the backend a retry policy in a Resiliency resource",
             );
         }
-        let new_paths = filters.redirect.iter().flat_map(|redirect| &redirect.path).chain(&filters.path);
+        let new_paths =
+            filters.redirect.iter().flat_map(|redirect| &redirect.path).chain(&filters.path);
         if new_paths.into_iter().any(|path| path.replaces_prefix)
             && matches.iter().any(|matcher| matcher.kind != PathMatch::Prefix)
         {
@@ -194,7 +195,10 @@ impl Rule {
             );
         }
         let timeouts = section(report, rule, "timeouts", |report, timeouts| {
-            (timeouts.duration(report, "request", None), timeouts.duration(report, "backendRequest", None))
+            (
+                timeouts.duration(report, "request", None),
+                timeouts.duration(report, "backendRequest", None),
+            )
         });
         let (timeout, backend_timeout) = timeouts.unwrap_or_default();
         let origin = report.origin(rule.position());
@@ -243,7 +247,11 @@ impl Match {
         let path = section(report, fields, "method", |report, method_match| {
             let is_regex = one_of(report, method_match, "type", &["Exact", "RegularExpression"])
                 == Some("RegularExpression");
-            match (is_regex, method_match.text(report, "service"), method_match.text(report, "method")) {
+            match (
+                is_regex,
+                method_match.text(report, "service"),
+                method_match.text(report, "method"),
+            ) {
                 (false, Some(service), Some(method)) => {
                     (PathMatch::Exact, format!("/{service}/{method}"))
                 }

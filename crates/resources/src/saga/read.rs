@@ -104,8 +104,7 @@ impl Reader<'_> {
     ) -> (String, Trigger) {
         let name = fields.string(self.report, "name").unwrap_or_default();
         let trigger = if let Some(schedule) = fields.string(self.report, "schedule") {
-            let is_rapid =
-                |schedule: Schedule| matches!(schedule, Schedule::Every(pause) if pause.as_secs() == 0);
+            let is_rapid = |schedule: Schedule| matches!(schedule, Schedule::Every(pause) if pause.as_secs() == 0);
             let why = match Schedule::parse(&schedule) {
                 Ok(parsed) => is_rapid(parsed).then(|| "its interval is below a second".to_owned()),
                 Err(error) => Some(error.to_string()),
@@ -130,11 +129,15 @@ impl Reader<'_> {
             Trigger::Schedule { .. } => None,
         };
         let at = fields.position_of("name");
-        if earlier.iter().any(|(other_name, other)| *other_name == name && source(other) == source(&trigger)) {
+        if earlier
+            .iter()
+            .any(|(other_name, other)| *other_name == name && source(other) == source(&trigger))
+        {
             let message = "triggers with a schedule, or with the same topic, need different names";
             let issue = Issue::error(codes::DUPLICATE_NAME, self.report.origin(at), message);
             self.report.push(issue.remedy("Give the trigger that is new a `name`."));
-        } else if name.len() > 40 || !name.chars().all(|character| character.is_ascii_alphanumeric() || character == '-')
+        } else if name.len() > 40
+            || !name.chars().all(|character| character.is_ascii_alphanumeric() || character == '-')
         {
             self.report.error(
                 codes::BAD_NAME,

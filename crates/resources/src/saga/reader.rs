@@ -136,13 +136,14 @@ impl Reader<'_> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         let mut done = String::new();
         let mut rest = text;
-        while let Some((before, after)) =
-            rest.split_once("steps").filter(|_| variables.contains(&"steps"))
+        while variables.contains(&"steps")
+            && let Some((before, after)) = rest.split_once("steps")
         {
             done += before;
             let is_variable = !done.ends_with(|c: char| is_name(c) || ".\"'".contains(c));
-            let opening =
-                [".", "[\"", "['"].into_iter().find(|opening| is_variable && after.starts_with(opening));
+            let opening = [".", "[\"", "['"]
+                .into_iter()
+                .find(|opening| is_variable && after.starts_with(opening));
             (done, rest) = (done + "steps", after);
             let Some(opening) = opening else { continue };
             let named = &after[opening.len()..];

@@ -71,10 +71,10 @@ impl Reader<'_> {
             "steps" => Some(StepKind::Sequence(self.steps(&mut fields, "steps", false))),
             _ => self.action(&mut fields, timeout).map(Box::new).map(StepKind::Act),
         };
-        self.visible.extend((!is_group).then(|| name.clone()));
         let mut is_pivot = false;
         let mut compensation = None;
         if !is_group {
+            self.visible.push(name.clone());
             is_pivot = fields.switch(self.report, "pivot").unwrap_or_default();
             compensation = fields
                 .object(self.report, "compensate")
@@ -112,14 +112,19 @@ impl Reader<'_> {
 
     /// The one of the fields `names` that is given.
     fn one_of(&mut self, fields: &Fields<'_>, names: &[&'static str]) -> Option<&'static str> {
-        let given: Vec<_> = names.iter().copied().filter(|name| fields.has(name)).collect();
-        if let [one] = given[..] {
-            return Some(one);
+        let written_names: Vec<_> = names.iter().copied().filter(|name| fields.has(name)).collect();
+        if let [only] = written_names[..] {
+            return Some(only);
         }
         let message = format!("{} needs exactly one of {}", fields.path(), alternatives(names));
-        let issue = Issue::error(codes::BAD_SAGA, self.report.origin(fields.position()), message);
-        let names = names.iter().filter(|_| given.is_empty());
-        self.report.push(names.fold(issue, |issue, name| fields.suggest_misspelt_key(issue, name)));
+        let mut issue =
+            Issue::error(codes::BAD_SAGA, self.report.origin(fields.position()), message);
+        if written_names.is_empty() {
+            for name in names {
+                issue = fields.suggest_misspelt_key(issue, name);
+            }
+        }
+        self.report.push(issue);
         None
     }
 

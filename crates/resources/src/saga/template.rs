@@ -108,15 +108,16 @@ impl Expression {
 
     /// Whether an operand of `<` or `>` selects an integer that CEL gets as a text, and would put in alphabetical order.
     fn orders_long_integer(&self, scope: &Json) -> bool {
-        let ends_operand = |character: char| !character.is_ascii_alphanumeric() && !"_.[]'\"-".contains(character);
+        let ends_operand =
+            |character: char| !character.is_ascii_alphanumeric() && !"_.[]'\"-".contains(character);
         let operands = self.text.match_indices(['<', '>']).flat_map(|(at, _)| {
             let left = self.text[..at].trim_end().rsplit(ends_operand).next();
             let right = self.text[at + 1..].trim_start_matches('=').trim_start();
             left.into_iter().chain(right.split(ends_operand).next())
         });
-        operands
-            .filter_map(|operand| select(scope, &selection(operand)?).ok())
-            .any(|value| !value.to_string().starts_with('"') && value.to_value(&mut for_cel).is_string())
+        operands.filter_map(|operand| select(scope, &selection(operand)?).ok()).any(|value| {
+            !value.to_string().starts_with('"') && value.to_value(&mut for_cel).is_string()
+        })
     }
 }
 
@@ -197,11 +198,15 @@ impl Template {
                 continue;
             }
             let length = expression_length(after).ok_or("a ${ is not closed with }")?;
-            parts.extend((!before.is_empty()).then(|| Self::Literal(before.into())));
+            if !before.is_empty() {
+                parts.push(Self::Literal(before.into()));
+            }
             parts.push(Self::Value(compile(&after[..length])?));
             rest = &after[length + 1..];
         }
-        parts.extend((!rest.is_empty() || parts.is_empty()).then(|| Self::Literal(rest.into())));
+        if !rest.is_empty() || parts.is_empty() {
+            parts.push(Self::Literal(rest.into()));
+        }
         Ok(if parts.len() == 1 { parts.remove(0) } else { Self::Text(parts) })
     }
 
@@ -221,7 +226,8 @@ impl Template {
                 Json::Array(items.iter().map(|item| item.value(scope)).collect::<Result<_, _>>()?)
             }
             Self::Map(members) => {
-                let members = members.iter().map(|(name, member)| Ok((name.clone(), member.value(scope)?)));
+                let members =
+                    members.iter().map(|(name, member)| Ok((name.clone(), member.value(scope)?)));
                 Json::Object(members.collect::<Result<_, String>>()?)
             }
         })
@@ -233,7 +239,9 @@ impl Template {
     /// As [`Template::value`], and for null.
     pub fn text(&self, scope: &Json) -> Result<String, String> {
         match (self.value(scope)?, self) {
-            (value, Self::Value(expression)) if value.is_null() => Err(format!("`{}` is null", expression.text)),
+            (value, Self::Value(expression)) if value.is_null() => {
+                Err(format!("`{}` is null", expression.text))
+            }
             (value, _) => Ok(value.into_text()),
         }
     }

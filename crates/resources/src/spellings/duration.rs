@@ -24,11 +24,7 @@ const NEGATIVE: &str = "it is negative";
 /// # Errors
 /// [`Misspelt`] for anything else, negative durations included.
 pub fn duration(text: &str) -> Result<Duration, Misspelt> {
-    let (negative, duration) = parse_signed(text).map_err(|reason| misspelt(text, reason))?;
-    if negative && !duration.is_zero() {
-        return Err(misspelt(text, NEGATIVE));
-    }
-    Ok(duration)
+    parse(text).map_err(|reason| misspelt(text, reason))
 }
 
 /// As [`duration`], but a number without a unit counts in `unit`.
@@ -51,8 +47,7 @@ fn misspelt(text: &str, reason: &'static str) -> Misspelt {
     Misspelt::new(text, "a duration", reason)
 }
 
-/// The duration and whether it is negative.
-fn parse_signed(text: &str) -> Result<(bool, Duration), &'static str> {
+fn parse(text: &str) -> Result<Duration, &'static str> {
     let text = text.trim();
     let (negative, rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -65,7 +60,11 @@ fn parse_signed(text: &str) -> Result<(bool, Duration), &'static str> {
         None if rest == "0" => 0,
         None => go_nanoseconds(rest)?,
     };
-    Ok((negative, nanoseconds(total)?))
+    let duration = nanoseconds(total)?;
+    if negative && !duration.is_zero() {
+        return Err(NEGATIVE);
+    }
+    Ok(duration)
 }
 
 fn nanoseconds(total: u128) -> Result<Duration, &'static str> {

@@ -174,12 +174,9 @@ fn other_restrictions(configuration: &Configuration) -> Vec<Rule> {
     for (area, handlers) in
         [("api", &configuration.http_pipeline), ("calls", &configuration.app_http_pipeline)]
     {
-        rules.extend(
-            handlers
-                .iter()
-                .flatten()
-                .map(|handler| (area, format!("HTTP requests pass {} ({})", handler.name, handler.type_name))),
-        );
+        rules.extend(handlers.iter().flatten().map(|handler| {
+            (area, format!("HTTP requests pass {} ({})", handler.name, handler.type_name))
+        }));
     }
     rules.extend(configuration.secret_scopes.iter().flatten().map(secrets));
     rules.extend(
@@ -281,9 +278,12 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
     for rule in &route.rules {
         let guard_of = |name: &String| {
             let named = policies.get(name.as_str())?.iter();
-            let reached = named.filter(|(resource, _)| resource.head.shares_apps_with(&document.head));
+            let reached =
+                named.filter(|(resource, _)| resource.head.shares_apps_with(&document.head));
             reached
-                .map(|(resource, policy)| requirements(resource, policy).unwrap_or_else(|| "open".to_owned()))
+                .map(|(resource, policy)| {
+                    requirements(resource, policy).unwrap_or_else(|| "open".to_owned())
+                })
                 .reduce(|one, other| format!("{one}; at another gateway: {other}"))
         };
         let guards: Vec<_> = document

@@ -133,9 +133,13 @@ impl<'a> AppGroup<'a> {
         if self.apps.is_empty() {
             let bodies = self.resources.iter().map(|resource| &resource.body);
             return bodies
-                .filter_map(
-                    |body| if let Body::Configuration(configuration) = body { Some(&**configuration) } else { None },
-                )
+                .filter_map(|body| {
+                    if let Body::Configuration(configuration) = body {
+                        Some(&**configuration)
+                    } else {
+                        None
+                    }
+                })
                 .collect();
         }
         let mut seen = BTreeSet::new();

@@ -81,7 +81,8 @@ fn other_claim_checks(system: &System<'_>) -> Vec<Issue> {
     let mut issues = Vec::new();
     for resource in system.resources() {
         let Body::Component(broker) = &resource.body else { continue };
-        let Some(ValueSource::Literal(store)) = broker.entry("claimCheckStore").map(|entry| &entry.value)
+        let Some(ValueSource::Literal(store)) =
+            broker.entry("claimCheckStore").map(|entry| &entry.value)
         else {
             continue;
         };
@@ -110,8 +111,12 @@ fn in_subfolders(group: &AppGroup<'_>) -> Vec<Issue> {
     let is_default = |resource: &&Resource| {
         group.components == ComponentSource::Defaults && matches!(resource.body, Body::Component(_))
     };
-    let read: BTreeSet<_> =
-        group.resources.iter().filter(|resource| !is_default(resource)).map(|resource| &resource.head().name).collect();
+    let read: BTreeSet<_> = group
+        .resources
+        .iter()
+        .filter(|resource| !is_default(resource))
+        .map(|resource| &resource.head().name)
+        .collect();
     let protects = |resource: &&Resource| match &resource.body {
         Body::WorkflowAccessPolicy(_) => true,
         Body::Gateway(document) => document.guarded_rules().next().is_some(),

@@ -76,8 +76,10 @@ impl Block {
     #[must_use]
     pub fn of(type_name: &str) -> Option<Self> {
         let (prefix, rest) = type_name.split_once('.')?;
-        let block = Self::ALL.into_iter().find(|b| b.prefix().eq_ignore_ascii_case(prefix));
-        block.filter(|_| !rest.is_empty())
+        if rest.is_empty() {
+            return None;
+        }
+        Self::ALL.into_iter().find(|block| block.prefix().eq_ignore_ascii_case(prefix))
     }
 }
 

@@ -211,8 +211,8 @@ impl TreeBuilder {
         expand: &mut Expand<'_>,
     ) -> Result<(), SyntaxError> {
         self.count(1, at)?;
-        let ends = text.chars().next().into_iter().chain(text.chars().next_back());
-        if let Some(hidden) = ends.filter(|_| plain).find_map(hidden_character) {
+        let mut ends = text.chars().next().into_iter().chain(text.chars().next_back());
+        if plain && let Some(hidden) = ends.find_map(hidden_character) {
             let shown = text.trim_matches(|c| hidden_character(c).is_some());
             let message = format!("{hidden} is next to \"{shown}\" and counts as part of the text");
             let code = codes::HIDDEN_CHARACTER;

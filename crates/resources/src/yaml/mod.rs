@@ -116,9 +116,15 @@ impl Node {
         found.or_else(|| self.items().iter().find_map(|item| item.find_below(test)))
     }
 
+    /// Whether an entry at any depth passes `test`.
+    pub(crate) fn any_below(&self, test: &dyn Fn(&Entry) -> bool) -> bool {
+        self.entries().iter().any(|entry| test(entry) || entry.node.any_below(test))
+            || self.items().iter().any(|item| item.any_below(test))
+    }
+
     /// Whether a mapping at any depth has `key`.
     pub(crate) fn has_key_below(&self, key: &str) -> bool {
-        self.find_below(&|entry| entry.key.eq_ignore_ascii_case(key).then_some(())).is_some()
+        self.any_below(&|entry| entry.key.eq_ignore_ascii_case(key))
     }
 
     /// Whether both have the same texts in the same order.

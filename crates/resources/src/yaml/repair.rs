@@ -54,8 +54,8 @@ pub(super) fn explained(source: &str, syntax_error: SyntaxError) -> SyntaxError 
 fn misplaced(line: &str) -> Option<(u32, &'static str)> {
     let mut before = None;
     for (column, c) in (1..).zip(line.chars()) {
-        if let Some(hidden) =
-            hidden_character(c).filter(|_| before.is_none_or(|c| ":-,{[?".contains(c)))
+        if let Some(hidden) = hidden_character(c)
+            && before.is_none_or(|c| ":-,{[?".contains(c))
         {
             return Some((column, hidden));
         }

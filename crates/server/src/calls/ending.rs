@@ -11,7 +11,8 @@ pub(super) const CALLER_LEFT: &str = "the caller stopped waiting for the respons
 pub(super) fn grpc_cause(headers: &HeaderMap) -> Option<String> {
     let code = Code::from_bytes(headers.get("grpc-status")?.as_bytes());
     let message = headers.get("grpc-message").map(|value| percent_decode(value.as_bytes()));
-    let message = message.map(|decoded| format!(": {}", decoded.decode_utf8_lossy())).unwrap_or_default();
+    let message =
+        message.map(|decoded| format!(": {}", decoded.decode_utf8_lossy())).unwrap_or_default();
     Some(format!("gRPC status {code:?}{message}"))
 }
 

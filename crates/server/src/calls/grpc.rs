@@ -7,9 +7,9 @@ use super::{
     operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
-    host::access_log::open_spans::OpenSpans,
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
     grpc::{Answer, Arriving, Call, Rpc, log, rpc},
+    host::access_log::open_spans::OpenSpans,
     names,
     trace::SpanStatus,
 };
@@ -289,7 +289,7 @@ pub(crate) async fn proxy(
         answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");
-    let cause = grpc_cause(answer.headers()).filter(|_| refused);
+    let cause = if refused { grpc_cause(answer.headers()) } else { None };
     let status = cause.map_or(SpanStatus::Unset, SpanStatus::Error);
     let code = answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
     observed.end(

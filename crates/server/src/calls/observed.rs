@@ -7,8 +7,8 @@ use super::{
     operation::{Callee, callee_span},
 };
 use crate::{
-    host::access_log::open_spans::OpenSpans,
     host::Host,
+    host::access_log::open_spans::OpenSpans,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
@@ -79,8 +79,10 @@ impl<'a> ObservedCall<'a> {
     ) {
         self.has_ended = true;
         let listed = self.listed.take();
-        let refusal = response.as_ref().filter(|_| is_failure(status));
-        let refusal = refusal.and_then(|response| grpc_cause(response.headers()));
+        let refusal = match &response {
+            Some(response) if is_failure(status) => grpc_cause(response.headers()),
+            _ => None,
+        };
         let outcome = match callee.ending.get() {
             Some(Ending::Failed { cause, .. }) => Outcome::Failed(cause),
             _ if refusal.is_some() => Outcome::of(refusal.as_ref()),
@@ -142,10 +144,13 @@ impl<'a> ObservedCall<'a> {
         let policy = callee.policy.as_ref().map(|policy| policy.policy());
         let has_timeout = callee.has_deadline
             || self.host.settings.call_timeout != Duration::MAX
-            || policy
-                .is_some_and(|policy| policy.timeout.or(policy.overall).is_some() || policy.adaptive.is_some());
-        let unchecked = policy.filter(|policy| policy.restraint.is_none() && policy.budget.is_none());
-        let retries = unchecked.and_then(|policy| policy.retry.as_ref()).map(|retry| retry.max_retries);
+            || policy.is_some_and(|policy| {
+                policy.timeout.or(policy.overall).is_some() || policy.adaptive.is_some()
+            });
+        let unchecked =
+            policy.filter(|policy| policy.restraint.is_none() && policy.budget.is_none());
+        let retries =
+            unchecked.and_then(|policy| policy.retry.as_ref()).map(|retry| retry.max_retries);
         CallFacts {
             decision: callee.log.decision(),
             has_no_timeout: !has_timeout,

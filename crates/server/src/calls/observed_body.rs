@@ -5,9 +5,9 @@ use super::{
     hanging,
 };
 use crate::{
-    host::access_log::open_spans::OpenSpans,
     errors::http_of,
     host::Host,
+    host::access_log::open_spans::OpenSpans,
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::Started,
 };
@@ -69,7 +69,7 @@ impl ObservedBody {
         listed: Option<Tracked<hanging::Call>>,
     ) {
         let body = std::mem::take(response.body_mut());
-        let bytes_left = body.size_hint().exact().filter(|_| head.method != "HEAD");
+        let bytes_left = if head.method == "HEAD" { None } else { body.size_hint().exact() };
         let spans = head.trace.filter(|trace| trace.sampled).map(|_| OpenSpans::new(host));
         if let Some(spans) = &spans {
             response.extensions_mut().insert(Arc::clone(spans));
@@ -99,11 +99,11 @@ impl ObservedBody {
         if let (Some(data), Some(left)) = (frame.data_ref(), &mut self.bytes_left) {
             *left = left.saturating_sub(data.len() as u64);
         }
-        let Some(code) = frame.trailers_ref().and_then(|trailers| trailers.get("grpc-status")) else { return };
+        let Some(trailers) = frame.trailers_ref() else { return };
+        let Some(code) = trailers.get("grpc-status") else { return };
         let code = Code::from_bytes(code.as_bytes());
         self.status = http_of(code);
-        self.failure =
-            frame.trailers_ref().filter(|_| is_failure(self.status)).and_then(grpc_cause);
+        self.failure = if is_failure(self.status) { grpc_cause(trailers) } else { None };
     }
 }
 

@@ -259,7 +259,9 @@ pub(crate) fn record_result(
         Target::Url(base) => health::called(host, (base.root(), ""), policy, result),
     }
     // In a trace that begins here, no caller waits for the app.
-    if let Some(app) = host.app.as_ref().filter(|_| trace.parent.is_some()) {
+    if let Some(app) = &host.app
+        && trace.parent.is_some()
+    {
         app.remember_no_retry(&trace.context, result);
     }
 }

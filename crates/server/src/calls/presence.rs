@@ -65,7 +65,8 @@ impl Presence {
 
     /// Waits until the app can be called.
     pub async fn until_ready(&self) {
-        if let Some(channel) = self.channel.as_ref().filter(|_| *self.is_unreachable.borrow()) {
+        let is_unreachable = *self.is_unreachable.borrow();
+        if is_unreachable && let Some(channel) = &self.channel {
             channel.wait_until_open(PROBE_INTERVAL).await;
             self.is_unreachable.send_replace(false);
         }
@@ -135,7 +136,8 @@ pub fn is_unreachable(error: &CallError) -> bool {
 pub fn unless_on_standby(host: &Host, mut health: HealthWatch) -> HealthWatch {
     let mut standby = host.standby.subscribe();
     let now = |health: &mut HealthWatch, standby: &mut watch::Receiver<bool>| {
-        let health = health.as_mut().map_or(Health::Healthy, |receiver| *receiver.borrow_and_update());
+        let health =
+            health.as_mut().map_or(Health::Healthy, |receiver| *receiver.borrow_and_update());
         if *standby.borrow_and_update() { Health::Unhealthy } else { health }
     };
     let (sender, joined) = watch::channel(now(&mut health, &mut standby));

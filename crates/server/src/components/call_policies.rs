@@ -7,7 +7,12 @@ use outrigger_calls::{CallFallback, CallPolicy, Target};
 use outrigger_kernel::{AppName, namespace_or_default};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, ops::Bound, sync::{Arc, LazyLock}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::Bound,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 /// The maximum number of derived policies; beyond it, the least recently used is evicted.
 const DERIVED_MAX: usize = 1_000;

@@ -3,7 +3,10 @@
 use outrigger_kernel::Mono;
 use outrigger_resilience::{Breaker, Policy, PolicyState, Watch};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, OnceLock}};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 /// The resiliency policy of a component, with its state.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +38,9 @@ impl ComponentPolicy {
         let state = old.state.carried_over(&old.policy, &self.policy);
         // A reload does not undo a breaker that an operator has forced.
         let forced = old.breaker().and_then(|breaker| breaker.status(Mono(0)).forced);
-        if let Some(breaker) = state.breaker().filter(|_| forced.is_some()) {
+        if forced.is_some()
+            && let Some(breaker) = state.breaker()
+        {
             breaker.force(forced, Mono(0));
         }
         Self { policy: self.policy.clone(), state, ..Self::default() }

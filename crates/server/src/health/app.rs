@@ -12,8 +12,10 @@ use std::{sync::Arc, time::Duration};
 
 /// How long an app may take to start before that is a problem.
 const START_WITHIN: Duration = Duration::from_secs(30);
-/// How many restarts are a problem, if each run between them was shorter than this. It is listed for as long after the last.
-const RESTARTS: (u32, Duration) = (3, Duration::from_secs(60));
+/// How many restarts are a problem, if each run between them was short.
+const RESTARTS_LISTED_FROM: u32 = 3;
+/// A run is short if it lasts less than this. The problem is listed for as long after the last restart.
+const SHORT_RUN: Duration = Duration::from_secs(60);
 
 /// What the probes of the app have found.
 #[derive(Default)]
@@ -36,8 +38,9 @@ struct Restarts {
 pub fn note_restart(host: &Host, cause: String) {
     let last = host.world.wall();
     let restarts = &mut probed(host).restarts;
-    let earlier = restarts.take().filter(|restarts| last.since(restarts.last) < RESTARTS.1);
-    let (count, first) = earlier.map_or((1, last), |earlier| (earlier.count.saturating_add(1), earlier.first));
+    let earlier = restarts.take().filter(|restarts| last.since(restarts.last) < SHORT_RUN);
+    let (count, first) =
+        earlier.map_or((1, last), |earlier| (earlier.count.saturating_add(1), earlier.first));
     *restarts = Some(Restarts { count, first, last, cause });
 }
 
@@ -54,8 +57,12 @@ pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
     let of = |severity, what: &str| {
         ListedProblem::new(severity, "app-unready", &app, format!("an instance of {app} {what}"))
     };
-    let is_recent = |restarts: &&Restarts| host.world.wall().since(restarts.last) < RESTARTS.1;
-    let restarts = probed.restarts.as_ref().filter(is_recent).filter(|restarts| restarts.count >= RESTARTS.0);
+    let is_recent = |restarts: &&Restarts| host.world.wall().since(restarts.last) < SHORT_RUN;
+    let restarts = probed
+        .restarts
+        .as_ref()
+        .filter(is_recent)
+        .filter(|restarts| restarts.count >= RESTARTS_LISTED_FROM);
     let problem = if let Some(Restarts { count, first, cause, .. }) = restarts {
         of(Severity::Error, &format!("has been restarted {count} times")).since(*first).cause(cause)
     } else if probed.last_success.is_none() && !is_long_ago(&host.started) {

@@ -164,7 +164,9 @@ fn with_outages(
             seconds,
             cause,
         });
-        failing.extend(kind.is_probed().then_some(sentence));
+        if kind.is_probed() {
+            failing.push(sentence);
+        }
     }
     let unreachable = &catalogue::HEALTH_COMPONENT_UNREACHABLE;
     let fault = plain.and(respond(failing.is_empty(), unreachable, &failing.join("; "))).err();

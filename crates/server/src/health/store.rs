@@ -70,7 +70,10 @@ async fn runtimes(host: &Host) -> Vec<ListedRuntime> {
 /// On the leader, and on every node while there is none: the nodes that do not work.
 pub(super) fn problems(host: &Host) -> Vec<ListedProblem> {
     let cluster = host.metrics.node().folder().and_then(|folder| folder.cluster);
-    let nodes = cluster.filter(|cluster| cluster.is_leader || !cluster.has_leader).unwrap_or_default().nodes;
+    let nodes = cluster
+        .filter(|cluster| cluster.is_leader || !cluster.has_leader)
+        .unwrap_or_default()
+        .nodes;
     let problem = |node: ClusterNode| {
         let what = format!("the cluster node {} does not work", node.address);
         let problem = ListedProblem::new(Severity::Error, "node-failing", "", what);

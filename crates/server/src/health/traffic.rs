@@ -36,8 +36,10 @@ pub(crate) fn called(
         Err(error) => return not_reached(host, callee, error),
     };
     let header = |name| {
-        let mut values = response.headers().get_all(name).into_iter();
-        values.next_back().filter(|_| has_substitutes).and_then(|value| value.to_str().ok())
+        if !has_substitutes {
+            return None;
+        }
+        response.headers().get_all(name).into_iter().next_back()?.to_str().ok()
     };
     match (header("outrigger-degraded"), header("cache-status")) {
         // A feature flag has switched the calls off.

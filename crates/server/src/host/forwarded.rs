@@ -44,7 +44,8 @@ impl ForwardedResponse {
     /// The status; 502 if the number is none.
     #[must_use]
     pub fn status_code(&self) -> StatusCode {
-        let status = u16::try_from(self.status).ok().and_then(|code| StatusCode::from_u16(code).ok());
+        let status =
+            u16::try_from(self.status).ok().and_then(|code| StatusCode::from_u16(code).ok());
         status.unwrap_or(StatusCode::BAD_GATEWAY)
     }
 

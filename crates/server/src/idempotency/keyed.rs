@@ -77,8 +77,8 @@ impl<'a> KeyedCall<'a> {
             };
             details.undone_step = step(names::COMPENSATES);
             // A document can give a compensation the key of its step.
-            details.step =
-                step(names::IDEMPOTENCY_KEY).filter(|step| Some(step) != details.undone_step.as_ref());
+            details.step = step(names::IDEMPOTENCY_KEY)
+                .filter(|step| Some(step) != details.undone_step.as_ref());
         }
         // The settings have not asked for this check, which is only there for the step's compensation to wait for.
         let is_exempt = with_settings(host, |settings| is_selected(settings, head, Some(content)))
@@ -196,8 +196,9 @@ impl<'a> KeyedCall<'a> {
         let host = self.host;
         let may_get_response = known == Known::Interrupted
             && self.keys.may_get_response(&self.request.key).await.unwrap_or(true);
-        let stored = stored(host, known)
-            .map_err(|fault| if may_get_response { fault.retry_after(ASKED_AGAIN_AFTER) } else { fault })?;
+        let stored = stored(host, known).map_err(|fault| {
+            if may_get_response { fault.retry_after(ASKED_AGAIN_AFTER) } else { fault }
+        })?;
         let mut reply = response::replay(stored, &self.owner, self.accepted_encodings.as_ref())
             .map_err(|why| withheld(host, &why))?;
         if let Some(whole) = reply.extensions_mut().remove::<Whole>() {

@@ -22,8 +22,11 @@ const GRPC_PREFIX_BYTES: usize = 5;
 
 /// The meaning of an HTTP request.
 pub(super) fn of_request(head: &Parts, content: &[u8]) -> Bytes {
-    let segments =
-        head.uri.path().split('/').map(|segment| Bytes::from_iter(percent_decode(segment.as_bytes())));
+    let segments = head
+        .uri
+        .path()
+        .split('/')
+        .map(|segment| Bytes::from_iter(percent_decode(segment.as_bytes())));
     let query = of_pairs(head.uri.query().unwrap_or_default().as_bytes());
     labelled(
         head.method.as_str(),
@@ -56,7 +59,8 @@ fn labelled<P: AsRef<[u8]>>(label: &str, parts: impl IntoIterator<Item = P>) -> 
 
 fn of_body(headers: &HeaderMap, content: &[u8]) -> Bytes {
     let encoding = headers.get(header::CONTENT_ENCODING);
-    let plain = encoding.and_then(|encoding| decompressed(encoding.as_bytes(), content, PARSED_BYTES_MAX));
+    let plain =
+        encoding.and_then(|encoding| decompressed(encoding.as_bytes(), content, PARSED_BYTES_MAX));
     let content = plain.as_deref().unwrap_or(content);
     let content_type =
         headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -105,7 +105,8 @@ impl RequestKey {
         meaning: &dyn Fn() -> Bytes,
     ) -> Result<Option<Box<Self>>, Fault> {
         let Some(replayed) = extensions.get::<Replayed>().cloned() else { return Ok(None) };
-        let found = with_settings(host, |settings| request(host, settings, (headers, &[]), fingerprint()));
+        let found =
+            with_settings(host, |settings| request(host, settings, (headers, &[]), fingerprint()));
         let mut details = Details::default();
         details.meaning = Some(meaning());
         let keyed = |request| Box::new(Self { host: Arc::clone(host), request, details, replayed });

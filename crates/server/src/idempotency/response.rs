@@ -59,7 +59,9 @@ fn is_final(status: StatusCode, stores_server_errors: bool) -> bool {
 
 /// The status of a response, given its headers or trailers: that of gRPC, if it has one.
 fn status_in(headers: &HeaderMap, otherwise: StatusCode) -> StatusCode {
-    headers.get(GRPC_STATUS).map_or(otherwise, |code| http_of(tonic::Code::from_bytes(code.as_bytes())))
+    headers
+        .get(GRPC_STATUS)
+        .map_or(otherwise, |code| http_of(tonic::Code::from_bytes(code.as_bytes())))
 }
 
 pub(super) fn is_server_error(reply: &Reply) -> bool {
@@ -142,12 +144,14 @@ pub(super) fn replay(
         status.zip(stored.body).ok_or(Withheld::NoBody { status: stored.status })?;
     let mut headers = mapped(&stored.headers);
     let content = unpacked(&mut headers, &content, accepted_encodings).unwrap_or(content);
-    let counted = Whole::of(&content).filter(|_| stored.trailers.is_empty());
+    let counted = if stored.trailers.is_empty() { Whole::of(&content) } else { None };
     let mut reply = Reply::new(whole(content, mapped(&stored.trailers)));
     *reply.status_mut() = status;
     *reply.headers_mut() = headers;
     reply.headers_mut().insert(&REPLAYED, HeaderValue::from_static("true"));
-    counted.map(|whole| reply.extensions_mut().insert(whole));
+    if let Some(whole) = counted {
+        reply.extensions_mut().insert(whole);
+    }
     Ok(reply)
 }
 

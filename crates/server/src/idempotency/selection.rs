@@ -33,13 +33,18 @@ pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<
         let Some(content) = content else { return true };
         let message =
             InvokeRequest::decode(content.slice(content.len().min(5)..)).unwrap_or_default();
-        let verb = message.http_extension.map(|extension| extension.verb()).filter(|verb| *verb != Verb::None);
+        let verb = message
+            .http_extension
+            .map(|extension| extension.verb())
+            .filter(|verb| *verb != Verb::None);
         method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
         path = message.method;
     }
     let is_below = |path: String| {
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
-        parents.chain([&*path]).any(|path| settings.paths.iter().any(|pattern| pattern.matches(path)))
+        parents
+            .chain([&*path])
+            .any(|path| settings.paths.iter().any(|pattern| pattern.matches(path)))
     };
     let is_listed = settings.paths.is_empty()
         || is_below(format!("/{}", path.trim_matches('/')).to_ascii_lowercase())

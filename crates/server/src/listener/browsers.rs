@@ -22,7 +22,7 @@ const LIMITS: Limits = Limits {
     streams: 64,
     connections: 512,
     unread: Duration::from_secs(60),
-    ping: super::connection::PING,
+    keep_alive: super::connection::KEEP_ALIVE,
 };
 
 /// Answers a request.

@@ -32,16 +32,28 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How often a silent HTTP/2 client is pinged, and the timeout of a ping.
-pub(super) const PING: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(20));
-/// How often a silent runtime of another host is pinged, and the timeout of a ping. Its calls thus end within 15 seconds when
-/// the host vanishes.
-pub const HOST_PING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
+/// The pings of clients other than the runtimes of other hosts.
+pub(super) const KEEP_ALIVE: KeepAlive =
+    KeepAlive { interval: Duration::from_secs(60), timeout: Duration::from_secs(20) };
+/// The pings of a runtime of another host. Its calls thus end within 15 seconds when the host vanishes.
+pub const HOST_KEEP_ALIVE: KeepAlive =
+    KeepAlive { interval: Duration::from_secs(5), timeout: Duration::from_secs(10) };
+/// The interval and the timeout of [`HOST_KEEP_ALIVE`].
+pub const HOST_PING: (Duration, Duration) = (HOST_KEEP_ALIVE.interval, HOST_KEEP_ALIVE.timeout);
 /// The receive window of an HTTP/2 stream.
 const STREAM_WINDOW: u32 = 1024 * 1024;
 /// The largest receive window of a connection. Up to that it is the sum of those of its streams, so that requests whose bodies are
 /// not being read hold up no other.
 const CONNECTION_WINDOW_MAX: u32 = 1024 * STREAM_WINDOW;
+
+/// How a silent HTTP/2 client is pinged.
+#[derive(Clone, Copy, Debug)]
+pub struct KeepAlive {
+    /// The silence after which a ping is sent.
+    pub interval: Duration,
+    /// How long its acknowledgement may take.
+    pub timeout: Duration,
+}
 
 /// The limits of a listener.
 #[derive(Clone, Copy, Debug)]
@@ -54,8 +66,7 @@ pub(super) struct Limits {
     pub(super) connections: usize,
     /// How long an HTTP/2 client may leave a ready response unread.
     pub(super) unread: Duration,
-    /// See [`PING`].
-    pub(super) ping: (Duration, Duration),
+    pub(super) keep_alive: KeepAlive,
 }
 
 impl Limits {
@@ -66,7 +77,7 @@ impl Limits {
             streams: settings.max_streams,
             connections: settings.max_connections,
             unread: settings.stream_idle_timeout.min(STREAM_IDLE_DEFAULT),
-            ping: PING,
+            keep_alive: KEEP_ALIVE,
         }
     }
 }
@@ -92,8 +103,8 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
         .initial_connection_window_size(
             limits.streams.saturating_mul(STREAM_WINDOW).min(CONNECTION_WINDOW_MAX),
         )
-        .keep_alive_interval(limits.ping.0)
-        .keep_alive_timeout(limits.ping.1);
+        .keep_alive_interval(limits.keep_alive.interval)
+        .keep_alive_timeout(limits.keep_alive.timeout);
     builder
 }
 

@@ -5,7 +5,7 @@
 
 use super::{
     Listener, Server, builder, connection,
-    connection::{HOST_PING, Limits},
+    connection::{HOST_KEEP_ALIVE, Limits},
     hosts::{HANDSHAKE_WITHIN, HANDSHAKES_MAX},
     peers::{LIMITS, prove_namespace},
     serve_until_end,
@@ -76,7 +76,8 @@ pub fn serve_direct(
                         answer(request)
                     };
                     let mut builder =
-                        builder(&world, Limits { ping: HOST_PING, ..LIMITS }).http2_only();
+                        builder(&world, Limits { keep_alive: HOST_KEEP_ALIVE, ..LIMITS })
+                            .http2_only();
                     builder.http2().initial_stream_window_size(STREAM_WINDOW);
                     let made = connection(&builder, &world, stream, answer);
                     tokio::select! {

@@ -27,7 +27,7 @@ use outrigger_identity::{
     Authority, AuthorityError, ENROL_PATH, EnrolAnswer, EnrolRequest, HostCredential, Identity,
     MESSAGE_BYTES_MAX, Refused, Revocations, STORE, Workload, peer,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within, whole_millis};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, whole_millis, within};
 use prost::Message;
 use rustls::{ServerConfig, pki_types::CertificateDer, server::Acceptor};
 use std::{
@@ -50,7 +50,7 @@ const LIMITS: Limits = Limits {
     streams: 1_024,
     connections: 1_024,
     unread: Duration::from_secs(10 * 60),
-    ping: super::connection::HOST_PING,
+    keep_alive: super::connection::HOST_KEEP_ALIVE,
 };
 /// The limits for hosts that request a certificate: low, since they may be unauthenticated.
 const ENROL_LIMITS: Limits =

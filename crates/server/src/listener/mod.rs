@@ -57,7 +57,7 @@ use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
 pub use browsers::{BrowserRequests, serve_browsers};
 pub use clients::{Client, ClientRequests, Upgrading, serve_clients};
-pub use connection::HOST_PING;
+pub use connection::{HOST_KEEP_ALIVE, HOST_PING, KeepAlive};
 pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,

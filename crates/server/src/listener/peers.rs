@@ -26,7 +26,7 @@ pub(super) const LIMITS: Limits = Limits {
     streams: 4096,
     connections: 8192,
     unread: Duration::from_secs(60 * 60),
-    ping: super::connection::PING,
+    keep_alive: super::connection::KEEP_ALIVE,
 };
 
 /// Serves a connection after its upgrade.

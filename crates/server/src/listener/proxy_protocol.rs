@@ -17,7 +17,8 @@ pub(super) async fn read_client(socket: &mut TcpStream) -> io::Result<Option<IpA
         }
         match ProxyHeader::parse(&bytes[..seen], ParseConfig::default()) {
             Ok((header, length)) => {
-                let client = header.proxied_address().map(|addresses| addresses.source.ip().to_canonical());
+                let client =
+                    header.proxied_address().map(|addresses| addresses.source.ip().to_canonical());
                 socket.read_exact(&mut bytes[taken..length.max(taken)]).await?;
                 return Ok(client);
             }

@@ -27,7 +27,7 @@ const LIMITS: Limits = Limits {
     // Collectors keep their connections open, and other clients open some that they never use.
     connections: 1_024,
     unread: Duration::from_secs(60),
-    ping: super::connection::PING,
+    keep_alive: super::connection::KEEP_ALIVE,
 };
 
 /// How long a scrape waits for gauges that are read from the store. It goes on without them.

@@ -89,7 +89,8 @@ impl ClientCredentials {
 
     async fn current_token(&self, context: &MiddlewareContext) -> Option<Arc<Token>> {
         let fresh = || self.token.load_full().filter(|token| context.world.mono() < token.renew_at);
-        let usable = || self.token.load_full().filter(|token| context.world.mono() < token.usable_until);
+        let usable =
+            || self.token.load_full().filter(|token| context.world.mono() < token.usable_until);
         if let Some(token) = fresh() {
             return Some(token);
         }

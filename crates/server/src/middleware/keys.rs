@@ -120,10 +120,12 @@ impl Keys {
             };
             cached = self.cached.load_full();
             if due(&cached) {
-                let unknown_key_at = cached.fetched_at.filter(|_| !cached.has_key_for(header));
+                let is_for_unknown_key = cached.fetched_at.is_some() && !cached.has_key_for(header);
                 let fetched = self.fetch(context, &cached).await;
-                let unknown_key_at =
-                    unknown_key_at.and(fetched.fetched_at).or(cached.unknown_key_at);
+                let unknown_key_at = match fetched.fetched_at {
+                    Some(fetched_at) if is_for_unknown_key => Some(fetched_at),
+                    _ => cached.unknown_key_at,
+                };
                 cached = Arc::new(CachedKeys { unknown_key_at, ..fetched });
                 self.cached.store(Arc::clone(&cached));
             }
@@ -184,7 +186,9 @@ impl CachedKeys {
         now: Wall,
     ) -> Result<(), Invalid> {
         let key = self.keys.iter().find(|key| key.has_signed(token)).ok_or(Invalid::Signature)?;
-        if self.issuer.contains(TENANT) && key.issuer.as_ref().is_some_and(|issuer| !token.is_of(issuer)) {
+        if self.issuer.contains(TENANT)
+            && key.issuer.as_ref().is_some_and(|issuer| !token.is_of(issuer))
+        {
             return Err(Invalid::Issuer);
         }
         token.check_claims(&self.issuer, audiences, now)

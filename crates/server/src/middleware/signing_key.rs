@@ -61,9 +61,10 @@ impl SigningKey {
     /// Whether a token with this header may be signed with it.
     pub(super) fn fits(&self, header: &Header) -> bool {
         let has_algorithm = match &self.material {
-            Material::Common(key) => {
-                header.alg.parse().is_ok_and(|algorithm: Algorithm| algorithm.family() == key.family())
-            }
+            Material::Common(key) => header
+                .alg
+                .parse()
+                .is_ok_and(|algorithm: Algorithm| algorithm.family() == key.family()),
             Material::P521(_) => header.alg == ES512,
         };
         has_algorithm

@@ -39,7 +39,9 @@ impl Header {
     /// the fetch for a rotated key.
     fn is_supported(&self) -> bool {
         let is_known_algorithm = self.alg == ES512 || self.alg.parse::<Algorithm>().is_ok();
-        is_known_algorithm && self.b64 != Some(false) && self.crit.iter().all(|extension| extension == "b64")
+        is_known_algorithm
+            && self.b64 != Some(false)
+            && self.crit.iter().all(|extension| extension == "b64")
     }
 }
 
@@ -86,8 +88,9 @@ impl<'a> Token<'a> {
             None if issuer.contains(TENANT) => return false,
             None => issuer.to_owned(),
         };
-        strings(&self.claims["iss"])
-            .any(|claimed| claimed == expected || issuer == GOOGLE && claimed == GOOGLE_WITHOUT_SCHEME)
+        strings(&self.claims["iss"]).any(|claimed| {
+            claimed == expected || issuer == GOOGLE && claimed == GOOGLE_WITHOUT_SCHEME
+        })
     }
 
     pub(super) fn check_claims(
@@ -106,7 +109,8 @@ impl<'a> Token<'a> {
         };
         if !self.is_of(issuer) {
             Err(Invalid::Issuer)
-        } else if !strings(audience).any(|given| audiences.iter().any(|audience| audience == given)) {
+        } else if !strings(audience).any(|given| audiences.iter().any(|audience| audience == given))
+        {
             Err(Invalid::Audience)
         } else if !holds("exp", &|end| now <= end + CLOCK_SKEW_SECONDS) {
             Err(Invalid::Expired)

@@ -12,9 +12,9 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_resilience::Pushback;
 use outrigger_work::LoopBackoff;
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use parking_lot::Mutex;
 use std::time::Duration;
 
 /// The lifetime of a token that tells none.

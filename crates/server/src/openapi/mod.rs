@@ -8,13 +8,13 @@ use crate::{
     Blocks, Description,
     errors::{ErrorBody, Fault},
     http::{
-    Exchange, Request,
-    answer::{Answer, Json},
-    call::Operation,
-    json::Any,
-    query::Parameters,
-    route::{Access, Route},
-},
+        Exchange, Request,
+        answer::{Answer, Json},
+        call::Operation,
+        json::Any,
+        query::Parameters,
+        route::{Access, Route},
+    },
     names,
 };
 use http::Method;
@@ -50,7 +50,10 @@ pub fn of(blocks: &Blocks) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut document = Document {
-        requests: settings.clone().with(|settings| settings.inline_subschemas = true).into_generator(),
+        requests: settings
+            .clone()
+            .with(|settings| settings.inline_subschemas = true)
+            .into_generator(),
         responses: settings.for_serialize().into_generator(),
         paths: Map::new(),
         block: "",

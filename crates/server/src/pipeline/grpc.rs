@@ -89,7 +89,11 @@ impl GrpcRouter {
             started: Started::now(world),
             stop: self.stop.clone(),
             connection: Weak::clone(&self.connection),
-            is_of_operator: host.settings.admin_token.as_ref().is_none_or(|token| token.is_in(headers)),
+            is_of_operator: host
+                .settings
+                .admin_token
+                .as_ref()
+                .is_none_or(|token| token.is_in(headers)),
             method: None,
             host,
         }
@@ -127,9 +131,11 @@ impl GrpcRouter {
             }
             let answer =
                 if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
-                    Box::pin(idempotency::detached(&self.host, request, |request| (rpc.serve)(call, request)))
-                        .await
-                        .unwrap_or_else(|fault| fault.into_status().into_http())
+                    Box::pin(idempotency::detached(&self.host, request, |request| {
+                        (rpc.serve)(call, request)
+                    }))
+                    .await
+                    .unwrap_or_else(|fault| fault.into_status().into_http())
                 } else {
                     (rpc.serve)(call, request).await
                 };
@@ -138,9 +144,12 @@ impl GrpcRouter {
                 return with_metadata_first(answer);
             }
             let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);
-            let text = Status::from_header_map(answer.headers()).map(|status| status.message().to_owned());
-            let size =
-                text.iter().flat_map(|text| text.split(' ')).find_map(|word| word.parse::<u64>().ok());
+            let text =
+                Status::from_header_map(answer.headers()).map(|status| status.message().to_owned());
+            let size = text
+                .iter()
+                .flat_map(|text| text.split(' '))
+                .find_map(|word| word.parse::<u64>().ok());
             // The words of grpc-go, which clients look for.
             let sizes =
                 size.map_or_else(|| limit.to_string(), |size| format!("{size} vs. {limit}"));

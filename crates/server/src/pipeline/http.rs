@@ -65,7 +65,9 @@ async fn serve(
     let components = host.components.load();
     let pipeline_result = match components.http_pipeline.as_ref() {
         None => Ok(()),
-        Some(pipeline) => Box::pin(run_pipeline(&host, pipeline, surface, client, &mut parts)).await,
+        Some(pipeline) => {
+            Box::pin(run_pipeline(&host, pipeline, surface, client, &mut parts)).await
+        }
     };
     let request_bytes = body.size_hint().exact();
     let trace =
@@ -221,8 +223,9 @@ pub(crate) fn handle_from(
     }
     let serving: BoxFuture<'static, Reply> = Box::pin(async move {
         let own = Arc::clone(&host);
-        let serve_it =
-            |request| -> BoxFuture<'static, Reply> { Box::pin(serve(client, own, surface, request)) };
+        let serve_it = |request| -> BoxFuture<'static, Reply> {
+            Box::pin(serve(client, own, surface, request))
+        };
         detached(&host, request, serve_it).await.unwrap_or_else(Fault::into_reply)
     });
     Either::Right(serving)

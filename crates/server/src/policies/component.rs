@@ -7,7 +7,13 @@ use crate::{
 use http::StatusCode;
 use outrigger_kernel::Deadline;
 use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState};
-use std::{sync::{Arc, atomic::{AtomicU32, Ordering}}, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 use tonic::Code;
 
 /// Counts the attempts at a change that may have had an effect. The last attempt's error says nothing about the earlier ones.
@@ -58,8 +64,11 @@ impl ComponentPolicy {
         }
         let mut shards = self.shards.lock();
         let own = shards.entry(shard.to_owned()).or_insert_with(|| {
-            let breaker =
-                self.policy.breaker.clone().map(|breaker| Breaker::seeded(breaker, host.world.random()));
+            let breaker = self
+                .policy
+                .breaker
+                .clone()
+                .map(|breaker| Breaker::seeded(breaker, host.world.random()));
             let state = self.state.clone().with_shared_breaker(breaker);
             Arc::new(Self { policy: self.policy.clone(), state, ..Self::default() })
         });

@@ -49,18 +49,24 @@ async fn apply_verb(
     let [target, verb] = &request.path()?;
     let policy = find(x, target).await?;
     let now = x.host.world.mono();
-    let done = match &**verb {
+    let has_part = match &**verb {
         "open" => policy.force(Some(Forced::Open), now),
         "close" => policy.force(Some(Forced::Closed), now),
         "auto" => policy.force(None, now),
-        "stop-faults" => policy
-            .calls()
-            .and_then(|calls| calls.options().faults.as_ref())
-            .map(|faults| faults.stop()),
-        "clear-cache" => policy
-            .calls()
-            .and_then(|calls| calls.options().cache.as_ref())
-            .map(|cache| cache.clear(now)),
+        "stop-faults" => {
+            let faults = policy.calls().and_then(|calls| calls.options().faults.as_ref());
+            if let Some(faults) = faults {
+                faults.stop();
+            }
+            faults.is_some()
+        }
+        "clear-cache" => {
+            let cache = policy.calls().and_then(|calls| calls.options().cache.as_ref());
+            if let Some(cache) = cache {
+                cache.clear(now);
+            }
+            cache.is_some()
+        }
         other => {
             let message = format!(
                 "{other:?} cannot be done to a policy: open, close, auto, stop-faults or clear-cache"
@@ -68,7 +74,7 @@ async fn apply_verb(
             return Err(Fault::new(&catalogue::POLICY_VERB, message));
         }
     };
-    if done.is_none() {
+    if !has_part {
         let part = match &**verb {
             "stop-faults" => "faults",
             "clear-cache" => "a cache",
@@ -92,8 +98,10 @@ enum TargetPolicy {
 
 /// `target` as the app of `host` calls it. The console and other commands write an app as `namespace/id`.
 fn as_called(host: &Host, target: &str) -> String {
-    let Some((namespace, id)) = target.split_once('/').filter(|_| !target.contains(':')) else {
-        return target.to_owned();
+    let is_url = target.contains(':');
+    let (namespace, id) = match target.split_once('/') {
+        Some(parts) if !is_url => parts,
+        _ => return target.to_owned(),
     };
     let is_endpoint = host.components.load().endpoint(id).is_some()
         || matches!(host.directory.resolve(id, namespace), Ok(Target::Endpoint(_)));
@@ -133,14 +141,15 @@ impl TargetPolicy {
         }
     }
 
-    /// Forces the breakers; `None` if there is none.
-    fn force(&self, forced: Option<Forced>, now: Mono) -> Option<()> {
+    /// Forces the breakers. Returns whether there is one.
+    fn force(&self, forced: Option<Forced>, now: Mono) -> bool {
         match self {
-            Self::Calls(policy) => policy.force(forced, now).then_some(()),
-            Self::Component(breaker) => {
-                breaker.as_ref()?.force(forced, now);
-                Some(())
+            Self::Calls(policy) => policy.force(forced, now),
+            Self::Component(Some(breaker)) => {
+                breaker.force(forced, now);
+                true
             }
+            Self::Component(None) => false,
         }
     }
 

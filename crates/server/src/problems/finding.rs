@@ -72,7 +72,8 @@ pub fn most_urgent(mut problems: Vec<ListedProblem>) -> Vec<ListedProblem> {
         by_kind.entry((problem.app.clone(), problem.kind.clone())).or_default().push(problem);
     }
     let shortened = |((app, kind), mut all): ((String, String), Vec<ListedProblem>)| {
-        if let Some(first) = all.get(OF_KIND_MAX).filter(|_| all.len() > OF_KIND_MAX + 1) {
+        if all.len() > OF_KIND_MAX + 1 {
+            let first = &all[OF_KIND_MAX];
             let what = format!("{} more problems of the kind {kind}", all.len() - OF_KIND_MAX);
             let rest = ListedProblem::new(first.severity, &kind, &app, what)
                 .cause(format!("the first of them: {}", first.what))

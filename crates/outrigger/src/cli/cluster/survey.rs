@@ -17,8 +17,9 @@ use std::{io, time::Duration};
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
 /// Longest disk sync that is not reported. Commits and heartbeats both wait for a sync.
 const SYNC_MAX_US: u64 = 50_000;
-/// How often, and at what interval, a node that is behind another is asked again before it counts as catching up.
-const CATCH_UP: (usize, Duration) = (10, Duration::from_millis(100));
+/// How often a node that is behind another is asked again before it counts as catching up.
+const CATCH_UP_QUERIES: usize = 10;
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The members of the cluster, as listed by the most up-to-date node.
 pub(in crate::cli) struct Survey(pub(in crate::cli) Vec<SurveyedNode>);
@@ -95,7 +96,7 @@ impl Survey {
         nodes.sort_by(|one, other| one.member.address.cmp(&other.member.address));
         let mut survey = Self::with_links(nodes);
         let revision = async |address: String| {
-            world.sleep(CATCH_UP.1).await;
+            world.sleep(CATCH_UP_INTERVAL).await;
             Some(query(address).await.1.ok()?.0.revision)
         };
         Box::pin(survey.find_lagging(revision)).await;
@@ -108,16 +109,18 @@ impl Survey {
         revision_of: impl Fn(String) -> F,
     ) {
         let highest = self.0.iter().filter_map(|node| Some(node.status()?.revision)).max();
-        for node in
-            self.0.iter_mut().filter(|node| node.status().is_some_and(|status| status.leader.is_some()))
+        for node in self
+            .0
+            .iter_mut()
+            .filter(|node| node.status().is_some_and(|status| status.leader.is_some()))
         {
             let mut revision = node.status().map(|status| status.revision);
-            for _ in 0..CATCH_UP.0 {
+            for _ in 0..CATCH_UP_QUERIES {
                 if revision.is_some() && revision < highest {
                     revision = revision_of(node.member.address.clone()).await;
                 }
             }
-            node.lacks = highest.filter(|_| revision < highest);
+            node.lacks = if revision < highest { highest } else { None };
         }
     }
 
@@ -129,7 +132,8 @@ impl Survey {
         for node in &mut nodes {
             // The others have yet to notice a node that has just started.
             if node.status().is_some_and(|status| status.health.knows_links) {
-                let failing = reports.iter().filter(|(_, health)| health.cannot_reach(node.member.node));
+                let failing =
+                    reports.iter().filter(|(_, health)| health.cannot_reach(node.member.node));
                 node.unreachable_from = failing.map(|(address, _)| address.clone()).collect();
             }
         }
@@ -152,7 +156,10 @@ impl Survey {
         let members = self.0.iter().map(|node| &node.member);
         let mut named = members
             .filter(|member| id == Some(member.node) || address.as_ref() == Some(&member.address));
-        named.next().filter(|_| named.next().is_none()).map(|member| member.node)
+        match (named.next(), named.next()) {
+            (Some(only), None) => Some(only.node),
+            _ => None,
+        }
     }
 
     pub(super) fn rows(&self) -> Vec<Value> {

@@ -43,8 +43,11 @@ pub(super) async fn check(
         findings.push(passed(GROUP, "the running apps have no problems"));
     }
     // A runtime lists the findings about its files, which may have been read here too.
-    let of_files: Vec<&str> =
-        findings.iter().filter(|finding| finding.group == "resources").map(|finding| &*finding.check).collect();
+    let of_files: Vec<&str> = findings
+        .iter()
+        .filter(|finding| finding.group == "resources")
+        .map(|finding| &*finding.check)
+        .collect();
     report
         .findings
         .retain(|problem| !of_files.iter().any(|message| problem.check.contains(message)));

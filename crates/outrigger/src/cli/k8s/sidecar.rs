@@ -167,7 +167,7 @@ fn probe(path: &str, [period, timeout, failures]: [u32; 3]) -> Value {
 
 /// The ports that are reached from outside the pod. All containers of a pod share one address, so no two may be equal.
 fn ports(layers: &Layers) -> Result<Value, Failure> {
-    let metrics = layers.port("metrics.port").filter(|_| layers.switch("metrics.enabled"));
+    let metrics = if layers.switch("metrics.enabled") { layers.port("metrics.port") } else { None };
     let grpc = layers
         .port("grpc.port")
         .ok_or_else(|| invalid("dapr.io/grpc-port must be a fixed port"))?;

@@ -116,8 +116,9 @@ impl CreateArgs {
         for (patterns, action) in
             [(&self.moved, Action::Move), (&self.copy, Action::Copy), (&self.leave, Action::Leave)]
         {
-            choices
-                .extend(patterns.iter().map(|text| Choice { pattern: text.trim().to_owned(), action }));
+            choices.extend(
+                patterns.iter().map(|text| Choice { pattern: text.trim().to_owned(), action }),
+            );
         }
         // Last, so that they overrule another choice for the same topic.
         for topic in &self.receive {
@@ -143,9 +144,12 @@ async fn check_schemas(args: &CreateArgs, plan: &Plan, store: &Space) -> Result<
     let schemas = plan.datasets.iter().find(|(dataset, _)| dataset.kind == SCHEMAS);
     let Some((_, (_, schemas @ (Action::Move | Action::Leave)))) = schemas else { return Ok(()) };
     let versions = Registry::new(store.clone()).list().await.map_err(store_failed)?;
-    let typed = BTreeSet::from_iter(versions.iter().filter_map(|version| version.0.strip_suffix("-value")));
+    let typed =
+        BTreeSet::from_iter(versions.iter().filter_map(|version| version.0.strip_suffix("-value")));
     let mut parted = Vec::new();
-    for (dataset, (_, action)) in plan.datasets.iter().filter(|(dataset, _)| dataset.kind == "topic") {
+    for (dataset, (_, action)) in
+        plan.datasets.iter().filter(|(dataset, _)| dataset.kind == "topic")
+    {
         let is_typed = dataset.name.split_once('/').is_some_and(|(_, topic)| typed.contains(topic));
         // A received topic is upcast by the schemas of its sender.
         let is_served = *schemas == Action::Leave && args.receive.contains(&dataset.name);

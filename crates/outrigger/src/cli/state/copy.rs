@@ -264,7 +264,8 @@ fn warn(args: &CopyArgs, source: &OpenStateStore, target: &OpenStateStore) {
     if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
         output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
     }
-    if source.prefix != target.prefix && ![from, to].iter().any(|store| store.starts_with(EMBEDDED)) {
+    if source.prefix != target.prefix && ![from, to].iter().any(|store| store.starts_with(EMBEDDED))
+    {
         let old = &source.prefix;
         let new = &target.prefix;
         output::note(&format!(
@@ -302,7 +303,8 @@ impl Copy<'_> {
         moved_apps: &[String],
     ) -> Result<(), Failure> {
         let CopyArgs { to, keep_existing, overwrite, .. } = self.args;
-        let Some(moved) = moved_apps.iter().find(|moved_app| self.may_share_keys(app, moved_app)) else {
+        let Some(moved) = moved_apps.iter().find(|moved_app| self.may_share_keys(app, moved_app))
+        else {
             return Ok(());
         };
         if self.journal.is_complete || *keep_existing || *overwrite {
@@ -326,7 +328,8 @@ impl Copy<'_> {
         };
         // Only these prefixes depend on the app.
         let kinds = [KeyPrefix::AppId, KeyPrefix::Namespace];
-        let kind = kinds.iter().find(|kind| gives_prefix(kind, AppName::new(&app.namespace, &app.id)));
+        let kind =
+            kinds.iter().find(|kind| gives_prefix(kind, AppName::new(&app.namespace, &app.id)));
         kind.is_none_or(|kind| gives_prefix(kind, other))
     }
 

@@ -64,7 +64,8 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         }
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {
-            let found = has_pending_write(&space, &store.prefix, |write| is_outdated(&store, write));
+            let found =
+                has_pending_write(&space, &store.prefix, |write| is_outdated(&store, write));
             if found.await.map_err(|error| failed(name, "read", &error))? {
                 let why = "writes that wait in a cache still need the secondary key, or are not encrypted";
                 return Err(failed(name, "encrypted anew", &why)
@@ -300,7 +301,8 @@ async fn check_outbox(
     name: &str,
     store: &OpenStateStore,
 ) -> Result<(), Failure> {
-    let is_waiting = |row: &Listed| OutboxPublisher::owns(&row.key) && needs_old_key(store, &row.item);
+    let is_waiting =
+        |row: &Listed| OutboxPublisher::owns(&row.key) && needs_old_key(store, &row.item);
     let waiting = store.store.walk(StoredKey::OUTBOXES).find(is_waiting).await;
     let waiting = waiting.map_err(|error| failed(name, "read", &error))?;
     if waiting.is_none() && !node.outbox_needs_secondary_key(app, name, store).await? {

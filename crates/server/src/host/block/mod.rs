@@ -10,7 +10,10 @@ use crate::{
     metrics::Declared,
 };
 use outrigger_command::CommandSet;
-use roles::{Callbacks, ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Recovery, Roles, Scaling, Storage};
+use roles::{
+    Callbacks, ComponentTypes, Diagnostics, Erasure, Lifecycle, Queues, Recovery, Roles, Scaling,
+    Storage,
+};
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 
 /// The parts of a block that the server and the reference pages list.

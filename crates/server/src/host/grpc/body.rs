@@ -12,7 +12,12 @@ use hyper::body::Incoming;
 use outrigger_calls::BoxError;
 use outrigger_kernel::{Deadline, World, within};
 use parking_lot::Mutex;
-use std::{pin::Pin, sync::Arc, task::{Context, Poll, ready}, time::Duration};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 /// The limits in size and time on draining an unread body: a stream may never end.
 const REST_MAX: usize = 64 * 1024;

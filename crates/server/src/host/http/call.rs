@@ -45,8 +45,10 @@ impl<'a, O: Operation> Call<'a, O> {
             }
         }
         // Other requests go without the admin token, since their headers may be passed on to an app.
-        let token =
-            client.admin_token().filter(|_| matches!(route.access, Access::Owner | Access::Admin));
+        let token = match route.access {
+            Access::Owner | Access::Admin => client.admin_token(),
+            _ => None,
+        };
         let headers = token.map(|token| (names::ADMIN_TOKEN, token)).into_iter().collect();
         let method = route.methods.first().cloned().unwrap_or(Method::POST);
         Self { client, method, uri, headers, body: Ok(Bytes::new()), operation: PhantomData }

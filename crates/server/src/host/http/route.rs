@@ -229,7 +229,7 @@ fn placeholders<'a>(mut template: &str, mut path: &'a str, values: &mut [&'a str
         }
         (template, path) = (after, rest);
     }
-    path.is_empty().then_some(())
+    if path.is_empty() { Some(()) } else { None }
 }
 
 /// Splits off the first segment.

@@ -4,6 +4,7 @@ use super::{
     kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds},
     labels::{AppLabels, LabelNames, LabelSet, LabelValue},
 };
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeMetric,
     metrics::{
@@ -12,7 +13,6 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use parking_lot::Mutex;
 use std::{collections::HashSet, fmt, sync::Arc};
 
 /// Default bounds of latencies, in milliseconds.

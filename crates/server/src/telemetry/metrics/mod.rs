@@ -42,12 +42,20 @@ use handles::{HandleTables, static_str_id};
 use http::{Method, StatusCode};
 use outrigger_calls::{CallWatch, WatchedWork, WorkKind};
 use outrigger_kernel::World;
+use parking_lot::RwLock;
 use paths::HttpLabels;
 use prometheus_client::registry::Registry;
 use reports::Source;
 use spellings::{category, status_label, verb};
-use parking_lot::RwLock;
-use std::{collections::HashMap, fmt, sync::{Arc, OnceLock, atomic::{AtomicBool, AtomicU32, Ordering}}, time::Duration};
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::Notify;
 
 /// All metrics of this process.
@@ -305,7 +313,11 @@ impl AppMetrics {
     /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.
     pub fn observe(&self, observation: &Observation<'_>) {
         if observation.kind == EdgeKind::Delivery {
-            self.config.delivery_observer.get().into_iter().for_each(|observer| observer.observe(observation));
+            self.config
+                .delivery_observer
+                .get()
+                .into_iter()
+                .for_each(|observer| observer.observe(observation));
         }
         let Some(observer) = self.config.observer.get() else { return };
         let labels = (observation.kind == EdgeKind::Call).then(|| self.config.http.load());

@@ -19,8 +19,9 @@ struct Call<'a> {
 pub(super) fn findings(inventory: &Inventory) -> Vec<Finding> {
     let apps = Vec::from_iter(inventory.apps().chain(&inventory.foreign_apps));
     let names = apps.iter().copied().map(name_of);
-    let by_address =
-        BTreeMap::from_iter(names.map(|name| (format!("{}.{}", name.id(), name.namespace()), name)));
+    let by_address = BTreeMap::from_iter(
+        names.map(|name| (format!("{}.{}", name.id(), name.namespace()), name)),
+    );
     let mut findings = Vec::new();
     for app in &apps {
         let from = api::namespace(&app.object);
@@ -80,7 +81,10 @@ fn in_policies<'a>(document: &'a Document, apps: &[&'a Workload]) -> Vec<Call<'a
         Some(Body::Resiliency(resiliency)) => {
             let targets = resiliency.targets.apps.keys();
             targets
-                .map(|address| Call { from: namespace, to: AppName::from_address(address, namespace) })
+                .map(|address| Call {
+                    from: namespace,
+                    to: AppName::from_address(address, namespace),
+                })
                 .collect()
         }
         Some(Body::Configuration(configuration)) => {

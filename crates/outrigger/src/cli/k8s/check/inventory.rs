@@ -58,7 +58,10 @@ impl Inventory {
         let is_local = api::namespace(&object) == self.namespace;
         if object["kind"] == "ConfigMap" {
             self.config_maps.insert(api::name(&object).to_owned(), object["data"].clone());
-        } else if object["apiVersion"].as_str().is_some_and(|version| version.starts_with("dapr.io/")) {
+        } else if object["apiVersion"]
+            .as_str()
+            .is_some_and(|version| version.starts_with("dapr.io/"))
+        {
             let documents =
                 if is_local { &mut self.documents } else { &mut self.foreign_documents };
             documents.push(Document::new(&object));

@@ -37,7 +37,10 @@ struct Reference<'a> {
 /// The Secrets that the namespace's objects refer to.
 pub(super) fn names(inventory: &Inventory) -> BTreeSet<String> {
     let references = references(inventory).into_iter();
-    references.filter(|reference| reference.is_to_kubernetes(inventory)).map(|reference| reference.name).collect()
+    references
+        .filter(|reference| reference.is_to_kubernetes(inventory))
+        .map(|reference| reference.name)
+        .collect()
 }
 
 pub(super) fn findings(inventory: &Inventory, secrets: &Secrets) -> Vec<Finding> {
@@ -54,7 +57,9 @@ pub(super) fn findings(inventory: &Inventory, secrets: &Secrets) -> Vec<Finding>
 impl Reference<'_> {
     fn is_to_kubernetes(&self, inventory: &Inventory) -> bool {
         self.store == SECRET_STORE
-            || inventory.component(&self.store).is_some_and(|store| store.type_name == KUBERNETES_TYPE)
+            || inventory
+                .component(&self.store)
+                .is_some_and(|store| store.type_name == KUBERNETES_TYPE)
     }
 
     fn missing_secret(&self, secrets: &Secrets) -> Option<Finding> {
@@ -95,10 +100,12 @@ impl Reference<'_> {
 }
 
 fn references(inventory: &Inventory) -> Vec<Reference<'_>> {
-    let mut references =
-        Vec::from_iter(inventory.documents.iter().flat_map(|document| references_of(document, inventory)));
+    let mut references = Vec::from_iter(
+        inventory.documents.iter().flat_map(|document| references_of(document, inventory)),
+    );
     for app in inventory.apps() {
-        let names = ["api-token-secret", "app-token-secret"].map(|annotation| app.annotation(annotation));
+        let names =
+            ["api-token-secret", "app-token-secret"].map(|annotation| app.annotation(annotation));
         references.extend(names.into_iter().flatten().map(|name| Reference {
             object: &app.label,
             severity: Severity::Error,
@@ -111,8 +118,9 @@ fn references(inventory: &Inventory) -> Vec<Reference<'_>> {
 }
 
 fn references_of<'a>(document: &'a Document, inventory: &Inventory) -> Vec<Reference<'a>> {
-    let severity =
-        document.component().map_or(Severity::Error, |component| severity_of_loss(inventory, component));
+    let severity = document
+        .component()
+        .map_or(Severity::Error, |component| severity_of_loss(inventory, component));
     let references = RefCell::new(Vec::new());
     let record = |store: &str, name: &str, key: &str| {
         references.borrow_mut().push(Reference {

@@ -39,7 +39,8 @@ pub(super) fn findings(
         .why(error)
     })?;
     let checked = check(&files.subject(inventory)?, &Environment::default(), context);
-    let mut findings = Vec::from_iter(checked.findings.into_iter().map(|finding| files.finding(finding)));
+    let mut findings =
+        Vec::from_iter(checked.findings.into_iter().map(|finding| files.finding(finding)));
     for document in &inventory.documents {
         findings.extend(document.issues.iter().cloned().map(Finding::from));
         let Some(resource) = &document.resource else { continue };
@@ -114,12 +115,15 @@ impl Files {
             resources: vec![self.folder.path().join(RESOURCES)],
             ..AppSettings::read(&Layers::default(), "app", true)?
         };
-        let apps = Vec::from_iter(inventory.apps().map(|app| AppSettings {
-            id: app.app_id().to_owned(),
-            configuration: Vec::from_iter(
-                app.configuration().and_then(|configuration| self.paths.get(&configuration).cloned()),
-            ),
-            ..any_app.clone()
+        let apps = Vec::from_iter(inventory.apps().map(|app| {
+            AppSettings {
+                id: app.app_id().to_owned(),
+                configuration: Vec::from_iter(
+                    app.configuration()
+                        .and_then(|configuration| self.paths.get(&configuration).cloned()),
+                ),
+                ..any_app.clone()
+            }
         }));
         if apps.is_empty() {
             return Ok(Subject { apps: vec![any_app], is_folder_only: true, ..Subject::default() });
@@ -144,7 +148,10 @@ impl Files {
 /// A local secret store means the files and variables of a pod. The check would open those of this machine.
 fn without_local_secrets(document: &Document) -> Value {
     let mut value = document.value.clone();
-    if document.component().is_some_and(|component| component.type_name.starts_with("secretstores.local.")) {
+    if document
+        .component()
+        .is_some_and(|component| component.type_name.starts_with("secretstores.local."))
+    {
         value["spec"] = json!({ "type": KUBERNETES_TYPE });
     }
     value

@@ -77,7 +77,8 @@ impl Copy<'_> {
             }
             let mut notes = Vec::new();
             for ((entry, found), mut fate) in entries.iter().zip(found).zip(fates) {
-                let is_equal = found.as_ref().map(|stored| self.has_value(entry, stored)).transpose()?;
+                let is_equal =
+                    found.as_ref().map(|stored| self.has_value(entry, stored)).transpose()?;
                 if fate == Fate::Written {
                     self.counts.bytes += entry.item.data.len() as u64;
                     // One with a lifetime may have expired since.
@@ -307,9 +308,9 @@ fn is_respelt(one: &Value, other: &Value) -> bool {
         }
         (Value::Object(one), Value::Object(other)) => {
             one.len() == other.len()
-                && one
-                    .iter()
-                    .all(|(name, one)| other.get(name).is_some_and(|counterpart| is_respelt(one, counterpart)))
+                && one.iter().all(|(name, one)| {
+                    other.get(name).is_some_and(|counterpart| is_respelt(one, counterpart))
+                })
         }
         _ => one == other,
     }

@@ -163,13 +163,14 @@ impl Journal {
             note.expires_at
                 .map_or(KEPT_FOR, |at| at.since(world.wall().plus(EXPIRY_MARGIN)).min(KEPT_FOR))
         };
-        let change =
-            |(key, note): (&str, Option<Note>)| match note.map(|note| (lifetime(&note), note.hash)) {
-                Some((time, hash)) if !time.is_zero() => {
-                    Change::Set(Set::new(name_of(&[key]), hash).expiring(Ttl::After(time)))
-                }
-                _ => Change::Delete(Delete::new(name_of(&[key]))),
-            };
+        let change = |(key, note): (&str, Option<Note>)| match note
+            .map(|note| (lifetime(&note), note.hash))
+        {
+            Some((time, hash)) if !time.is_zero() => {
+                Change::Set(Set::new(name_of(&[key]), hash).expiring(Ttl::After(time)))
+            }
+            _ => Change::Delete(Delete::new(name_of(&[key]))),
+        };
         self.apply(notes.into_iter().map(change).collect()).await
     }
 

@@ -179,7 +179,9 @@ impl<'a> Copy<'a> {
                             .encryption
                             .decrypt(item)
                             .is_ok_and(|plain| plain.data.starts_with(b"{"));
-                        self.waiting.extend(is_events.then_some(key));
+                        if is_events {
+                            self.waiting.push(key);
+                        }
                     }
                     Treatment::Outbox | Treatment::Skipped => {}
                 }
