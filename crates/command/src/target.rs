@@ -9,12 +9,12 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{AppName, namespace_or_default};
-use outrigger_resources::spellings;
+use outrigger_resources::spellings::{self, Misspelt};
 use std::{
     io::Read,
     path::{Path, PathBuf},
     sync::{Arc, Once},
-    time::Duration,
+    time::{Duration, TryFromFloatSecsError},
 };
 
 /// The HTTP port of a runtime that was given none.
@@ -222,12 +222,23 @@ pub fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
     }
 }
 
+/// Why an argument is no duration.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    /// It is a number of seconds that is negative, too large or not finite.
+    #[error(transparent)]
+    Seconds(#[from] TryFromFloatSecsError),
+    /// It is neither a number nor a duration with units.
+    #[error(transparent)]
+    Misspelt(#[from] Misspelt),
+}
+
 /// Parses a duration: `5s`, `1m30s`, or a number of seconds.
-pub fn seconds(text: &str) -> Result<Duration, String> {
+pub fn seconds(text: &str) -> Result<Duration, DurationError> {
     if let Ok(count) = text.trim().parse::<f64>() {
-        return Duration::try_from_secs_f64(count).map_err(|error| error.to_string());
+        return Ok(Duration::try_from_secs_f64(count)?);
     }
-    spellings::duration(text).map_err(|error| error.to_string())
+    Ok(spellings::duration(text)?)
 }
 
 /// The running app called `id`, which may be `namespace/id`. For an id alone, it has to be in the environment's namespace.

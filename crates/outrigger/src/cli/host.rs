@@ -70,10 +70,19 @@ pub(super) async fn token_name(
     Ok(name)
 }
 
-fn ttl(text: &str) -> Result<Duration, String> {
-    let ttl = spellings::duration(text).map_err(|error| error.to_string())?;
+/// Why an argument is no lifetime of a credential.
+#[derive(Debug, thiserror::Error)]
+enum TtlError {
+    #[error(transparent)]
+    Misspelt(#[from] spellings::Misspelt),
+    #[error("it must be between 10s and 3650d")]
+    OutOfRange,
+}
+
+fn ttl(text: &str) -> Result<Duration, TtlError> {
+    let ttl = spellings::duration(text)?;
     let is_allowed = (HOST_TTL.0..=HOST_TTL.1).contains(&ttl);
-    is_allowed.then_some(ttl).ok_or_else(|| "it must be between 10s and 3650d".to_owned())
+    if is_allowed { Ok(ttl) } else { Err(TtlError::OutOfRange) }
 }
 
 const COLUMNS: [Column; 4] = [

@@ -118,14 +118,16 @@ pub(super) fn note_remains(unfinished: usize, missing: Option<&str>) {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("write it as 2026-11-21, 2026-11-21T10:30 or 2026-11-21T10:30:00Z")]
+struct NoTimestamp;
+
 /// Parses a timestamp. The zone defaults to UTC, in which commands print times, and the time of day to midnight.
-fn parse_time(text: &str) -> Result<Timestamp, String> {
+fn parse_time(text: &str) -> Result<Timestamp, NoTimestamp> {
     let text = text.trim();
     let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
     let time = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
-    time.ok_or_else(|| {
-        "write it as 2026-11-21, 2026-11-21T10:30 or 2026-11-21T10:30:00Z".to_owned()
-    })
+    time.ok_or(NoTimestamp)
 }
 
 pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
@@ -264,6 +266,6 @@ mod tests {
         ] {
             assert_eq!(parse_time(text).unwrap().to_string(), read, "{text}");
         }
-        assert!(parse_time("yesterday").unwrap_err().contains("2026-11-21"));
+        assert!(parse_time("yesterday").unwrap_err().to_string().contains("2026-11-21"));
     }
 }

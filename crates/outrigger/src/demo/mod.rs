@@ -148,7 +148,7 @@ async fn play(
                     kills.push(now);
                     screen.note(&killed);
                 }
-                Err(spared) => screen.note(&spared),
+                Err(error) => screen.note(&error.to_string()),
             },
             Some(Key::KillRuntime) => {
                 kills.push(now);

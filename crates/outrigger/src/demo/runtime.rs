@@ -22,6 +22,15 @@ use tokio::{
 /// How long the runtime and its services may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(20);
 
+/// Why no service was killed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KillError {
+    #[error("{name} is down already")]
+    Down { name: &'static str },
+    #[error("{name} (pid {pid}) could not be killed: {error}")]
+    Signal { name: &'static str, pid: i32, error: nix::Error },
+}
+
 /// The runtime as a child process, with its folder and ports.
 pub(super) struct ChildRuntime {
     child: Child,
@@ -80,8 +89,8 @@ impl ChildRuntime {
         self.ports[0].http
     }
 
-    /// Kills a random service with SIGKILL; returns a line for the screen, as an error if none was killed.
-    pub(super) fn kill_a_service(&self, world: &dyn World) -> Result<String, String> {
+    /// Kills a random service with SIGKILL; returns a line for the screen.
+    pub(super) fn kill_a_service(&self, world: &dyn World) -> Result<String, KillError> {
         let index = usize::try_from(world.random() % services::NAMES.len() as u64).unwrap_or(0);
         let name = services::NAMES[index];
         let pid = fs::read_to_string(self.folder.join(format!("{name}.pid")))
@@ -92,10 +101,10 @@ impl ChildRuntime {
                 let target = nix::unistd::Pid::from_raw(pid);
                 match nix::sys::signal::kill(target, nix::sys::signal::Signal::SIGKILL) {
                     Ok(()) => Ok(format!("{name} (pid {pid}) killed with SIGKILL")),
-                    Err(error) => Err(format!("{name} (pid {pid}) could not be killed: {error}")),
+                    Err(error) => Err(KillError::Signal { name, pid, error }),
                 }
             }
-            _ => Err(format!("{name} is down already")),
+            _ => Err(KillError::Down { name }),
         }
     }
 

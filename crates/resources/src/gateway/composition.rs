@@ -4,7 +4,7 @@ use super::wrong;
 use crate::{
     fields::{Fields, Report},
     mention::Noun,
-    saga::{Expression, Template},
+    saga::{Expression, Template, TemplateError},
 };
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ pub struct Part {
     pub is_optional: bool,
 }
 
-fn template(value: Value) -> Result<Template, String> {
+fn template(value: Value) -> Result<Template, TemplateError> {
     Ok(match value {
         Value::String(text) => {
             Template::of_text(&text, &mut |source| Expression::new(source, &["request", "parts"]))?
@@ -49,7 +49,7 @@ fn template(value: Value) -> Result<Template, String> {
             members
                 .into_iter()
                 .map(|(name, member)| Ok((name, template(member)?)))
-                .collect::<Result<_, String>>()?,
+                .collect::<Result<_, TemplateError>>()?,
         ),
         other => Template::Literal(other),
     })

@@ -66,16 +66,19 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             callers: vec![head.name.clone()],
             count: 0,
         };
-        let whole = |why| {
+        let of_shape = |why: ShapeError| {
             Issue::error(codes::BAD_SAGA, origin.clone(), format!("the saga {} {why}", head.name))
         };
-        let linked = linker.steps(&mut saga.steps).map_err(|issue| match issue {
-            Some(issue) => *issue,
-            None => whole(format!(
-                "has more than {STEPS_MAX} steps, or sagas in more than {DEPTH_MAX} levels"
-            )),
-        });
-        linked.and_then(|()| check(saga).map_err(whole)).map_err(|issue| issues.push(issue)).is_ok()
+        let issue = match linker.steps(&mut saga.steps) {
+            Err(LinkError::Step(issue)) => *issue,
+            Err(LinkError::TooLarge) => of_shape(ShapeError::TooLarge),
+            Ok(()) => match check(saga) {
+                Ok(()) => return true,
+                Err(why) => of_shape(why),
+            },
+        };
+        issues.push(issue);
+        false
     });
 }
 
@@ -88,13 +91,19 @@ struct Linker<'a> {
     count: usize,
 }
 
+/// Why the steps of a saga cannot be linked.
+enum LinkError {
+    TooLarge,
+    /// A step names a saga that it cannot run.
+    Step(Box<Issue>),
+}
+
 impl Linker<'_> {
-    /// Fails without an issue if the saga is too large.
-    fn steps(&mut self, steps: &mut [Step]) -> Result<(), Option<Box<Issue>>> {
+    fn steps(&mut self, steps: &mut [Step]) -> Result<(), LinkError> {
         for step in steps {
             self.count += 1;
             if self.count > STEPS_MAX || self.callers.len() > DEPTH_MAX {
-                return Err(None);
+                return Err(LinkError::TooLarge);
             }
             match &mut step.kind {
                 StepKind::Parallel(steps) | StepKind::Sequence(steps) => self.steps(steps)?,
@@ -104,22 +113,22 @@ impl Linker<'_> {
                             "a saga runs itself: {} runs {name}",
                             self.callers.join(" runs ")
                         );
-                        return Err(Some(
+                        return Err(LinkError::Step(
                             Issue::error(codes::SAGA_CYCLE, origin.clone(), message).into(),
                         ));
                     }
                     let namesakes = self.documents.get(name).into_iter().flatten();
                     let mut reachable = namesakes.filter(|(head, ..)| (self.is_near)(head));
-                    let Some(found) = reachable.find_map(|(_, saga, _)| saga.as_ref()) else {
+                    let Some(inner) = reachable.find_map(|(_, saga, _)| saga.as_ref()) else {
                         let message = format!("there is no valid saga {name} for the same apps");
                         let issue = Issue::error(codes::BAD_SAGA, origin.clone(), message);
                         let near = nearest(
                             name,
-                            self.documents.keys().map(String::as_str).filter(|known| known != name),
+                            self.documents.keys().map(String::as_str).filter(|other| other != name),
                         );
-                        return Err(Some(issue.did_you_mean(near).into()));
+                        return Err(LinkError::Step(issue.did_you_mean(near).into()));
                     };
-                    **definition = found.clone();
+                    **definition = inner.clone();
                     self.callers.push(name.clone());
                     self.steps(&mut definition.steps)?;
                     self.callers.pop();
@@ -131,22 +140,28 @@ impl Linker<'_> {
     }
 }
 
-fn check(saga: &Definition) -> Result<(), String> {
+/// A mistake that only the linked saga shows. The text follows the saga's name.
+#[derive(Debug, thiserror::Error)]
+enum ShapeError {
+    #[error("has more than {STEPS_MAX} steps, or sagas in more than {DEPTH_MAX} levels")]
+    TooLarge,
+    #[error("waits for the signal {0} twice: give each wait a signal of its own")]
+    RepeatedSignal(String),
+    #[error("has the pivot {0} beside other steps: put it after them")]
+    ParallelPivot(String),
+}
+
+fn check(saga: &Definition) -> Result<(), ShapeError> {
     let mut signals = Vec::new();
     for step in saga.steps.iter().flat_map(Step::all) {
         match &step.kind {
             StepKind::Signal { name, .. } if signals.contains(&name.to_lowercase()) => {
-                return Err(format!(
-                    "waits for the signal {name} twice: give each wait a signal of its own"
-                ));
+                return Err(ShapeError::RepeatedSignal(name.clone()));
             }
             StepKind::Signal { name, .. } => signals.push(name.to_lowercase()),
             StepKind::Parallel(_) => {
                 if let Some(pivot) = step.all().into_iter().find(|inner| inner.is_pivot) {
-                    return Err(format!(
-                        "has the pivot {} beside other steps: put it after them",
-                        pivot.name
-                    ));
+                    return Err(ShapeError::ParallelPivot(pivot.name.clone()));
                 }
             }
             _ => {}

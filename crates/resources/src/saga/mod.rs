@@ -2,6 +2,7 @@
 //!
 //! A [`Definition`] is stored in its JSON form for as long as instances may need it, so its fields keep their names.
 
+mod errors;
 mod options;
 mod read;
 mod reader;
@@ -10,6 +11,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 
+pub use errors::TemplateError;
 pub use options::{Flow, Options, Overlap, Rate, SchedulePolicy};
 pub use template::{Expression, Template};
 

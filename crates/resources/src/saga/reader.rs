@@ -1,6 +1,6 @@
 //! [`Reader`]: reads the names, durations and templates that all parts of a saga have.
 
-use super::{Expression, Template, TopicName, template::selection};
+use super::{Expression, Template, TemplateError, TopicName, template::selection};
 use crate::{
     codes,
     fields::{Fields, Report},
@@ -111,9 +111,7 @@ impl Reader<'_> {
             serde_json::Value::String(_)
                 if scalar.plain && selection(&text.replace('-', "_")).is_some_and(is_selection) =>
             {
-                Err(format!(
-                    "{text} would be sent as it stands; write ${{{text}}} for its value, or put it in quotes"
-                ))
+                Err(TemplateError::BareSelection(text.clone()))
             }
             serde_json::Value::String(_) => {
                 Template::of_text(text, &mut |text| self.expression(text, variables, &origin))
@@ -132,26 +130,28 @@ impl Reader<'_> {
         text: &str,
         variables: &[&'static str],
         origin: &crate::Origin,
-    ) -> Result<Expression, String> {
+    ) -> Result<Expression, TemplateError> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
-        let mut done = String::new();
+        let mut rewritten = String::new();
         let mut rest = text;
         while variables.contains(&"steps")
             && let Some((before, after)) = rest.split_once("steps")
         {
-            done += before;
-            let is_variable = !done.ends_with(|c: char| is_name(c) || ".\"'".contains(c));
+            rewritten += before;
+            let is_variable = !rewritten.ends_with(|c: char| is_name(c) || ".\"'".contains(c));
             let opening = [".", "[\"", "['"]
                 .into_iter()
                 .find(|opening| is_variable && after.starts_with(opening));
-            (done, rest) = (done + "steps", after);
+            (rewritten, rest) = (rewritten + "steps", after);
             let Some(opening) = opening else { continue };
             let named = &after[opening.len()..];
             let (name, after) = named.split_at(named.find(|c| !is_name(c)).unwrap_or(named.len()));
-            if !self.visible.iter().any(|known| known == name) {
+            if !self.visible.iter().any(|visible| visible == name) {
                 let near = nearest(name, self.visible.iter().map(String::as_str));
-                let near = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-                return Err(format!("no step {name} has ended at this place{near}"));
+                return Err(TemplateError::UnknownStep {
+                    name: name.to_owned(),
+                    nearest: near.map(str::to_owned),
+                });
             }
             if self.undone.as_deref() == Some(name) && !text.contains("null") {
                 let message = format!(
@@ -164,10 +164,10 @@ impl Reader<'_> {
                 ));
             }
             if opening == "." && name.contains('-') {
-                (done, rest) = (format!("{done}[\"{name}\"]"), after);
+                (rewritten, rest) = (format!("{rewritten}[\"{name}\"]"), after);
             }
         }
-        Expression::new(&(done + rest), variables)
+        Expression::new(&(rewritten + rest), variables)
     }
 }
 

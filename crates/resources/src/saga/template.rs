@@ -2,6 +2,7 @@
 //!
 //! An expression that only selects a part of a variable passes it on unchanged, with all digits of its numbers.
 
+use super::TemplateError;
 use crate::{json::Json, spellings::url};
 use outrigger_conditions::{Condition, ConditionError, Subject};
 use serde::{Deserialize, Serialize};
@@ -68,26 +69,21 @@ pub(super) fn selection(text: &str) -> Option<Vec<String>> {
 
 impl Expression {
     /// Compiles `text`, which may use `variables`.
-    pub(crate) fn new(text: &str, variables: &[&'static str]) -> Result<Self, String> {
+    pub(crate) fn new(text: &str, variables: &[&'static str]) -> Result<Self, TemplateError> {
         let text = text.trim();
         let form = match selection(text).filter(|names| variables.contains(&&*names[0])) {
             Some(names) => Form::Selection(names),
-            None => {
-                Form::Cel(Arc::new(Condition::compile_over(text, variables).map_err(|error| {
-                    let ConditionError::UnknownVariable { name, .. } = error else {
-                        return error.to_string().replacen("the rule", "the expression", 1);
-                    };
-                    let hint = if text.contains(&format!("-{name}")) {
-                        "; a member with a hyphen is written as [\"a-b\"]"
-                    } else {
-                        ""
-                    };
-                    format!(
-                        "`{text}` uses {name}, and the variables here are {}{hint}",
-                        variables.join(", ")
-                    )
-                })?))
-            }
+            None => match Condition::compile_over(text, variables) {
+                Ok(condition) => Form::Cel(Arc::new(condition)),
+                Err(ConditionError::UnknownVariable { name, .. }) => {
+                    return Err(TemplateError::UnknownVariable {
+                        expression: text.to_owned(),
+                        name,
+                        variables: variables.to_vec(),
+                    });
+                }
+                Err(error) => return Err(TemplateError::Cel(error)),
+            },
         };
         Ok(Self { text: text.to_owned(), form })
     }
@@ -149,9 +145,9 @@ impl PartialEq for Expression {
 }
 
 impl TryFrom<String> for Expression {
-    type Error = String;
+    type Error = TemplateError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, TemplateError> {
         Self::new(&text, &VARIABLES)
     }
 }
@@ -185,8 +181,8 @@ impl Template {
     /// Reads a text, in which `$${` stands for `${`.
     pub(crate) fn of_text(
         text: &str,
-        compile: &mut dyn FnMut(&str) -> Result<Expression, String>,
-    ) -> Result<Self, String> {
+        compile: &mut dyn FnMut(&str) -> Result<Expression, TemplateError>,
+    ) -> Result<Self, TemplateError> {
         // A block scalar ends with a line break.
         let is_whole = text.trim().starts_with("${") && text.trim().ends_with('}');
         let mut parts = Vec::new();
@@ -197,7 +193,7 @@ impl Template {
                 rest = after;
                 continue;
             }
-            let length = expression_length(after).ok_or("a ${ is not closed with }")?;
+            let length = expression_length(after).ok_or(TemplateError::Unclosed)?;
             if !before.is_empty() {
                 parts.push(Self::Literal(before.into()));
             }

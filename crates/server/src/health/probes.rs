@@ -14,6 +14,7 @@ use futures_util::future::{join, join_all};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{CommitError, ReadError, Space};
 use std::{
+    fmt,
     future::pending,
     pin::pin,
     sync::{
@@ -23,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-/// The same during an outage.
+/// The pause between probes of the store during an outage.
 const UNAVAILABLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause before a failed probe is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(250);
@@ -40,6 +41,22 @@ const PROBE_MAX: Duration = Duration::from_secs(30);
 
 const STORE: Dependency<'static> = ("", Kind::Store, "store");
 const DISK: Dependency<'static> = ("", Kind::Disk, "store");
+
+/// Why the runtime's own store fails a probe.
+#[derive(Debug, thiserror::Error)]
+enum StoreTrouble {
+    /// It does not answer, for the reason that its engine gives.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error(transparent)]
+    Unreadable(ReadError),
+    #[error("a read takes {} ms, and jobs and workflows may stop above {} ms", .0.as_millis(), SLOW.as_millis())]
+    Slow(Duration),
+    #[error("it answers reads, but takes no writes: {0}")]
+    WriteFailed(CommitError),
+    #[error("it answers reads, but takes no writes")]
+    WriteUnanswered,
+}
 
 /// Reports the outages of the runtime's own store, which is at `place`, until the future is dropped.
 pub fn watch_store(
@@ -106,12 +123,12 @@ pub async fn watch_standby(
 }
 
 /// Reads from the store. Also fails if it takes no writes, or is slow again and again, which `slow_answers` counts.
-async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), String> {
+async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), StoreTrouble> {
     let began = space.world().mono();
     let before = slow_answers.swap(0, Relaxed);
     space.ping().await.map_err(|error| match error {
-        ReadError::Unavailable(why) => why,
-        damaged => damaged.to_string(),
+        ReadError::Unavailable(why) => StoreTrouble::Unavailable(why),
+        damaged => StoreTrouble::Unreadable(damaged),
     })?;
     let took = space.world().mono().since(began);
     let count = if took > SLOW { before.saturating_add(1) } else { 0 };
@@ -119,23 +136,20 @@ async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), Strin
     if count < SLOW_ANSWERS {
         return check_writes(space).await;
     }
-    let took = took.as_millis();
-    let most = SLOW.as_millis();
-    Err(format!("a read takes {took} ms, and jobs and workflows may stop above {most} ms"))
+    Err(StoreTrouble::Slow(took))
 }
 
 /// Fails if the store answers no commits, as a read-only database does, or one that waits for its standby.
-async fn check_writes(space: &Space) -> Result<(), String> {
+async fn check_writes(space: &Space) -> Result<(), StoreTrouble> {
     if space.unanswered_for() < WRITE_TIMEOUT {
         return Ok(());
     }
     let world = &**space.world();
-    let what = "it answers reads, but takes no writes";
     match within(world, Deadline::after(world, WRITE_TIMEOUT), space.probe_room()).await {
         Ok(Ok(()) | Err(CommitError::Full(_))) => Ok(()),
         Ok(Err(error)) if error.is_throttled() => Ok(()),
-        Ok(Err(error)) => Err(format!("{what}: {error}")),
-        Err(_) => Err(what.to_owned()),
+        Ok(Err(error)) => Err(StoreTrouble::WriteFailed(error)),
+        Err(_) => Err(StoreTrouble::WriteUnanswered),
     }
 }
 
@@ -146,8 +160,8 @@ pub(crate) fn expect_components(host: &Host, components: &Components) {
     for name in components.probes.keys() {
         outages.expect(world, (&host.app_id, Kind::Component, name));
     }
-    outages.forget(world, &host.app_id, |one| {
-        one.kind == Kind::Component && !components.probes.contains_key(&one.name)
+    outages.forget(world, &host.app_id, |entry| {
+        entry.kind == Kind::Component && !components.probes.contains_key(&entry.name)
     });
 }
 
@@ -176,7 +190,7 @@ pub(super) async fn probe_components(host: &Host) {
 }
 
 /// Probes once and reports the result. `on_failure` turns an error into the cause. Returns whether it is up.
-async fn probe<F: Future<Output = Result<(), String>>>(
+async fn probe<F: Future<Output = Result<(), E>>, E: fmt::Display>(
     world: &dyn World,
     outages: &Outages,
     key: Dependency<'_>,
@@ -203,7 +217,7 @@ async fn probe<F: Future<Output = Result<(), String>>>(
     }
     match result {
         Ok(Ok(())) => outages.works(world, key),
-        Ok(Err(why)) => fail(why),
+        Ok(Err(error)) => fail(error.to_string()),
         Err(_) => {}
     }
     outages.state(key) == Some(State::Up)

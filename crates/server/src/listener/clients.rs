@@ -26,10 +26,14 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
-/// The streams of one HTTP/2 connection, and how long the client may leave a response unread.
-const STREAMS: (u32, Duration) = (256, Duration::from_secs(60));
-/// What a client may send over HTTP/2 before it is read: on one stream, and on a connection.
-const WINDOWS: (u32, u32) = (256 << 10, 1 << 20);
+/// The streams of one HTTP/2 connection.
+const STREAMS_MAX: u32 = 256;
+/// How long the client may leave a response unread.
+const UNREAD_MAX: Duration = Duration::from_secs(60);
+/// What a client may send on one HTTP/2 stream before it is read.
+const STREAM_WINDOW: u32 = 256 << 10;
+/// The same for a connection.
+const CONNECTION_WINDOW: u32 = 1 << 20;
 /// What waits for a slow client: in the kernel for a connection, and here for each HTTP/2 stream.
 const KERNEL_UNSENT_BYTES: u32 = 64 << 10;
 const STREAM_UNSENT_BYTES: usize = 16 << 10;
@@ -136,13 +140,13 @@ pub fn serve_clients(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let world = Arc::clone(&host.world);
-    let limits = Limits { streams: STREAMS.0, unread: STREAMS.1, ..Limits::of(host) };
+    let limits = Limits { streams: STREAMS_MAX, unread: UNREAD_MAX, ..Limits::of(host) };
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
     let mut builder = builder(&world, limits);
     builder
         .http2()
-        .initial_stream_window_size(WINDOWS.0)
-        .initial_connection_window_size(WINDOWS.1)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(STREAM_UNSENT_BYTES);
     let builder = Arc::new(builder);
     Box::pin(async move {

@@ -31,7 +31,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World, whole_millis, within};
 use prost::Message;
 use rustls::{ServerConfig, pki_types::CertificateDer, server::Acceptor};
 use std::{
-    fmt,
+    fmt, io,
     net::IpAddr,
     pin::pin,
     sync::{
@@ -218,6 +218,27 @@ struct Accepted {
     refused: BoxFuture<'static, Refused>,
 }
 
+/// Why the connection of another host is rejected. It is logged, and the caller is not told.
+#[derive(Debug, thiserror::Error)]
+enum HandshakeError {
+    #[error("it took too long")]
+    TimedOut,
+    #[error(transparent)]
+    Tls(#[from] io::Error),
+    #[error("{0} ({code})", code = .0.code())]
+    UnknownName(Refused),
+    #[error("it does not speak HTTP/2")]
+    NoHttp2,
+    #[error(transparent)]
+    Certificate(Refused),
+    #[error("no certificate was shown")]
+    NoCertificate,
+    #[error("its certificate is not valid for access to the store")]
+    NotForStore,
+    #[error("its certificate is only valid for access to a store")]
+    OnlyForStore,
+}
+
 impl HostServer {
     /// Performs the handshake within its limits; `None` if the caller is refused.
     async fn accept(&self, socket: Socket) -> Option<Accepted> {
@@ -237,40 +258,38 @@ impl HostServer {
             () = self.shutdown.drain.cancelled() => return None,
             accepted = within(&*self.world, deadline, handshake) => accepted,
         };
-        match accepted.unwrap_or_else(|_| Err("it took too long".to_owned())) {
+        match accepted.unwrap_or(Err(HandshakeError::TimedOut)) {
             Ok(accepted) => Some(accepted),
-            Err(reason) => {
-                self.log(&reason);
+            Err(error) => {
+                self.log(&error.to_string());
                 None
             }
         }
     }
 
-    async fn handshake(&self, socket: Socket) -> Result<Accepted, String> {
-        let started = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
-        let started = started.map_err(|error| error.to_string())?;
+    async fn handshake(&self, socket: Socket) -> Result<Accepted, HandshakeError> {
+        let started = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         let name = started.client_hello().server_name().unwrap_or_default().to_owned();
         let target = self.resolver.resolve(&name).await;
         let target = target.ok_or_else(|| {
-            let refused = Refused::NoSuchName(name.chars().take(80).collect());
-            format!("{refused} ({})", refused.code())
+            HandshakeError::UnknownName(Refused::NoSuchName(name.chars().take(80).collect()))
         })?;
         let tls = match &target {
             SniTarget::App { tls, .. }
             | SniTarget::Authority { tls, .. }
             | SniTarget::Store { tls, .. } => Arc::clone(tls),
         };
-        let stream = started.into_stream(tls).await.map_err(|error| error.to_string())?;
+        let stream = started.into_stream(tls).await?;
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
-            return Err("it does not speak HTTP/2".to_owned());
+            return Err(HandshakeError::NoHttp2);
         }
         self.admit(stream, target)
     }
 
     /// Decides what the caller of an established connection is served, and for how long.
-    fn admit(&self, stream: Secured, target: SniTarget) -> Result<Accepted, String> {
+    fn admit(&self, stream: Secured, target: SniTarget) -> Result<Accepted, HandshakeError> {
         let certificates = stream.get_ref().1.peer_certificates();
-        let presented = peer(certificates).map_err(|e| e.to_string())?;
+        let presented = peer(certificates).map_err(HandshakeError::Certificate)?;
         let chain = certificates.unwrap_or_default();
         let mut refused = std::future::pending().boxed();
         let (mut peer_identity, until) = presented.unzip();
@@ -285,7 +304,7 @@ impl HostServer {
                     .as_ref()
                     .is_some_and(|peer_identity| peer_identity.is_app(STORE.0, STORE.1))
                 {
-                    return Err("its certificate is not valid for access to the store".to_owned());
+                    return Err(HandshakeError::NotForStore);
                 }
                 if let Err(reason) = revocations.check(chain) {
                     self.log(&format!("{reason} ({})", reason.code()));
@@ -304,10 +323,10 @@ impl HostServer {
             SniTarget::App { namespace, app_id, skew, workload, .. } => {
                 // It could be revoked, which a host that only takes calls cannot know.
                 if chain.first().is_some_and(|leaf| HostCredential::of(leaf).is_some()) {
-                    return Err("its certificate is only valid for access to a store".to_owned());
+                    return Err(HandshakeError::OnlyForStore);
                 }
                 refused = workload.distrusted(chain).boxed();
-                let peer_identity = peer_identity.as_ref().ok_or("no certificate was shown")?;
+                let peer_identity = peer_identity.as_ref().ok_or(HandshakeError::NoCertificate)?;
                 let caller = Caller {
                     app_id: peer_identity.app_id().to_owned(),
                     namespace: peer_identity.namespace().to_owned(),
@@ -444,16 +463,16 @@ impl HostServer {
             return plain(StatusCode::BAD_REQUEST, "That is not a request for a certificate.\n");
         };
         let result = authority.enrol(&enrol_request, chain).await;
-        let app = for_log(&enrol_request.app_id);
+        let app_id = for_log(&enrol_request.app_id);
         let namespace = for_log(&enrol_request.namespace);
         let (status, answer) = match result {
             Ok(answer) => {
                 let by = if chain.is_some() { "its certificate" } else { "a join token" };
-                tracing::info!(app, namespace, "a certificate was issued for {by}");
+                tracing::info!(app = app_id, namespace, "a certificate was issued for {by}");
                 (StatusCode::OK, answer)
             }
             Err(error) => {
-                self.log(&format!("no certificate for {namespace}/{app}: {error}"));
+                self.log(&format!("no certificate for {namespace}/{app_id}: {error}"));
                 refusal(&error)
             }
         };

@@ -124,11 +124,7 @@ impl ClientCredentials {
 
     async fn fetch_token(&self, context: &MiddlewareContext) -> Result<Token, ProviderError> {
         let asked_at = context.world.mono();
-        let post = |headers, form| async move {
-            send(context, &self.url, Method::POST, headers, form)
-                .await
-                .map_err(|error| error.to_string())
-        };
+        let post = |headers, form| send(context, &self.url, Method::POST, headers, form);
         let granted = self.client.fetch(&*context.world, post).await;
         let granted = granted.map_err(ProviderError::NoToken)?;
         let value = HeaderValue::try_from(format!("{} {}", granted.scheme, granted.value));

@@ -15,7 +15,7 @@ use outrigger_work::LoopBackoff;
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 /// The lifetime of a token that tells none.
 const LIFETIME_DEFAULT: Duration = Duration::from_secs(5 * 60);
@@ -120,7 +120,7 @@ impl TokenClient {
     ///
     /// # Errors
     /// See [`TokenError`]. For a while after a failure, the same error is returned without a request.
-    pub async fn fetch<F: Future<Output = Result<Response<Bytes>, String>>>(
+    pub async fn fetch<F: Future<Output = Result<Response<Bytes>, E>>, E: fmt::Display>(
         &self,
         world: &dyn World,
         post: impl Fn(HeaderMap, Bytes) -> F,
@@ -137,7 +137,9 @@ impl TokenClient {
             let (headers, form) = self.request(style);
             let response = match post(headers, form).await {
                 Ok(response) => response,
-                Err(why) => return Err(self.fail(world, TokenError::Unreachable(why), None)),
+                Err(why) => {
+                    return Err(self.fail(world, TokenError::Unreachable(why.to_string()), None));
+                }
             };
             let status = response.status();
             if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {

@@ -29,7 +29,7 @@ async fn fetch(
         let request = format!("{login} {}", str::from_utf8(&form).unwrap());
         let response = provider(&request);
         requests.borrow_mut().push(request);
-        ready(Ok(response))
+        ready(Ok::<_, std::convert::Infallible>(response))
     };
     (client.fetch(world, post).await, requests.take())
 }

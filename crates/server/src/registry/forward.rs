@@ -15,7 +15,7 @@ use crate::{
     names,
 };
 use futures_util::future::join_all;
-use http::{HeaderValue, Method, Request, header};
+use http::{HeaderValue, Method, Request, StatusCode, header};
 use outrigger_calls::body;
 use outrigger_coordination::nodes::GIVE_UP_AFTER;
 use outrigger_kernel::{Deadline, within};
@@ -72,6 +72,7 @@ pub async fn forward(
             Ok(response) => return response,
             Err(error) => {
                 why = format!("process {}: {error}", node.instance.pid);
+                // It may have acted on the request, which another process would then repeat.
                 if matches!(error, ForwardError::Unanswered(_))
                     && request.method != Method::GET.as_str()
                 {
@@ -97,6 +98,19 @@ async fn until_silent(host: &Host, node: &RegisteredNode) {
     }
 }
 
+/// Why a process has not contributed to [`gather`].
+#[derive(Debug, thiserror::Error)]
+enum GatherError {
+    #[error("it sends no heartbeats")]
+    Silent,
+    #[error(transparent)]
+    NoResponse(io::Error),
+    #[error("it answered {0}")]
+    Status(StatusCode),
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
+}
+
 /// Sends a `GET` of the operation `O`, which has no placeholders, to every other process. Returns the responses that arrive
 /// within a second, and the processes that gave none, each with the reason.
 pub async fn gather<O: Operation, T: DeserializeOwned>(
@@ -108,25 +122,26 @@ pub async fn gather<O: Operation, T: DeserializeOwned>(
     let request = &ForwardedRequest { method: Method::GET.to_string(), uri, ..Default::default() };
     let ask = async |node: RegisteredNode| {
         if node.is_silent() {
-            return Err((node, "it sends no heartbeats".to_owned()));
+            return Err(GatherError::Silent);
         }
-        let answer = match send(host, &node, request.clone(), GATHER_TIMEOUT).await {
+        match send(host, &node, request.clone(), GATHER_TIMEOUT).await {
             Ok(response) if response.status_code().is_success() => {
-                serde_json::from_slice(&response.body).map_err(|error| error.to_string())
+                Ok(serde_json::from_slice(&response.body)?)
             }
-            Ok(response) => Err(format!("it answered {}", response.status_code())),
+            Ok(response) => Err(GatherError::Status(response.status_code())),
             Err(ForwardError::NotSent(error) | ForwardError::Unanswered(error)) => {
-                Err(error.to_string())
+                Err(GatherError::NoResponse(error))
             }
-        };
-        answer.map_err(|why| (node, why))
+        }
     };
+    let nodes = other_processes(host);
+    let results = join_all(nodes.iter().cloned().map(ask)).await;
     let mut answers = Vec::new();
     let mut missing = Vec::new();
-    for answer in join_all(other_processes(host).into_iter().map(ask)).await {
-        match answer {
+    for (node, result) in nodes.into_iter().zip(results) {
+        match result {
             Ok(answer) => answers.push(answer),
-            Err(gap) => missing.push(gap),
+            Err(error) => missing.push((node, error.to_string())),
         }
     }
     (answers, missing)

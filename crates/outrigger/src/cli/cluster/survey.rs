@@ -11,7 +11,7 @@ use outrigger_membership::{
 use outrigger_server::registry::versions;
 use outrigger_settings::cluster::address;
 use serde_json::{Value, json};
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 /// Largest clock skew that is not reported. Skew makes TTLs wrong by the same amount.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
@@ -26,14 +26,34 @@ pub(in crate::cli) struct Survey(pub(in crate::cli) Vec<SurveyedNode>);
 
 pub(in crate::cli) struct SurveyedNode {
     pub(in crate::cli) member: Member,
-    /// The node's status, and a lower bound of its clock skew against this machine in milliseconds.
-    response: Result<(NodeStatus, u64), String>,
+    response: Result<Report, NoReport>,
     /// The addresses of the nodes whose requests to this one fail.
     unreachable_from: Vec<String>,
     /// A revision that another node had a while ago, and that this one still lacks.
     lacks: Option<u64>,
     /// Whether a working cluster other than this one has a member with its address, as after a recovery there.
     pub(super) is_elsewhere: bool,
+}
+
+/// What a node has answered.
+#[derive(Clone)]
+struct Report {
+    status: NodeStatus,
+    /// A lower bound of its clock skew against this machine.
+    skew_ms: u64,
+}
+
+/// Why the status of a member is unknown.
+#[derive(Clone, Debug, thiserror::Error)]
+enum NoReport {
+    #[error("no answer: {0}")]
+    Unreachable(Arc<io::Error>),
+    #[error("it belongs to no cluster yet")]
+    NoCluster,
+    #[error("a node of another cluster has its address")]
+    OtherCluster,
+    #[error("another node has its address")]
+    OtherNode,
 }
 
 impl Survey {
@@ -45,20 +65,23 @@ impl Survey {
             let response = match status_of(&client, &address, world).await {
                 Ok(Some(status)) => {
                     let time = status.time.0;
-                    Ok((status, sent.saturating_sub(time).max(time.saturating_sub(world.wall().0))))
+                    let skew_ms =
+                        sent.saturating_sub(time).max(time.saturating_sub(world.wall().0));
+                    Ok(Report { status, skew_ms })
                 }
-                Ok(None) => Err("it belongs to no cluster yet".to_owned()),
-                Err(error) => Err(format!("no answer: {error}")),
+                Ok(None) => Err(NoReport::NoCluster),
+                Err(error) => Err(NoReport::Unreachable(Arc::new(error))),
             };
             (address, response)
         };
         let responses = join_all(file.addresses().into_iter().map(query)).await;
         let statuses =
-            responses.iter().filter_map(|(_, response)| Some(&response.as_ref().ok()?.0));
+            responses.iter().filter_map(|(_, response)| Some(&response.as_ref().ok()?.status));
         // The first response is that of this folder's node.
-        let own = responses.first().and_then(|(_, response)| response.as_ref().ok());
-        let cluster = file.cluster.or(own.map(|(status, _)| status.cluster));
-        let is_foreign = |status: &NodeStatus| cluster.is_some_and(|own| own != status.cluster);
+        let local = responses.first().and_then(|(_, response)| response.as_ref().ok());
+        let cluster = file.cluster.or(local.map(|report| report.status.cluster));
+        let is_foreign =
+            |status: &NodeStatus| cluster.is_some_and(|cluster| cluster != status.cluster);
         let statuses = statuses.filter(|status| !is_foreign(status));
         let newest = statuses.max_by_key(|status| (status.leader.is_some(), status.last_entry));
         let unknown = |address| Member { node: 0, address, is_voter: true };
@@ -75,12 +98,12 @@ impl Survey {
                 };
             let mut is_elsewhere = false;
             match &response {
-                Ok((status, _)) if is_foreign(status) => {
+                Ok(Report { status, .. }) if is_foreign(status) => {
                     is_elsewhere = status.leader.is_some() && is_listed_at(status, &member.address);
-                    response = Err("a node of another cluster has its address".to_owned());
+                    response = Err(NoReport::OtherCluster);
                 }
-                Ok((status, _)) if status.node != member.node => {
-                    response = Err("another node has its address".to_owned());
+                Ok(Report { status, .. }) if status.node != member.node => {
+                    response = Err(NoReport::OtherNode);
                 }
                 _ => {}
             }
@@ -97,7 +120,8 @@ impl Survey {
         let mut survey = Self::with_links(nodes);
         let revision = async |address: String| {
             world.sleep(CATCH_UP_INTERVAL).await;
-            Some(query(address).await.1.ok()?.0.revision)
+            let (_, response) = query(address).await;
+            Some(response.ok()?.status.revision)
         };
         Box::pin(survey.find_lagging(revision)).await;
         Ok(survey)
@@ -188,7 +212,7 @@ impl Survey {
 
 impl SurveyedNode {
     fn status(&self) -> Option<&NodeStatus> {
-        self.response.as_ref().ok().map(|(status, _)| status)
+        self.response.as_ref().ok().map(|report| &report.status)
     }
 
     /// The node's most serious problem, if it has one.
@@ -203,11 +227,14 @@ impl SurveyedNode {
 
     fn fault(&self) -> Option<String> {
         Some(match &self.response {
-            Err(why) => why.clone(),
-            Ok((NodeStatus { health: Health { stall_ms: Some(millis), .. }, .. }, _)) => {
+            Err(why) => why.to_string(),
+            Ok(Report {
+                status: NodeStatus { health: Health { stall_ms: Some(millis), .. }, .. },
+                ..
+            }) => {
                 format!("its disk stalls: a write has taken {millis} ms; check the disk")
             }
-            Ok((status, _)) if status.is_full => {
+            Ok(Report { status, .. }) if status.is_full => {
                 format!("its disk has {} MiB left; free some space", status.free_bytes >> 20)
             }
             Ok(_) if !self.unreachable_from.is_empty() => {
@@ -220,12 +247,12 @@ impl SurveyedNode {
                     self.lacks?
                 )
             }
-            Ok((_, millis)) if *millis > CLOCK_DIFFERENCE_MAX_MS => {
+            Ok(Report { skew_ms, .. }) if *skew_ms > CLOCK_DIFFERENCE_MAX_MS => {
                 format!(
-                    "its clock differs from this machine's by {millis} ms; synchronise both with NTP"
+                    "its clock differs from this machine's by {skew_ms} ms; synchronise both with NTP"
                 )
             }
-            Ok((status, _)) if status.sync_us > SYNC_MAX_US => {
+            Ok(Report { status, .. }) if status.sync_us > SYNC_MAX_US => {
                 format!(
                     "a sync of its disk takes {} ms; use a faster disk, or raise --election-timeout",
                     status.sync_us / 1_000
@@ -261,7 +288,7 @@ mod tests {
             };
             change(&mut status);
             let member = Member { node, address: format!("n{node}"), is_voter: true };
-            let response = Ok((status, 0));
+            let response = Ok(super::Report { status, skew_ms: 0 });
             let unreachable_from = Vec::new();
             SurveyedNode { member, response, unreachable_from, lacks: None, is_elsewhere: false }
         };

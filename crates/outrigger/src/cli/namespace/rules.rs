@@ -40,22 +40,28 @@ pub(super) struct QuotaArgs {
 #[derive(Clone, Copy, Debug)]
 struct Limit<T>(Option<T>);
 
-fn bytes(text: &str) -> Result<Limit<u64>, String> {
+/// Which kind of limit an argument has failed to be.
+#[derive(Debug, thiserror::Error)]
+enum LimitError {
+    #[error("give a size such as 10Gi, of at least {}; or {NO_LIMIT}", output::size(BYTES_MIN))]
+    Bytes,
+    #[error("give a whole number of at least {COMMIT_RATE_MIN}; or {NO_LIMIT}")]
+    CommitRate,
+}
+
+fn bytes(text: &str) -> Result<Limit<u64>, LimitError> {
     match spellings::size(text) {
         _ if text.trim().eq_ignore_ascii_case(NO_LIMIT) => Ok(Limit(None)),
         Ok(bytes) if bytes >= BYTES_MIN => Ok(Limit(Some(bytes))),
-        _ => Err(format!(
-            "give a size such as 10Gi, of at least {}; or {NO_LIMIT}",
-            output::size(BYTES_MIN)
-        )),
+        _ => Err(LimitError::Bytes),
     }
 }
 
-fn commit_rate(text: &str) -> Result<Limit<u32>, String> {
+fn commit_rate(text: &str) -> Result<Limit<u32>, LimitError> {
     match text.trim().parse() {
         _ if text.trim().eq_ignore_ascii_case(NO_LIMIT) => Ok(Limit(None)),
         Ok(rate) if rate >= COMMIT_RATE_MIN => Ok(Limit(Some(rate))),
-        _ => Err(format!("give a whole number of at least {COMMIT_RATE_MIN}; or {NO_LIMIT}")),
+        _ => Err(LimitError::CommitRate),
     }
 }
 
