@@ -8,7 +8,7 @@ use crate::{
     running::{RunningApp, socket_name},
 };
 use bytes::Bytes;
-use outrigger_kernel::{AppName, namespace_or_default};
+use outrigger_kernel::{StorageName, namespace_or_default};
 use outrigger_resources::spellings::{self, Misspelt};
 use std::{
     io::Read,
@@ -147,7 +147,7 @@ impl PortArgs {
 /// Of the [meant](is_meant) apps, the one at the default port, or else the oldest. If the choice is not clear, standard error says once which
 /// one was chosen.
 fn first_app(context: &Context) -> Result<Option<RunningApp>, Failure> {
-    static TOLD: Once = Once::new();
+    static NOTED: Once = Once::new();
     let (apps, others): (Vec<_>, Vec<_>) =
         context.running_apps().partition(|app| is_meant(context, app, None));
     // A runtime with ports of its own, such as the demo's, is less likely to be meant, even if it is older.
@@ -156,7 +156,7 @@ fn first_app(context: &Context) -> Result<Option<RunningApp>, Failure> {
     };
     let name = full_name(first);
     if apps.iter().any(|app| full_name(app) != name) {
-        TOLD.call_once(|| {
+        NOTED.call_once(|| {
             output::note(&format!("several apps run: using {name}; --app-id chooses another"))
         });
     }
@@ -189,8 +189,8 @@ fn in_another_namespace(context: &Context, app: &RunningApp) -> Failure {
 }
 
 /// Its id, after its namespace unless that is the default one.
-fn full_name(app: &RunningApp) -> String {
-    AppName::new(app.namespace.as_deref().unwrap_or_default(), &app.app_id).storage_name()
+fn full_name(app: &RunningApp) -> StorageName {
+    StorageName::new(app.namespace.as_deref().unwrap_or_default(), &app.app_id)
 }
 
 /// A client for the runtime at `address`, with the tokens of the environment.
@@ -262,13 +262,13 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
         }
     }
     found.cloned().ok_or_else(|| {
-        let known: Vec<String> = apps.iter().map(full_name).collect();
+        let running: Vec<StorageName> = apps.iter().map(full_name).collect();
         let what = format!("no app called {id:?} is running here");
-        Failure::new("OUTR-0022", Exit::NotFound, what).help(if known.is_empty() {
+        Failure::new("OUTR-0022", Exit::NotFound, what).help(if running.is_empty() {
             "start one with `outrigger run`; `outrigger list` shows what runs".to_owned()
         } else {
-            let known = known.join(", ");
-            format!("running: {known}; for an app of another host, run the command there or use the console; for one that is stopped, start `outrigger sidecar` with its --app-id")
+            let running = running.join(", ");
+            format!("running: {running}; for an app of another host, run the command there or use the console; for one that is stopped, start `outrigger sidecar` with its --app-id")
         })
     })
 }

@@ -28,16 +28,16 @@ pub struct TopicScopes {
 }
 
 impl TopicScopes {
-    /// Whether `app` may publish to `topic`.
+    /// Whether the app may publish to `topic`.
     #[must_use]
-    pub fn can_publish(&self, app: &str, topic: &str) -> bool {
-        self.permits(self.publishing.get(app), topic)
+    pub fn can_publish(&self, app_id: &str, topic: &str) -> bool {
+        self.permits(self.publishing.get(app_id), topic)
     }
 
-    /// Whether `app` may subscribe to `topic`.
+    /// Whether the app may subscribe to `topic`.
     #[must_use]
-    pub fn can_subscribe(&self, app: &str, topic: &str) -> bool {
-        self.permits(self.subscription.get(app), topic)
+    pub fn can_subscribe(&self, app_id: &str, topic: &str) -> bool {
+        self.permits(self.subscription.get(app_id), topic)
     }
 
     fn permits(&self, granted: Option<&BTreeSet<String>>, topic: &str) -> bool {
@@ -67,7 +67,7 @@ pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<Strin
     let mut scopes = BTreeMap::<String, BTreeSet<String>>::new();
     for part in flattened(text).split([';', '\n']) {
         // A bare word after a semicolon is refused: it could be an app or a topic. After a comma it is a topic.
-        let mut app = None;
+        let mut app_id = None;
         for piece in lists::pieces(part) {
             let topic = match piece.split_once('=') {
                 Some((name, topic)) => {
@@ -75,12 +75,12 @@ pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<Strin
                     if scopes.insert(name.clone(), BTreeSet::new()).is_some() {
                         return Err(BadScopes::Twice(name));
                     }
-                    app = Some(name);
+                    app_id = Some(name);
                     topic
                 }
                 None => &piece,
             };
-            let topics = app.as_ref().and_then(|app| scopes.get_mut(app));
+            let topics = app_id.as_ref().and_then(|app_id| scopes.get_mut(app_id));
             topics
                 .ok_or_else(|| BadScopes::NoEqualsSign(piece.clone()))?
                 .extend(lists::split(topic, TOPIC, false)?);
@@ -91,8 +91,8 @@ pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<Strin
 
 /// Scopes that were written as a YAML list or mapping, which arrive as JSON, in the form with semicolons.
 fn flattened(text: &str) -> String {
-    let grant = |(app, topics): (&String, &Value)| {
-        format!("{app}={}", lists::pieces(&lists::plain(topics)).join(","))
+    let grant = |(app_id, topics): (&String, &Value)| {
+        format!("{app_id}={}", lists::pieces(&lists::plain(topics)).join(","))
     };
     let parts: Vec<String> = match serde_json::from_str(text) {
         Ok(Value::Array(items)) => {

@@ -8,7 +8,7 @@ use crate::{
 };
 use futures_util::future::{join_all, try_join, try_join_all};
 use outrigger_calls::Directory;
-use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resources::Configuration;
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
@@ -51,10 +51,14 @@ pub trait NamespaceReview: Send + Sync {
     ) -> BoxFuture<'a, io::Result<bool>>;
 }
 
-/// Whether a client with this bearer token may read the backlog of the app with this storage name.
-pub(crate) async fn may_read(host: &Host, app: &str, token: Option<&str>) -> io::Result<bool> {
+/// Whether a client with this bearer token may read the backlog of `app`.
+pub(crate) async fn may_read(
+    host: &Host,
+    app: &StorageName,
+    token: Option<&str>,
+) -> io::Result<bool> {
     let Some(review) = host.part::<Arc<dyn NamespaceReview>>().get() else { return Ok(true) };
-    let app = AppName::from_storage_name(app);
+    let app = app.name();
     if app.is_in(&host.namespace) {
         return Ok(true);
     }
@@ -62,15 +66,15 @@ pub(crate) async fn may_read(host: &Host, app: &str, token: Option<&str>) -> io:
     review.belongs_to(token, app.namespace()).await
 }
 
-/// What an autoscaler is told about the app with this storage name: its backlog by kind and in all, and whether it is busy.
+/// What an autoscaler is told about `app`: its backlog by kind and in all, and whether it is busy.
 pub(crate) async fn signal(
     host: &Arc<Host>,
-    app: &str,
+    app: &StorageName,
 ) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
     let reading = async {
         let mut kinds = BTreeMap::<_, u64>::new();
         let mut is_busy = false;
-        for reader in readers(host, AppName::from_storage_name(app)).await? {
+        for reader in readers(host, app.name()).await? {
             let busy = try_join_all(host.blocks.scaling().map(|block| block.is_busy(&reader, app)));
             let (counts, busy) = try_join(of(&reader, app), busy).await?;
             for (kind, count) in counts {
@@ -120,8 +124,11 @@ fn reader_of(range: &Space, host: &Host, app: AppName<'_>) -> Arc<Host> {
     reader
 }
 
-/// The backlog of the app with this storage name, by kind.
-async fn of(host: &Arc<Host>, app: &str) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
+/// The backlog of `app`, by kind.
+async fn of(
+    host: &Arc<Host>,
+    app: &StorageName,
+) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
     let asked = try_join_all(host.blocks.scaling().map(|block| block.backlog(host, app)));
     Ok(in_time(host, asked).await?.into_iter().flatten().collect())
 }
@@ -139,14 +146,14 @@ pub(crate) async fn gauges(host: &Arc<Host>) -> Vec<Sample> {
     if host.is_store_unavailable() {
         return Vec::new();
     }
-    let of_app = async |app: String| {
+    let of_app = async |app: StorageName| {
         let kinds = of(host, &app).await.unwrap_or_default().into_iter();
         let sample = |(kind, count): (&str, u64)| Sample {
             gauge: &GAUGE,
-            labels: vec![app.clone(), kind.to_owned()],
+            labels: vec![app.to_string(), kind.to_owned()],
             value: count as f64,
         };
         kinds.map(sample).collect::<Vec<_>>()
     };
-    join_all(local_hosts(host).iter().map(|host| of_app(host.storage_name()))).await.concat()
+    join_all(local_hosts(host).iter().map(|host| of_app(host.typed_storage_name()))).await.concat()
 }

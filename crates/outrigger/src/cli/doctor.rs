@@ -369,11 +369,11 @@ fn resources(
     }
 }
 
-/// Resolves `app` with the configured name resolution, which finds apps of other hosts.
-async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
+/// Resolves `address` with the configured name resolution, which finds apps of other hosts.
+async fn resolve(address: &str, layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "names";
-    let check = format!("{app} is found");
-    let name = AppName::from_address(app, DEFAULT_NAMESPACE);
+    let check = format!("{address} is found");
+    let name = AppName::from_address(address, DEFAULT_NAMESPACE);
     let id = name.id();
     let namespace = name.namespace();
     let env = |name: &str| context.environment.get(name).map(ToOwned::to_owned);
@@ -402,7 +402,7 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
                 || "until the configuration changes".to_owned(),
                 |time| format!("for {time:?}"),
             );
-            passed(group, format!("{app} is at {} ({time})", addresses.join(", ")))
+            passed(group, format!("{address} is at {} ({time})", addresses.join(", ")))
         }
     });
 }

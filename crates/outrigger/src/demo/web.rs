@@ -123,11 +123,11 @@ impl Dapr {
     /// Calls `method` of another service.
     pub(super) async fn invoke(
         &self,
-        app: &str,
+        app_id: &str,
         method: &str,
         body: &Value,
     ) -> Result<(StatusCode, Value)> {
-        self.post(&format!("/v1.0/invoke/{app}/method/{method}"), body).await
+        self.post(&format!("/v1.0/invoke/{app_id}/method/{method}"), body).await
     }
 }
 

@@ -214,9 +214,9 @@ mod tests {
         format!("secrets: {{scopes: [{{storeName: {store}, {rule}}}]}}")
     }
 
-    fn caller(app: &str, rule: &str) -> String {
+    fn caller(app_id: &str, rule: &str) -> String {
         format!(
-            "accessControl: {{policies: [{{appId: {app}, namespace: default, trustDomain: public, {rule}}}]}}"
+            "accessControl: {{policies: [{{appId: {app_id}, namespace: default, trustDomain: public, {rule}}}]}}"
         )
     }
 

@@ -291,21 +291,23 @@ impl<'a> Lookup<'a> {
     fn out_of_scope(&self, resource: &Resource, mention: &Mention) -> Option<Issue> {
         let Mention { noun, name, .. } = mention;
         let components = self.components.get(name.as_str())?;
-        let mut apps: Vec<&str> = resource.head().scopes.iter().map(String::as_str).collect();
+        let mut app_ids: Vec<&str> = resource.head().scopes.iter().map(String::as_str).collect();
         // Every app builds a component without scopes. Other documents are only idle in an app that lacks what they name.
-        if apps.is_empty() && matches!(resource.body, Body::Component(_)) {
-            apps.extend(self.group.apps.iter().map(|app| app.id));
+        if app_ids.is_empty() && matches!(resource.body, Body::Component(_)) {
+            app_ids.extend(self.group.apps.iter().map(|app| app.id));
         }
-        let lacks =
-            |app: &&str| components.iter().all(|component| !component.head.applies_to(app, None));
-        let app = apps.into_iter().filter(|app| self.shared.apps.contains(app)).find(lacks)?;
+        let lacks = |app_id: &&str| {
+            components.iter().all(|component| !component.head.applies_to(app_id, None))
+        };
+        let app_id =
+            app_ids.into_iter().filter(|app_id| self.shared.apps.contains(app_id)).find(lacks)?;
         let issue = finding(
             Severity::Warning,
             mention,
-            format!("the app {app} is not in the scopes of the {noun} {name}"),
+            format!("the app {app_id} is not in the scopes of the {noun} {name}"),
             None,
         );
-        Some(issue.remedy(format!("Add {app} to the scopes of {name}.")))
+        Some(issue.remedy(format!("Add {app_id} to the scopes of {name}.")))
     }
 
     /// The issue of an HTTP endpoint that a route or a saga calls, and whose scopes leave out the gateway or the saga's app.
@@ -320,11 +322,11 @@ impl<'a> Lookup<'a> {
             Body::Gateway(_) | Body::Workflow(_) => scopes.iter().map(String::as_str).collect(),
             _ => return None,
         };
-        let lacks = |app: &&str| endpoints.iter().all(|head| !head.applies_to(app, None));
-        let app = callers.into_iter().find(lacks)?;
-        let message = format!("the app {app} is not in the scopes of the HTTP endpoint {name}");
+        let lacks = |app_id: &&str| endpoints.iter().all(|head| !head.applies_to(app_id, None));
+        let app_id = callers.into_iter().find(lacks)?;
+        let message = format!("the app {app_id} is not in the scopes of the HTTP endpoint {name}");
         let issue = finding(Severity::Warning, mention, message, None);
-        Some(issue.remedy(format!("Add {app} to the scopes of {name}.")))
+        Some(issue.remedy(format!("Add {app_id} to the scopes of {name}.")))
     }
 
     /// The issue of a topic that its broker refuses to an app of the document.

@@ -298,6 +298,6 @@ pub(crate) async fn proxy(
         Some(&mut answer),
     );
     let open = answer.extensions_mut().remove::<Arc<OpenSpans>>();
-    host::log::proxied(&x, path.as_str(), address, took, status, open.as_deref());
+    log::proxied(&x, path.as_str(), address, took, status, open.as_deref());
     answer.map(tonic::body::Body::new)
 }

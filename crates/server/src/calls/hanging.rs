@@ -4,7 +4,7 @@ use crate::{
     host::Host,
     problem::{HANGS_AFTER, ListedProblem, Severity},
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_work::{Tracked, Tracker};
 use std::collections::BTreeMap;
 
@@ -30,17 +30,18 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    by_callee(calls(host), &host.storage_name(), host.world.wall())
+    by_callee(calls(host), &host.typed_storage_name(), host.world.wall())
 }
 
-fn by_callee(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
+fn by_callee(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedProblem> {
     let hanging = calls.select(|Call { name, since }| {
         (since.plus(HANGS_AFTER) <= now).then(|| (name.clone(), *since))
     });
     let mut callees = BTreeMap::new();
     for (name, since) in &hanging {
         let (callee, path) = name.split_once('\n').unwrap_or((name, ""));
-        callees.entry(callee).or_insert((*since, path, 0_u64)).2 += 1;
+        let (.., count) = callees.entry(callee).or_insert((*since, path, 0_u64));
+        *count += 1;
     }
     let problem = |(callee, (since, path, count)): (&str, (Wall, &str, u64))| {
         let first = if path.is_empty() { String::new() } else { format!(", the first for {path}") };
@@ -61,10 +62,11 @@ fn the_calls_of_one_callee_are_one_problem_from_their_fifth_minute_until_they_en
     let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)].map(|(callee, ms)| {
         calls.add(Call { name: format!("{callee}\n/at/{ms}"), since: Wall(ms) })
     });
-    let found = |now_ms| by_callee(&calls, "shop", Wall(now_ms)).len();
+    let shop = StorageName::from_text("shop");
+    let found = |now_ms| by_callee(&calls, &shop, Wall(now_ms)).len();
     assert_eq!([found(300_999), found(301_000), found(302_000)], [0, 1, 2]);
     assert!(
-        by_callee(&calls, "shop", Wall(302_000))[1]
+        by_callee(&calls, &shop, Wall(302_000))[1]
             .cause
             .starts_with("2 waiting, the first for /at/1000,")
     );

@@ -7,8 +7,7 @@ use super::{
     operation::{Callee, callee_span},
 };
 use crate::{
-    host::Host,
-    host::access_log::open_spans::OpenSpans,
+    host::{Host, access_log::open_spans::OpenSpans},
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };

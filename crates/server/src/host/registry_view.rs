@@ -3,11 +3,10 @@
 use super::{
     Host,
     forwarded::{ForwardError, ForwardedRequest, ForwardedResponse},
-    storage_name,
 };
 use crate::peer_status::HostStatus;
 use outrigger_coordination::{App, Instance, nodes::NodeStatus};
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, StorageName};
 use std::{fmt, sync::Arc};
 use tokio::sync::watch;
 
@@ -51,9 +50,14 @@ impl fmt::Debug for RegistryView {
 }
 
 impl RegisteredNode {
-    /// The [storage names](storage_name) of its apps.
+    /// The names of its apps.
+    pub fn storage_names(&self) -> impl Iterator<Item = StorageName> {
+        self.apps.iter().map(|app| StorageName::new(&app.namespace, &app.id))
+    }
+
+    /// The same as texts.
     pub fn app_names(&self) -> impl Iterator<Item = String> {
-        self.apps.iter().map(|app| storage_name(&app.namespace, &app.id))
+        self.storage_names().map(String::from)
     }
 
     /// Whether its heartbeats have stopped.
@@ -62,22 +66,22 @@ impl RegisteredNode {
         self.status.as_ref().is_some_and(|status| status.suspected)
     }
 
-    pub(crate) fn has_app(&self, name: &str) -> bool {
-        name.is_empty() || self.app_names().any(|own| own == name)
+    pub(crate) fn has_app(&self, app: &StorageName) -> bool {
+        self.storage_names().any(|name| name == *app)
     }
 }
 
 /// The hosts of all apps of this process.
 #[must_use]
 pub fn local_hosts(host: &Arc<Host>) -> Vec<Arc<Host>> {
-    let all = host.registry.get().map(|view| (view.local_hosts)()).unwrap_or_default();
-    if all.is_empty() { vec![Arc::clone(host)] } else { all }
+    let hosts = host.registry.get().map(|view| (view.local_hosts)()).unwrap_or_default();
+    if hosts.is_empty() { vec![Arc::clone(host)] } else { hosts }
 }
 
 /// The other processes that share the store.
 #[must_use]
 pub fn other_processes(host: &Host) -> Vec<RegisteredNode> {
-    let mut all = host.registry.get().map(|view| (view.read)()).unwrap_or_default();
-    all.retain(|node| !node.own);
-    all
+    let mut nodes = host.registry.get().map(|view| (view.read)()).unwrap_or_default();
+    nodes.retain(|node| !node.own);
+    nodes
 }

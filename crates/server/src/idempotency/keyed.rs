@@ -14,7 +14,6 @@ use crate::{
     errors::{Fault, catalogue},
     names,
     reply::{Reply, Whole},
-    storage_name,
 };
 use bytes::Bytes;
 use http::{HeaderValue, header, request::Parts};
@@ -22,7 +21,7 @@ use outrigger_calls::{
     body,
     identity::{RequestIdentity, lacks_route},
 };
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, StorageName};
 use outrigger_resilience::header::SUBJECT;
 use outrigger_resources::Idempotency;
 use outrigger_work::idempotency::{Details, Ending, Keys, Known, Request};
@@ -73,7 +72,7 @@ impl<'a> KeyedCall<'a> {
             let [namespace, id] = caller.map(String::from_utf8_lossy);
             let step = |name| {
                 let key = key_in(&head.headers, name).ok()??;
-                Some(SagaStep::new(&storage_name(&namespace, &id), identity.saga()?, key).0)
+                Some(SagaStep::new(&StorageName::new(&namespace, &id), identity.saga()?, key).0)
             };
             details.undone_step = step(names::COMPENSATES);
             // A document can give a compensation the key of its step.

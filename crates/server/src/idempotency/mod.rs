@@ -39,6 +39,7 @@ use crate::{
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Space, StoreFault, Table};
 use outrigger_resources::Idempotency;
 use outrigger_work::{
@@ -49,7 +50,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-const ENTRIES: Table<(String,), ()> = Table::new(0x0b00);
+const ENTRIES: Table<(StorageName,), ()> = Table::new(0x0b00);
 const DIGEST_BYTES: usize = 16;
 /// The longest key, in bytes.
 const KEY_BYTES_MAX: usize = 255;
@@ -144,8 +145,8 @@ pub fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
 }
 
 /// Where `app` has the entry with this hash.
-fn entry_key(app: &str, hash: &[u8]) -> Bytes {
-    [&ENTRIES.key(&(app.to_owned(),)), hash].concat().into()
+fn entry_key(app: &StorageName, hash: &[u8]) -> Bytes {
+    [&ENTRIES.key(&(app.clone(),)), hash].concat().into()
 }
 
 /// The request with the key in `headers`, from the caller that `scope` names; `None` if it has no key.
@@ -159,7 +160,7 @@ fn request(
         let key = key_in(headers, name)
             .map_err(|why| refusal(host, &catalogue::IDEMPOTENCY_KEY, why.to_string()))?;
         Ok::<_, Fault>(key.map(|key| {
-            entry_key(&host.storage_name(), &digest(scope.iter().copied().chain([key])))
+            entry_key(&host.typed_storage_name(), &digest(scope.iter().copied().chain([key])))
         }))
     };
     let Some(key) = entry(names::IDEMPOTENCY_KEY)? else { return Ok(None) };

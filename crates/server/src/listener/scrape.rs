@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
-use outrigger_kernel::{AppName, BoxFuture, DEFAULT_NAMESPACE, Deadline, within};
+use outrigger_kernel::{AppName, BoxFuture, DEFAULT_NAMESPACE, Deadline, StorageName, within};
 use percent_encoding::percent_decode_str;
 use std::{sync::Arc, time::Duration};
 use tokio::net::TcpListener;
@@ -50,11 +50,11 @@ pub fn serve_metrics(
 async fn answer(host: Arc<Host>, request: Request<Incoming>) -> Response<Body> {
     let path = request.uri().path();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    let app = path.strip_prefix("/scale/").map(|app| app.trim_end_matches('/'));
-    let (status, media_type, text) = match app.filter(|app| !app.is_empty()) {
-        Some(app) if is_read => {
+    let name = path.strip_prefix("/scale/").map(|name| name.trim_end_matches('/'));
+    let (status, media_type, text) = match name.filter(|name| !name.is_empty()) {
+        Some(name) if is_read => {
             let token = bearer_token(request.headers());
-            scale(&host, &percent_decode_str(app).decode_utf8_lossy(), token).await
+            scale(&host, &percent_decode_str(name).decode_utf8_lossy(), token).await
         }
         None if is_read && matches!(path, "/" | "/metrics") => {
             (StatusCode::OK, TEXT_TYPE, metrics(&host).await)
@@ -74,21 +74,21 @@ async fn metrics(host: &Arc<Host>) -> String {
     let timeout =
         if host.is_store_unavailable() { Duration::from_millis(50) } else { GAUGES_TIMEOUT };
     let deadline = Deadline::after(world, timeout);
-    let asked =
+    let readings =
         host.blocks.diagnostics().map(|block| within(world, deadline, block.gauges(host, &apps)));
-    let samples = join_all(asked).await.into_iter().flatten().flatten().flatten().collect();
+    let samples = join_all(readings).await.into_iter().flatten().flatten().flatten().collect();
     let mut text = host.metrics.node().text();
     write_samples(&mut text, samples);
     text
 }
 
-/// The backlog of `app`, which is `id`, `namespace/id` or `id.namespace`.
+/// The backlog of the app called `name`, which is `id`, `namespace/id` or `id.namespace`.
 async fn scale(
     host: &Arc<Host>,
-    app: &str,
+    name: &str,
     token: Option<&str>,
 ) -> (StatusCode, &'static str, String) {
-    let app = AppName::parse(app, DEFAULT_NAMESPACE).storage_name();
+    let app = StorageName::from(AppName::parse(name, DEFAULT_NAMESPACE));
     match backlog::may_read(host, &app, token).await {
         Ok(true) => {}
         Ok(false) => {

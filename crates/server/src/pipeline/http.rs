@@ -127,7 +127,7 @@ async fn serve(
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }
-    host::log::served(&exchange, started, took, &mut reply, code);
+    log::served(&exchange, started, took, &mut reply, code);
     reply
 }
 

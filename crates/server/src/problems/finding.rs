@@ -25,7 +25,7 @@ pub fn running_apps(host: &Arc<Host>) -> BTreeSet<String> {
     let others = other_processes(host);
     let elsewhere =
         others.iter().filter(|node| !node.is_silent()).flat_map(|node| node.app_names());
-    elsewhere.chain(local_hosts(host).iter().map(|host| host.storage_name())).collect()
+    elsewhere.chain(local_hosts(host).iter().map(|host| host.typed_storage_name().into())).collect()
 }
 
 /// The apps that have rows in `table`, whose keys begin with the part that `app_of` returns. It reads one row of each.
@@ -54,7 +54,7 @@ pub async fn stored_apps<K: KeyTuple, V: Record>(
 /// The command line `outrigger {command} {names}`, for the app with this storage name if one is given.
 #[must_use]
 pub fn command_line(command: &str, names: &[&str], app: Option<&str>) -> String {
-    let app = app.map(|id| format!(" -a {}", shell_value(id))).unwrap_or_default();
+    let app = app.map(|app| format!(" -a {}", shell_value(app))).unwrap_or_default();
     let words: String = names.iter().map(|name| format!(" {}", shell_value(name))).collect();
     if names.iter().any(|name| name.starts_with('-')) {
         format!("outrigger {command}{app} --{words}")
@@ -66,22 +66,24 @@ pub fn command_line(command: &str, names: &[&str], app: Option<&str>) -> String 
 /// The ten most urgent problems of each app and kind, and one that counts the others.
 #[must_use]
 pub fn most_urgent(mut problems: Vec<ListedProblem>) -> Vec<ListedProblem> {
-    problems.sort_by_cached_key(|one| (one.severity, one.since.is_none(), one.since.clone()));
+    problems.sort_by_cached_key(|problem| {
+        (problem.severity, problem.since.is_none(), problem.since.clone())
+    });
     let mut by_kind = BTreeMap::<_, Vec<_>>::new();
     for problem in problems {
         by_kind.entry((problem.app.clone(), problem.kind.clone())).or_default().push(problem);
     }
-    let shortened = |((app, kind), mut all): ((String, String), Vec<ListedProblem>)| {
-        if all.len() > OF_KIND_MAX + 1 {
-            let first = &all[OF_KIND_MAX];
-            let what = format!("{} more problems of the kind {kind}", all.len() - OF_KIND_MAX);
+    let shortened = |((app, kind), mut of_kind): ((String, String), Vec<ListedProblem>)| {
+        if of_kind.len() > OF_KIND_MAX + 1 {
+            let first = &of_kind[OF_KIND_MAX];
+            let what = format!("{} more problems of the kind {kind}", of_kind.len() - OF_KIND_MAX);
             let rest = ListedProblem::new(first.severity, &kind, &app, what)
                 .cause(format!("the first of them: {}", first.what))
                 .next(&first.next);
-            all.truncate(OF_KIND_MAX);
-            all.push(rest);
+            of_kind.truncate(OF_KIND_MAX);
+            of_kind.push(rest);
         }
-        all
+        of_kind
     };
     by_kind.into_iter().flat_map(shortened).collect()
 }

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use outrigger_calls::body;
 use outrigger_coordination::nodes::GIVE_UP_AFTER;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, StorageName, within};
 use serde::de::DeserializeOwned;
 use std::{io, sync::Arc, time::Duration};
 
@@ -28,7 +28,9 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Serves `request` with the one of `hosts` that it names.
 pub async fn serve_forwarded(hosts: &[Arc<Host>], request: ForwardedRequest) -> ForwardedResponse {
     let ForwardedRequest { app, method, uri, body } = request;
-    let Some(host) = hosts.iter().find(|host| app.is_empty() || host.storage_name() == app) else {
+    let app = StorageName::from_text(app);
+    let Some(host) = hosts.iter().find(|host| app.is_empty() || host.typed_storage_name() == app)
+    else {
         return ForwardedResponse::refusal(&no_runtime(&app, "none is running"));
     };
     let built = Request::builder().method(method.as_str()).uri(uri);
@@ -45,19 +47,20 @@ pub async fn forward(
     process: Option<&str>,
     request: ForwardedRequest,
 ) -> ForwardedResponse {
+    let app = StorageName::from_text(&request.app);
+    let is_for_any_app = app.is_empty();
     let local = local_hosts(host);
     let mut others = other_processes(host);
-    let is_local =
-        request.app.is_empty() || local.iter().any(|one| one.storage_name() == request.app);
+    let is_local = is_for_any_app || local.iter().any(|host| host.typed_storage_name() == app);
     others.retain(|node| {
-        node.has_app(&request.app) && process.is_none_or(|id| node.instance.id == id)
+        (is_for_any_app || node.has_app(&app)) && process.is_none_or(|id| node.instance.id == id)
     });
-    let is_own = |id| {
+    let is_this_process = |id| {
         host.registry
             .get()
             .is_some_and(|view| (view.read)().iter().any(|node| node.own && node.instance.id == id))
     };
-    if is_local && process.is_none_or(is_own) {
+    if is_local && process.is_none_or(is_this_process) {
         return serve_forwarded(&local, request).await;
     }
     others.sort_by_key(RegisteredNode::is_silent);
@@ -81,7 +84,7 @@ pub async fn forward(
             }
         }
     }
-    ForwardedResponse::refusal(&no_runtime(&request.app, &why))
+    ForwardedResponse::refusal(&no_runtime(&app, &why))
 }
 
 /// Waits until `node` has sent no heartbeats for [`GIVE_UP_AFTER`], or has left the registry.
@@ -166,6 +169,6 @@ async fn send(
         .unwrap_or_else(|_| Err(late()))
 }
 
-fn no_runtime(app: &str, why: &str) -> Fault {
+fn no_runtime(app: &StorageName, why: &str) -> Fault {
     Fault::new(&catalogue::NO_RUNTIME, format!("no runtime of the app {app} answers: {why}"))
 }

@@ -20,7 +20,8 @@ use std::sync::Arc;
 /// One step of the plan of an app.
 #[derive(Debug, Serialize)]
 pub(super) struct PlannedStep {
-    app: String,
+    #[serde(rename = "app")]
+    app_id: String,
     verdict: String,
     change: String,
     remedy: Option<String>,
@@ -83,7 +84,7 @@ impl Plans {
             let verdict = step.rule.verdict();
             self.verdict = self.verdict.max(Some(verdict));
             self.steps.push(PlannedStep {
-                app: app.id.clone(),
+                app_id: app.id.clone(),
                 verdict: verdict.to_string(),
                 change: step.to_string(),
                 remedy: step.remedy(),

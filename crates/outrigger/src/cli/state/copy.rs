@@ -25,7 +25,7 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, OutputArgs},
 };
-use outrigger_kernel::{AppName, Mono, TokioWorld, World};
+use outrigger_kernel::{AppName, Mono, StorageName, TokioWorld, World};
 use outrigger_keyspace::Space;
 use outrigger_node::state_stores::{Manifest, OpenStateStore};
 use outrigger_settings::{app::AppSettings, flags::Flags};
@@ -319,7 +319,7 @@ impl Copy<'_> {
 
     /// Whether the app with the storage name `other` may have the key prefix of `app`.
     fn may_share_keys(&self, app: &AppSettings, other: &str) -> bool {
-        if other == AppName::new(&app.namespace, &app.id).storage_name() {
+        if StorageName::new(&app.namespace, &app.id) == other {
             return true;
         }
         let other = AppName::from_storage_name(other);

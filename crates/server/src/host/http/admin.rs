@@ -56,16 +56,19 @@ fn target_of(x: &Exchange<'_>) -> String {
 
 /// Admits a request with the stored token of an operator, or with a token that passes the review. Others get `fault`.
 async fn admit_other_token(x: &Exchange<'_>, fault: Fault) -> Result<(), Fault> {
-    let given = x.parts.headers.get(names::ADMIN_TOKEN).and_then(|given| given.to_str().ok());
-    let Some(given) = given.filter(|given| !given.is_empty()) else { return Err(fault) };
+    let presented =
+        x.parts.headers.get(names::ADMIN_TOKEN).and_then(|presented| presented.to_str().ok());
+    let Some(presented) = presented.filter(|presented| !presented.is_empty()) else {
+        return Err(fault);
+    };
     if let Some(OperatorTokens(opens)) = x.host.part::<OperatorTokens>().get()
-        && opens(x, given).await
+        && opens(x, presented).await
     {
         return Ok(());
     }
     let Some(review) = x.host.part::<Arc<dyn OperatorReview>>().get() else { return Err(fault) };
     let name = x.matched.route.name;
-    let operator = review.operator(given).await.map_err(|why| {
+    let operator = review.operator(presented).await.map_err(|why| {
         Fault::new(&catalogue::ADMIN_TOKEN, format!("{name} needs an operator's token: {why}"))
     })?;
     if !x.parts.method.is_safe()
@@ -80,19 +83,20 @@ async fn admit_other_token(x: &Exchange<'_>, fault: Fault) -> Result<(), Fault> 
 /// Refuses a request that needs the admin token and does not carry it.
 fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
     let Some(token) = &x.host.settings.admin_token else { return Ok(()) };
-    let is_other = |app: &str| !app.is_empty() && app != &*x.host.app_id;
+    let is_other = |app_id: &str| !app_id.is_empty() && app_id != &*x.host.app_id;
     let scope = match x.matched.route.access {
         Access::Admin => "",
-        Access::Owner if x.query.get("appID").is_some_and(|app| is_other(&app)) => {
+        Access::Owner if x.query.get("appID").is_some_and(|app_id| is_other(&app_id)) => {
             " for another app"
         }
         Access::Probe | Access::Read | Access::App | Access::Owner => return Ok(()),
     };
-    let found = match x.parts.headers.get(names::ADMIN_TOKEN).filter(|given| !given.is_empty()) {
-        Some(_) if token.is_in(&x.parts.headers) => return Ok(()),
-        Some(_) => "another one",
-        None => "none",
-    };
+    let found =
+        match x.parts.headers.get(names::ADMIN_TOKEN).filter(|presented| !presented.is_empty()) {
+            Some(_) if token.is_in(&x.parts.headers) => return Ok(()),
+            Some(_) => "another one",
+            None => "none",
+        };
     let name = x.matched.route.name;
     let message = format!("{name}{scope} needs the admin token, and the request has {found}");
     Err(Fault::new(&catalogue::ADMIN_TOKEN, message))

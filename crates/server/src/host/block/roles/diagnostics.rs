@@ -7,6 +7,7 @@ use crate::{
     metrics::Sample,
     problem::ListedProblem,
 };
+use outrigger_kernel::StorageName;
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use std::{collections::BTreeSet, future::ready, sync::Arc};
 
@@ -40,10 +41,10 @@ pub trait Diagnostics: Sync {
     }
 }
 
-/// The apps that a block is asked about, by their [storage names](crate::storage_name).
+/// The apps that a block is asked about.
 #[derive(Clone, Debug, Default)]
 pub struct Apps {
-    except: BTreeSet<String>,
+    except: BTreeSet<StorageName>,
 }
 
 impl Apps {
@@ -54,9 +55,9 @@ impl Apps {
         let answering = others
             .iter()
             .filter(|node| !node.is_silent() && node.apps.iter().any(|app| !app.lacks_metrics));
-        let mut except: BTreeSet<_> = answering.flat_map(|node| node.app_names()).collect();
+        let mut except: BTreeSet<_> = answering.flat_map(|node| node.storage_names()).collect();
         for host in local_hosts(host) {
-            except.remove(&host.storage_name());
+            except.remove(&host.typed_storage_name());
         }
         Self { except }
     }
