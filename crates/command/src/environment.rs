@@ -25,8 +25,8 @@ impl Environment {
 
     /// The value of `name`; empty counts as unset.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(key, _)| key == name);
-        found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+        let variable = self.0.iter().find(|(key, _)| key == name);
+        variable.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
     /// Whether the variable `name` is set to nothing but white space.

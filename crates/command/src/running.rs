@@ -100,8 +100,9 @@ impl RunningApp {
 
     /// Whether it is in `namespace`, or may be.
     pub(crate) fn is_in(&self, namespace: &str) -> bool {
-        let own = self.namespace.as_deref();
-        own.is_none_or(|own| AppName::new(own, &self.app_id).is_in(namespace))
+        let app_namespace = self.namespace.as_deref();
+        app_namespace
+            .is_none_or(|app_namespace| AppName::new(app_namespace, &self.app_id).is_in(namespace))
     }
 
     /// Where its HTTP API is served.
@@ -117,14 +118,15 @@ pub fn socket_name(app_id: &str, api: &str) -> String {
 
 /// Where the files are: `$XDG_RUNTIME_DIR`, else the state folder of the user, else the folder for temporary files.
 pub fn folder(environment: &Environment) -> PathBuf {
-    let own = environment.get("OUTRIGGER_RUN_DIR").map(PathBuf::from);
+    let override_folder = environment.get("OUTRIGGER_RUN_DIR").map(PathBuf::from);
     let runtime =
         || environment.get("XDG_RUNTIME_DIR").map(|base| Path::new(base).join("outrigger"));
     let state =
         || environment.get("XDG_STATE_HOME").map(|base| Path::new(base).join("outrigger/run"));
     let home =
         || environment.get("HOME").map(|home| Path::new(home).join(".local/state/outrigger/run"));
-    own.or_else(runtime)
+    override_folder
+        .or_else(runtime)
         .or_else(state)
         .or_else(home)
         .unwrap_or_else(|| std::env::temp_dir().join("outrigger-run"))
@@ -174,7 +176,7 @@ fn write(folder: &Path, running: &Running) -> io::Result<()> {
 
 /// All runtimes that run, oldest first.
 pub fn all(folder: &Path) -> Vec<Running> {
-    let mut found = Vec::new();
+    let mut runtimes = Vec::new();
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.extension().is_none_or(|extension| extension != "json") {
@@ -187,13 +189,13 @@ pub fn all(folder: &Path) -> Vec<Running> {
         };
         if running.is_alive() {
             running.apps.retain(|app| !app.stopped);
-            found.push(running);
+            runtimes.push(running);
         } else {
             drop(fs::remove_file(&path));
         }
     }
-    found.sort_by_key(|running| (running.since, running.pid));
-    found
+    runtimes.sort_by_key(|running| (running.since, running.pid));
+    runtimes
 }
 
 #[cfg(test)]

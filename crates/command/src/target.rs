@@ -90,8 +90,9 @@ impl TargetArgs {
                 && !app.stopped
                 && *app != first
         };
-        let all = [first.clone()].into_iter().chain(context.running_apps().filter(is_further));
-        Ok(all.map(|app| client_at(app.address(), self.port.timeout, context)).collect())
+        let instances =
+            [first.clone()].into_iter().chain(context.running_apps().filter(is_further));
+        Ok(instances.map(|app| client_at(app.address(), self.port.timeout, context)).collect())
     }
 
     /// A client for the configuration store `name`, or without a name for the store of the feature flags. If no runtime
@@ -172,20 +173,20 @@ pub fn given_namespace(context: &Context) -> Option<&str> {
 /// Whether a command for the app `name`, or for any app, may act on `app`. Only `namespace/id` leads out of the environment's namespace.
 #[must_use]
 pub fn is_meant(context: &Context, app: &RunningApp, name: Option<&str>) -> bool {
-    let is_in_given = given_namespace(context).is_none_or(|given| app.is_in(given));
+    let is_in_given = given_namespace(context).is_none_or(|namespace| app.is_in(namespace));
     name.map_or(is_in_given, |name| app.is_called(name) && (is_in_given || name.contains('/')))
 }
 
 fn in_another_namespace(context: &Context, app: &RunningApp) -> Failure {
-    let given = given_namespace(context).unwrap_or_default();
+    let environment_namespace = given_namespace(context).unwrap_or_default();
     let namespace = namespace_or_default(app.namespace.as_deref().unwrap_or_default());
     let id = &app.app_id;
     Failure::new(
         "OUTR-0022",
         Exit::NotFound,
-        format!("{id} runs in the namespace {namespace}, but the environment names {given}"),
+        format!("{id} runs in the namespace {namespace}, but the environment names {environment_namespace}"),
     )
-    .help(format!("start it in {given}, or name it as {namespace}/{id}"))
+    .help(format!("start it in {environment_namespace}, or name it as {namespace}/{id}"))
 }
 
 /// Its id, after its namespace unless that is the default one.
@@ -210,9 +211,10 @@ pub fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
         let failure = Failure::new("OUTR-0022", Exit::NotFound, what);
         failure.at(format!("--unix-domain-socket {}", folder.display())).help("name the app")
     };
-    let found = std::fs::read_dir(folder);
-    let found = found.map_err(|error| refused("the folder cannot be read".into()).why(error))?;
-    let paths = found.filter_map(|entry| Some(entry.ok()?.path()));
+    let entries = std::fs::read_dir(folder);
+    let entries =
+        entries.map_err(|error| refused("the folder cannot be read".into()).why(error))?;
+    let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
     let is_socket = |path: &PathBuf| path.to_string_lossy().ends_with("-http.socket");
     let mut sockets = paths.filter(is_socket);
     match (sockets.next(), sockets.next()) {
@@ -246,22 +248,23 @@ pub fn seconds(text: &str) -> Result<Duration, DurationError> {
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
     let named = || apps.iter().filter(|app| app.is_called(id));
-    let given = given_namespace(context);
-    let meant = named().find(|app| id.contains('/') || app.is_in(given.unwrap_or_default()));
-    let found = meant.or_else(|| named().next());
-    if let Some(app) = found
+    let environment_namespace = given_namespace(context);
+    let in_namespace = named()
+        .find(|app| id.contains('/') || app.is_in(environment_namespace.unwrap_or_default()));
+    let candidate = in_namespace.or_else(|| named().next());
+    if let Some(app) = candidate
         && !id.contains('/')
     {
         let namespace = namespace_or_default(app.namespace.as_deref().unwrap_or_default());
-        match given {
-            Some(_) if meant.is_none() => return Err(in_another_namespace(context, app)),
+        match environment_namespace {
+            Some(_) if in_namespace.is_none() => return Err(in_another_namespace(context, app)),
             None if named().any(|other| !other.is_in(namespace)) => {
                 output::note(&format!("{id} runs in several namespaces: using {namespace}/{id}"));
             }
             _ => {}
         }
     }
-    found.cloned().ok_or_else(|| {
+    candidate.cloned().ok_or_else(|| {
         let running: Vec<StorageName> = apps.iter().map(full_name).collect();
         let what = format!("no app called {id:?} is running here");
         Failure::new("OUTR-0022", Exit::NotFound, what).help(if running.is_empty() {
@@ -274,31 +277,31 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
 }
 
 /// Data given on the command line, byte for byte: the text itself, `@file`, or `-` or `@-` for stdin.
-pub fn bytes(given: &str) -> Result<Bytes, Failure> {
-    let read = match given.strip_prefix('@') {
+pub fn bytes(argument: &str) -> Result<Bytes, Failure> {
+    let read = match argument.strip_prefix('@') {
         Some("-") => {
-            let mut all = Vec::new();
-            std::io::stdin().read_to_end(&mut all).map(|_| all)
+            let mut content = Vec::new();
+            std::io::stdin().read_to_end(&mut content).map(|_| content)
         }
         Some(path) => std::fs::read(path),
-        None if given == "-" => return bytes("@-"),
-        None => return Ok(Bytes::copy_from_slice(given.as_bytes())),
+        None if argument == "-" => return bytes("@-"),
+        None => return Ok(Bytes::copy_from_slice(argument.as_bytes())),
     };
-    read.map(Bytes::from).map_err(|error| read_failure(given, &error))
+    read.map(Bytes::from).map_err(|error| read_failure(argument, &error))
 }
 
 /// Like `bytes`, but decoded to UTF-8 text, since Windows editors and shells write other encodings.
 ///
 /// # Errors
 /// Also when the encoding cannot be detected, since the stored text would be garbled.
-pub fn data(given: &str) -> Result<Bytes, Failure> {
-    let given_bytes = bytes(given)?;
-    let text = spellings::text(&given_bytes).map_err(|error| read_failure(given, &error))?;
+pub fn data(argument: &str) -> Result<Bytes, Failure> {
+    let given_bytes = bytes(argument)?;
+    let text = spellings::text(&given_bytes).map_err(|error| read_failure(argument, &error))?;
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-fn read_failure(given: &str, why: &dyn std::error::Error) -> Failure {
-    Failure::new("OUTR-0001", Exit::Usage, "the data cannot be read").at(given).why(why)
+fn read_failure(argument: &str, why: &dyn std::error::Error) -> Failure {
+    Failure::new("OUTR-0001", Exit::Usage, "the data cannot be read").at(argument).why(why)
 }
 
 /// The default content type of `data`: JSON or plain text.

@@ -165,7 +165,7 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
         report.push(issue.did_you_mean(near.map(|near| format!("{near}.{rest}")).as_deref()));
     } else if type_catalog::find(type_name).is_none() {
         // Custom types are allowed; only a type that looks like a typo gets a warning.
-        let siblings = type_catalog::ALL.iter().map(|known| known.name);
+        let siblings = type_catalog::ALL.iter().map(|entry| entry.name);
         let siblings = siblings.filter(|name| name.split('.').next() == Some(block));
         let near = nearest(rest, siblings.filter_map(|name| name.split_once('.').map(|s| s.1)));
         if let Some(near) = near {
@@ -182,12 +182,12 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
 #[must_use]
 pub fn addresses(component: &Component) -> Vec<HostPort> {
     let is_unknown = Cell::new(false);
-    let found = addresses_in(&component.type_name, &|name| match &component.entry(name)?.value {
+    let servers = addresses_in(&component.type_name, &|name| match &component.entry(name)?.value {
         ValueSource::Literal(text) => Some(text.clone()),
         ValueSource::Secret { .. } | ValueSource::Env(_) => {
             is_unknown.set(true);
             None
         }
     });
-    if is_unknown.get() { Vec::new() } else { found }
+    if is_unknown.get() { Vec::new() } else { servers }
 }

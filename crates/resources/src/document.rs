@@ -145,7 +145,9 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let is_meant = api_version
         .is_some_and(|version| version.starts_with(GROUP) || version == saga::API_VERSION)
         || kind == Some("Saga")
-        || kind.is_some_and(|kind| nearest(kind, KINDS.iter().map(|(known, _)| *known)).is_some());
+        || kind.is_some_and(|kind| {
+            nearest(kind, KINDS.iter().map(|(kind_name, _)| *kind_name)).is_some()
+        });
     let severity = if is_meant { Severity::Error } else { Severity::Warning };
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
         let missing = if api_version.is_none() { "apiVersion" } else { "kind" };
@@ -166,11 +168,12 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let Some(version) = api_version.strip_prefix(GROUP) else {
         return foreign(report, fields, api_version, kind, severity);
     };
-    let Some((known, versions)) = KINDS.iter().find(|(known, _)| *known == kind) else {
+    let Some((kind_name, versions)) = KINDS.iter().find(|(kind_name, _)| *kind_name == kind) else {
         let message = format!("there is no kind {kind} in {api_version}");
         let origin = report.origin(fields.position_of("kind"));
         let issue = Issue::new(severity, codes::UNKNOWN_KIND, origin, message);
-        report.push(issue.did_you_mean(nearest(kind, KINDS.iter().map(|(known, _)| *known))));
+        report
+            .push(issue.did_you_mean(nearest(kind, KINDS.iter().map(|(kind_name, _)| *kind_name))));
         return None;
     };
     if !versions.contains(&version) {
@@ -181,7 +184,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         report.push(issue.remedy(format!("Write apiVersion: {GROUP}{newest}.")));
         return None;
     }
-    Some((known, version))
+    Some((kind_name, version))
 }
 
 /// The same for a document that is meant as a saga or a workflow.
@@ -191,8 +194,8 @@ fn own<'n>(
     api_version: &'n str,
     kind: &str,
 ) -> Option<(&'static str, &'n str)> {
-    let issue = match OWN_KINDS.into_iter().find(|known| *known == kind) {
-        Some(known) if api_version == saga::API_VERSION => return Some((known, api_version)),
+    let issue = match OWN_KINDS.into_iter().find(|own_kind| *own_kind == kind) {
+        Some(own_kind) if api_version == saga::API_VERSION => return Some((own_kind, api_version)),
         Some(_) => {
             let message = format!("the kind {kind} does not exist in {api_version}");
             let origin = report.origin(fields.position_of("apiVersion"));

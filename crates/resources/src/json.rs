@@ -86,9 +86,10 @@ impl Json {
             Self::Plain(value) => value.clone(),
             Self::Digits(digits) => convert(digits),
             Self::Array(items) => items.iter().map(|item| item.to_value(convert)).collect(),
-            Self::Object(members) => {
-                members.iter().map(|(name, one)| (name.clone(), one.to_value(convert))).collect()
-            }
+            Self::Object(members) => members
+                .iter()
+                .map(|(name, member)| (name.clone(), member.to_value(convert)))
+                .collect(),
         }
     }
 
@@ -146,9 +147,9 @@ impl From<Value> for Json {
     fn from(value: Value) -> Self {
         match value {
             Value::Array(items) => Self::Array(items.into_iter().map(Self::from).collect()),
-            Value::Object(members) => {
-                Self::Object(members.into_iter().map(|(name, one)| (name, one.into())).collect())
-            }
+            Value::Object(members) => Self::Object(
+                members.into_iter().map(|(name, member)| (name, member.into())).collect(),
+            ),
             plain => Self::Plain(plain),
         }
     }

@@ -151,13 +151,13 @@ impl Configuration {
     /// Merges a file that is already in memory into this configuration, as [`load_configuration`] does.
     pub fn read_file(&mut self, file: &Path, source: &[u8], env: &EnvReader<'_>) -> Vec<Issue> {
         let mut report = Report::new(file);
-        let mut found = false;
+        let mut has_document = false;
         let mut left_out = Vec::new();
         for tree in trees(&mut report, source, Some(env)) {
-            match tree.read(&mut report, self, found) {
+            match tree.read(&mut report, self, has_document) {
                 Some(Resource { body: Body::Configuration(merged), origin }) => {
-                    let later = if found { Later::InSameFile } else { Later::InOtherFile };
-                    found = true;
+                    let later = if has_document { Later::InSameFile } else { Later::InOtherFile };
+                    has_document = true;
                     let losses = replaced::losses(self, &merged, later, &origin);
                     if losses.iter().all(|loss| loss.severity != Severity::Error) {
                         *self = *merged;
@@ -187,7 +187,7 @@ impl Configuration {
                 denies: true,
             });
         }
-        if !found && report.errors() == 0 {
+        if !has_document && report.errors() == 0 {
             let message = "the file holds no document of kind Configuration";
             report.error(codes::NOT_CONFIGURATION, Position::default(), message);
         }

@@ -55,9 +55,9 @@ impl MetadataKey {
     /// Whether `name` is one of its names, whatever the case.
     #[must_use]
     pub fn is(&self, name: &str) -> bool {
-        self.names.split(' ').any(|known| match known.strip_suffix('*') {
+        self.names.split(' ').any(|pattern| match pattern.strip_suffix('*') {
             Some(start) => name.starts_with(start),
-            None => known.eq_ignore_ascii_case(name),
+            None => pattern.eq_ignore_ascii_case(name),
         })
     }
 

@@ -17,9 +17,9 @@ pub(crate) fn text(node: &Node) -> String {
 fn exact(node: &Node) -> Json {
     match &node.value {
         Value::List(items) => Json::Array(items.iter().map(|item| exact(item)).collect()),
-        Value::Map(entries) => {
-            Json::Object(entries.iter().map(|one| (one.key.clone(), exact(&one.node))).collect())
-        }
+        Value::Map(entries) => Json::Object(
+            entries.iter().map(|entry| (entry.key.clone(), exact(&entry.node))).collect(),
+        ),
         Value::Scalar(scalar) => match node.to_json() {
             number if number.is_f64() => {
                 serde_json::from_str(&scalar.text).unwrap_or_else(|_| number.into())

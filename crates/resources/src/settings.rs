@@ -55,8 +55,8 @@ impl<'a> Settings<'a> {
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&'a str> {
-        let found = self.values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+        let entry = self.values.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        entry.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
     /// Whether a setting has a placeholder that gives each instance of the app another value.

@@ -73,7 +73,7 @@ impl Head {
                 .namespace
                 .as_ref()
                 .zip(other.namespace.as_ref())
-                .is_none_or(|(own, other)| own == other)
+                .is_none_or(|(namespace, other)| namespace == other)
     }
 
     /// Reports a missing name, for kinds that are referred to by name.
@@ -181,14 +181,14 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
     });
     // Some tools write an empty value beside a reference to mean "none", so that gets no warning.
     let literal_given = literal.as_deref().is_some_and(|text| !text.is_empty());
-    let given =
+    let source_count =
         usize::from(literal_given) + usize::from(secret.is_some()) + usize::from(env.is_some());
     let chosen = secret.or(match (literal, env) {
         (Some(text), env) if literal_given || env.is_none() => Some(ValueSource::Literal(text)),
         (_, env) => env.map(ValueSource::Env),
     });
-    if given > 1 || chosen.is_none() {
-        let what = if given > 1 { "more than one" } else { "none" };
+    if source_count > 1 || chosen.is_none() {
+        let what = if source_count > 1 { "more than one" } else { "none" };
         let path = fields.path();
         let message = format!("{path} has {what} of value, secretKeyRef and envRef");
         report.warn(codes::VALUE_SOURCE, fields.position(), message);

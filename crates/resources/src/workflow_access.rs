@@ -93,17 +93,17 @@ fn read_operations(report: &mut Report, entry: &mut Fields<'_>) -> Vec<&'static 
     if written.is_empty() {
         entry.missing(report, "operations");
     }
-    let known = |text: &String| {
-        let found = OPERATIONS.into_iter().find(|known| known.eq_ignore_ascii_case(text));
-        if found.is_none() {
+    let canonical = |text: &String| {
+        let operation = OPERATIONS.into_iter().find(|name| name.eq_ignore_ascii_case(text));
+        if operation.is_none() {
             let path = entry.path_of("operations");
-            let all = alternatives(&OPERATIONS);
-            let message = format!("{path} can have {all}, not \"{text}\"");
+            let choices = alternatives(&OPERATIONS);
+            let message = format!("{path} can have {choices}, not \"{text}\"");
             let origin = report.origin(entry.position_of("operations"));
             let issue = Issue::error(codes::BAD_VALUE, origin, message);
             report.push(issue.did_you_mean(nearest(text, OPERATIONS)));
         }
-        found
+        operation
     };
-    written.iter().filter_map(known).collect()
+    written.iter().filter_map(canonical).collect()
 }

@@ -129,8 +129,8 @@ async fn of(
     host: &Arc<Host>,
     app: &StorageName,
 ) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
-    let asked = try_join_all(host.blocks.scaling().map(|block| block.backlog(host, app)));
-    Ok(in_time(host, asked).await?.into_iter().flatten().collect())
+    let readings = try_join_all(host.blocks.scaling().map(|block| block.backlog(host, app)));
+    Ok(in_time(host, readings).await?.into_iter().flatten().collect())
 }
 
 async fn in_time<T>(

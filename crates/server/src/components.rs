@@ -80,7 +80,9 @@ impl<T: Component> Kind for Named<T> {
     }
 
     fn outbound(&self) -> Vec<(&str, &ComponentPolicy)> {
-        self.iter().filter_map(|(name, one)| Some((&**name, T::outbound(one)?))).collect()
+        self.iter()
+            .filter_map(|(name, component)| Some((&**name, T::outbound(component)?)))
+            .collect()
     }
 }
 
@@ -153,14 +155,14 @@ impl Components {
     /// The components of the kind `T`.
     #[must_use]
     pub fn of<T: Component>(&self) -> &Named<T> {
-        let found = self.kinds.position::<T>().map(|at| &*self.kinds.0[at].1 as &dyn Any);
-        found.and_then(<dyn Any>::downcast_ref).unwrap_or(const { &BTreeMap::new() })
+        let of_kind = self.kinds.position::<T>().map(|at| &*self.kinds.0[at].1 as &dyn Any);
+        of_kind.and_then(<dyn Any>::downcast_ref).unwrap_or(const { &BTreeMap::new() })
     }
 
     /// Adds a component, or replaces the one of that kind and name.
     pub fn insert<T: Component>(&mut self, name: String, component: Arc<T>) {
-        let found = self.kinds.position::<T>().map(|at| &mut *self.kinds.0[at].1 as &mut dyn Any);
-        match found.and_then(<dyn Any>::downcast_mut::<Named<T>>) {
+        let of_kind = self.kinds.position::<T>().map(|at| &mut *self.kinds.0[at].1 as &mut dyn Any);
+        match of_kind.and_then(<dyn Any>::downcast_mut::<Named<T>>) {
             Some(named) => drop(named.insert(name, component)),
             None => self
                 .kinds
@@ -184,15 +186,15 @@ impl Components {
 
     /// Why the configured component `name` is not served, as the end of a message; empty if it was not left out.
     pub fn why_left_out(&self, name: &str) -> String {
-        let found = self.left_out.iter().find(|((_, left_out), _)| left_out == name);
-        found
+        let entry = self.left_out.iter().find(|((_, left_out), _)| left_out == name);
+        entry
             .map(|((kind, _), why)| format!(": it has the type {kind}, and {why}"))
             .unwrap_or_default()
     }
 
     /// The outbound policy of the component `name`, if its kind has one.
     pub fn outbound(&self, name: &str) -> Option<&ComponentPolicy> {
-        self.outbound_policies().find(|(known, _)| *known == name).map(|(_, policy)| policy)
+        self.outbound_policies().find(|(component, _)| *component == name).map(|(_, policy)| policy)
     }
 
     /// The outbound policies of all components, with their names.
@@ -225,13 +227,13 @@ pub fn find<T: Component>(
     name: &str,
     [none, unknown]: [&'static Entry; 2],
 ) -> Result<Arc<T>, Fault> {
-    let all = components.of();
-    all.get(name).cloned().ok_or_else(|| {
+    let of_kind = components.of();
+    of_kind.get(name).cloned().ok_or_else(|| {
         let why = components.why_left_out(name);
         if !why.is_empty() {
             return Fault::new(unknown, format!("{kind} store {name} is not served{why}"));
         }
-        if all.is_empty() {
+        if of_kind.is_empty() {
             let message =
                 format!("{kind} store {name} is not configured: there is no {kind} store");
             return Fault::new(none, message);

@@ -240,7 +240,7 @@ impl Host {
             && outages
                 .troubles("")
                 .iter()
-                .any(|one| one.kind == Kind::Store && one.state == State::Unavailable)
+                .any(|outage| outage.kind == Kind::Store && outage.state == State::Unavailable)
     }
 
     /// Another name for [`Self::is_store_unavailable`].

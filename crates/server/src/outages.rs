@@ -130,7 +130,7 @@ impl Outages {
         let ago_ms = whole_millis(now.since(began));
         let since = (Wall(world.wall().0.saturating_sub(ago_ms)), began);
         let begins = self.change(|entries| {
-            let of_kind = |one: &&Entry| one.kind == kind && one.app_id == app_id;
+            let of_kind = |entry: &&Entry| entry.kind == kind && entry.app_id == app_id;
             let at = match find(entries, key) {
                 Ok(at) => at,
                 Err(at)
@@ -208,7 +208,7 @@ impl Outages {
         is_unused: impl Fn(&Entry) -> bool,
     ) {
         let removed: Vec<Entry> = self.change(|entries| {
-            entries.extract_if(.., |one| one.app_id == app_id && is_unused(one)).collect()
+            entries.extract_if(.., |entry| entry.app_id == app_id && is_unused(entry)).collect()
         });
         for entry in removed {
             let [unavailable, _] = entry.kind.sentences(&entry.name);
@@ -228,13 +228,13 @@ impl Outages {
 
     /// The dependencies of an app, those of its process included, that are not known to be up.
     pub(crate) fn troubles(&self, app_id: &str) -> Vec<Entry> {
-        let concerns = |one: &&Entry| one.app_id.is_empty() || one.app_id == app_id;
+        let concerns = |entry: &&Entry| entry.app_id.is_empty() || entry.app_id == app_id;
         self.0
             .entries
             .read()
             .iter()
             .filter(concerns)
-            .filter(|one| one.state != State::Up)
+            .filter(|entry| entry.state != State::Up)
             .cloned()
             .collect()
     }
@@ -242,13 +242,13 @@ impl Outages {
     fn change<T>(&self, change: impl FnOnce(&mut Vec<Entry>) -> T) -> T {
         let mut entries = self.0.entries.write();
         let result = change(&mut entries);
-        self.0.has_trouble.store(entries.iter().any(|one| one.state != State::Up), Relaxed);
+        self.0.has_trouble.store(entries.iter().any(|entry| entry.state != State::Up), Relaxed);
         result
     }
 }
 
 fn find(entries: &[Entry], key: Dependency<'_>) -> Result<usize, usize> {
-    entries.binary_search_by(|one| one.key().cmp(&key))
+    entries.binary_search_by(|entry| entry.key().cmp(&key))
 }
 
 impl Entry {

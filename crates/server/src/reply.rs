@@ -40,8 +40,8 @@ pub fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
 
 /// A 200 response with this content. The content type defaults to JSON, as clients expect.
 pub fn data(content: Bytes, content_type: Option<&str>) -> Reply {
-    let known = content_type.and_then(|given| HeaderValue::from_str(given).ok());
-    reply(StatusCode::OK, known.unwrap_or(HeaderValue::from_static(names::JSON)), content)
+    let header_value = content_type.and_then(|text| HeaderValue::from_str(text).ok());
+    reply(StatusCode::OK, header_value.unwrap_or(HeaderValue::from_static(names::JSON)), content)
 }
 
 /// Smaller bodies are not counted: the number of connections bounds them.

@@ -70,13 +70,13 @@ impl<'a> Query<'a> {
 
     /// The values of all `prefix`ed names, without the prefix; the first of equal names wins.
     pub fn prefixed(self, prefix: &str) -> BTreeMap<String, String> {
-        let mut found = BTreeMap::new();
+        let mut values = BTreeMap::new();
         for (name, value) in self.pairs() {
             if let Some(name) = name.strip_prefix(prefix) {
-                found.entry(name.to_owned()).or_insert_with(|| value.into_owned());
+                values.entry(name.to_owned()).or_insert_with(|| value.into_owned());
             }
         }
-        found
+        values
     }
 }
 

@@ -44,14 +44,20 @@ impl Host {
 
 /// Has the channel to the app refuse outside calls of the paths at which the runtime calls it.
 fn hide_callbacks(host: &Arc<Host>) {
-    let (Some(app), host) = (&host.app, Arc::downgrade(host)) else { return };
+    let Some(app) = &host.app else { return };
+    let host = Arc::downgrade(host);
     app.hide_requests(move |head| {
         let host = host.upgrade()?;
-        FoldedPath::all(head.uri.path()).try_fold(false, |found, path| {
-            let found = found || path.has_form_of_callback(&head.method);
-            host.blocks
-                .callbacks()
-                .try_fold(found, |found, block| Some(found || block.is_callback(&host, &path)?))
-        })
+        for path in FoldedPath::all(head.uri.path()) {
+            if path.has_form_of_callback(&head.method) {
+                return Some(true);
+            }
+            for block in host.blocks.callbacks() {
+                if block.is_callback(&host, &path)? {
+                    return Some(true);
+                }
+            }
+        }
+        Some(false)
     });
 }

@@ -98,11 +98,10 @@ impl AppSettings {
             Failure::new("OUTR-0001", Exit::Usage, why).at(layers.origin(key))
         };
         let key = "gateway.listen";
-        let given = layers.text("gateway.listen").unwrap_or_default();
-        let listen = given
-            .parse()
-            .ok()
-            .or_else(|| Some(([127, 0, 0, 1], given.trim_start_matches(':').parse().ok()?).into()));
+        let address_text = layers.text("gateway.listen").unwrap_or_default();
+        let listen = address_text.parse().ok().or_else(|| {
+            Some(([127, 0, 0, 1], address_text.trim_start_matches(':').parse().ok()?).into())
+        });
         let proxies = layers.list("gateway.trusted-proxies");
         let proxies = proxies
             .iter()
@@ -113,22 +112,24 @@ impl AppSettings {
             listen: listen.ok_or_else(|| {
                 wrong(
                     key,
-                    format!("{given:?} is neither a port nor an address such as 0.0.0.0:8080"),
+                    format!(
+                        "{address_text:?} is neither a port nor an address such as 0.0.0.0:8080"
+                    ),
                 )
             })?,
             tls_dir: layers.text("gateway.tls-dir").unwrap_or_default().into(),
             trusted_proxies: proxies
                 .map_err(|why| wrong("gateway.trusted-proxies", why.to_string()))?,
         };
-        let mut own =
+        let mut settings =
             Self { channel: None, gateway: Some(gateway), ..Self::read(layers, "gateway", false)? };
-        let PortSettings { http, grpc, metrics, .. } = &mut own.ports;
+        let PortSettings { http, grpc, metrics, .. } = &mut settings.ports;
         [http, grpc]
             .into_iter()
             .chain(metrics)
             .filter(|port| !port.explicit)
             .for_each(|port| port.number = 0);
-        Ok(own)
+        Ok(settings)
     }
 }
 
@@ -220,7 +221,7 @@ fn size(layers: &Layers, key: &str, old: &str, unit: u64) -> usize {
 }
 
 fn ports(layers: &Layers) -> Result<PortSettings, Failure> {
-    let one = |key: &str| address(layers, key, layers.text(key).unwrap_or_default());
+    let address_of = |key: &str| address(layers, key, layers.text(key).unwrap_or_default());
     let addresses = layers.list("listen-addresses");
     let addresses = addresses.iter().map(|text| address(layers, "listen-addresses", text));
     Ok(PortSettings {
@@ -229,8 +230,8 @@ fn ports(layers: &Layers) -> Result<PortSettings, Failure> {
         public: layers.port("http.public-port").map(|_| Port::read(layers, "http.public-port")),
         metrics: layers.switch("metrics.enabled").then(|| Port::read(layers, "metrics.port")),
         addresses: addresses.collect::<Result<_, _>>()?,
-        public_address: one("http.public-listen-address")?,
-        metrics_address: one("metrics.listen-address")?,
+        public_address: address_of("http.public-listen-address")?,
+        metrics_address: address_of("metrics.listen-address")?,
         sockets: layers.text("unix-domain-socket").map(PathBuf::from),
     })
 }

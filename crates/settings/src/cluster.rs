@@ -235,9 +235,9 @@ pub fn address(text: &str) -> Option<String> {
 
 /// Normalises a comma-separated list of addresses.
 pub fn addresses(text: &str) -> Option<Vec<String>> {
-    let all: Option<Vec<_>> =
-        text.split(',').filter(|one| !one.trim().is_empty()).map(address).collect();
-    all.filter(|all| (1..=ADDRESSES_MAX).contains(&all.len()))
+    let parsed: Option<Vec<_>> =
+        text.split(',').filter(|item| !item.trim().is_empty()).map(address).collect();
+    parsed.filter(|parsed| (1..=ADDRESSES_MAX).contains(&parsed.len()))
 }
 
 /// Splits a result of [`address`] into host and port.

@@ -4,13 +4,13 @@ use crate::Environment;
 use outrigger_command::failure::{Exit, Failure};
 use std::path::{Path, PathBuf};
 
-/// The data folder: `given`, else `$XDG_DATA_HOME/outrigger`, else `~/.local/share/outrigger`.
+/// The data folder: `configured`, else `$XDG_DATA_HOME/outrigger`, else `~/.local/share/outrigger`.
 ///
 /// # Errors
 /// When no folder is given and neither variable is set.
-pub fn choose(given: Option<&str>, environment: &Environment) -> Result<PathBuf, Failure> {
-    if let Some(given) = given {
-        return Ok(expand(given, environment));
+pub fn choose(configured: Option<&str>, environment: &Environment) -> Result<PathBuf, Failure> {
+    if let Some(configured) = configured {
+        return Ok(expand(configured, environment));
     }
     let home = || environment.get("HOME").map(|home| Path::new(home).join(".local/share"));
     let base = environment.get("XDG_DATA_HOME").map(PathBuf::from).or_else(home);

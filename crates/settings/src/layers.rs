@@ -51,8 +51,8 @@ impl Layers {
                 .at(&origin)
                 .help("give it a value, or leave the flag out; a shell variable may be unset"));
             }
-            if let Some(meant) = setting.special(value) {
-                meant.clone_into(value);
+            if let Some(replacement) = setting.special(value) {
+                replacement.clone_into(value);
                 continue;
             }
             setting
@@ -124,8 +124,8 @@ impl Layers {
 
     /// The text of `key`; empty counts as unset.
     pub fn text(&self, key: &str) -> Option<&str> {
-        let given = self.entries.get(key).and_then(|entry| entry.values.last());
-        given.map(String::as_str).filter(|text| !text.is_empty()).or(row(key).default)
+        let value = self.entries.get(key).and_then(|entry| entry.values.last());
+        value.map(String::as_str).filter(|text| !text.is_empty()).or(row(key).default)
     }
 
     /// The text of `key` as an owned string.

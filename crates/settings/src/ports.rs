@@ -37,8 +37,8 @@ impl ReservedPorts {
         let PortSettings { http, grpc, public, metrics, .. } = &app.ports;
         let served = [Some(http), Some(grpc), public.as_ref(), metrics.as_ref()];
         let served = served.into_iter().flatten().filter(|port| port.explicit);
-        let own = app.channel.as_ref().and_then(|channel| channel.port);
-        self.0.lock().extend(served.map(|port| port.number).chain(own));
+        let app_port = app.channel.as_ref().and_then(|channel| channel.port);
+        self.0.lock().extend(served.map(|port| port.number).chain(app_port));
     }
 }
 

@@ -17,7 +17,7 @@ pub fn warnings(process: &Environment, app: &AppSettings) -> Vec<String> {
             return None;
         }
         // Only a warning: tools set Dapr's variables to nothing when they want no token.
-        let (setting, _) = secret_variables().find(|(_, known)| *known == name)?;
+        let (setting, _) = secret_variables().find(|(_, variable)| *variable == name)?;
         Some(format!("{name} is empty: {}", consequence(setting, app)))
     };
     process.pairs().chain(app.environment.pairs()).filter_map(warning).collect()

@@ -18,18 +18,18 @@ use std::path::{Path, PathBuf};
 /// When a value is invalid, or a variable begins with `OUTRIGGER__` and names no setting.
 pub fn read_environment(layers: &mut Layers, environment: &Environment) -> Result<(), Failure> {
     for setting in CATALOGUE {
-        let own = setting.variable();
+        let own_variable = setting.variable();
         // The project's own spelling is the strongest, so it comes last.
-        for name in setting.env.iter().copied().chain([own.as_str()]) {
+        for name in setting.env.iter().copied().chain([own_variable.as_str()]) {
             if let Some(value) = environment.get(name) {
                 layers.set(setting, split(setting, value), Origin::Variable(name.to_owned()))?;
             }
         }
     }
     layers.typos.extend(typos(environment));
-    let known = |name: &str| CATALOGUE.iter().any(|setting| setting.variable() == name);
+    let is_known = |name: &str| CATALOGUE.iter().any(|setting| setting.variable() == name);
     let stray =
-        environment.pairs().find(|(name, _)| name.starts_with("OUTRIGGER__") && !known(name));
+        environment.pairs().find(|(name, _)| name.starts_with("OUTRIGGER__") && !is_known(name));
     match stray {
         None => Ok(()),
         Some((name, _)) => {
@@ -57,10 +57,10 @@ fn split(setting: &Setting, value: &str) -> Vec<String> {
 /// When the file asked for cannot be read, or any found one is malformed.
 pub(crate) fn read_file(
     layers: &mut Layers,
-    given: Option<&Path>,
+    explicit_path: Option<&Path>,
     environment: &Environment,
 ) -> Result<Option<PathBuf>, Failure> {
-    let Some(path) = given.map(Path::to_owned).or_else(|| search(environment)) else {
+    let Some(path) = explicit_path.map(Path::to_owned).or_else(|| search(environment)) else {
         return Ok(None);
     };
     let source = std::fs::read(&path).map_err(|error| {
@@ -76,8 +76,8 @@ pub(crate) fn read_file(
             .help(issue.remedy.clone()));
     }
     for Leaf { key, values, origin } in leaves {
-        let found = CATALOGUE.iter().find(|setting| setting.key.eq_ignore_ascii_case(&key));
-        let setting = found.ok_or_else(|| unknown_key(&key, &origin))?;
+        let matching = CATALOGUE.iter().find(|setting| setting.key.eq_ignore_ascii_case(&key));
+        let setting = matching.ok_or_else(|| unknown_key(&key, &origin))?;
         if setting.secret {
             let what = format!("{key} is a secret and does not belong in a file");
             return Err(Failure::new("OUTR-0003", Exit::Usage, what)

@@ -122,9 +122,9 @@ impl StoreHost {
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
         let folder_of = |address: &String| stores.join(folder_name(address));
         // The certificate is found again if the list has changed.
-        let known = addresses.iter().map(folder_of).find(|folder| folder.exists());
+        let existing = addresses.iter().map(folder_of).find(|folder| folder.exists());
         Ok(Self {
-            folder: known.unwrap_or_else(|| folder_of(&addresses[0])),
+            folder: existing.unwrap_or_else(|| folder_of(&addresses[0])),
             addresses,
             secret,
             token: layers.owned("identity.join-token"),

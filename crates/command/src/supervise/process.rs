@@ -132,9 +132,9 @@ impl Process {
             );
         }
         check_program(program, command)?;
-        let own = outrigger_platform::own_program()
+        let executable = outrigger_platform::own_program()
             .map_err(|error| Failure::internal("cannot find our own program").why(error))?;
-        let mut start = std::process::Command::new(own);
+        let mut start = std::process::Command::new(executable);
         start
             .arg(SHIM)
             .arg(std::process::id().to_string())
@@ -212,15 +212,15 @@ impl fmt::Debug for Process {
 
 /// Checks that the program exists. The shim would report it too, but later and on the app's stderr.
 fn check_program(program: &str, command: &Command) -> Result<(), Failure> {
-    let found = if program.contains('/') {
+    let exists = if program.contains('/') {
         command.folder.join(program).exists()
     } else {
-        let own = command.env.get("PATH").map(std::ffi::OsString::from);
-        let path = own.or_else(|| std::env::var_os("PATH")).unwrap_or_default();
+        let app_path = command.env.get("PATH").map(std::ffi::OsString::from);
+        let path = app_path.or_else(|| std::env::var_os("PATH")).unwrap_or_default();
         std::env::split_paths(&path)
             .any(|folder: PathBuf| Path::new(&folder).join(program).exists())
     };
-    if found {
+    if exists {
         return Ok(());
     }
     Err(Failure::new(

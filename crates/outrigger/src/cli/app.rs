@@ -76,8 +76,8 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
             ));
         }
     }
-    let found = removal.list().await.map_err(store_failed)?;
-    if found.is_empty() {
+    let datasets = removal.list().await.map_err(store_failed)?;
+    if datasets.is_empty() {
         return Err(Failure::new(
             "OUTR-0022",
             Exit::NotFound,
@@ -85,7 +85,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
         )
         .help("name an app outside the default namespace as NAMESPACE/ID"));
     }
-    let rows = found.iter().map(|((fate, dataset), extent)| {
+    let rows = datasets.iter().map(|((fate, dataset), extent)| {
         let action = match fate {
             Fate::Deleted => "delete",
             Fate::Kept => "keep: another app uses it",

@@ -69,16 +69,17 @@ fn takes_value(word: &str) -> Option<bool> {
     let has_value = |setting: &Setting| setting.value_type != ValueType::Switch;
     if let Some(long) = word.strip_prefix("--") {
         let (flag, value) = long.split_once('=').map_or((long, None), |(f, v)| (f, Some(v)));
-        let own = OWN.iter().find(|own| own.0 == flag).map(|own| own.2);
-        let takes = own.or_else(|| setting(flag).map(has_value))?;
+        let own_flag = OWN.iter().find(|own_flag| own_flag.0 == flag).map(|own_flag| own_flag.2);
+        let takes = own_flag.or_else(|| setting(flag).map(has_value))?;
         return Some(takes && value.is_none());
     }
     let letters = word.strip_prefix('-')?;
     let letter = letters.chars().next()?;
-    let own = OWN.iter().find(|own| own.1.starts_with(letter)).map(|own| own.2);
+    let own_flag =
+        OWN.iter().find(|own_flag| own_flag.1.starts_with(letter)).map(|own_flag| own_flag.2);
     let settings = || CATALOGUE.iter().find(|setting| setting.short == Some(letter)).map(has_value);
     // In `-p3000` the value is attached.
-    own.or_else(settings).map(|takes| takes && letters.len() == 1)
+    own_flag.or_else(settings).map(|takes| takes && letters.len() == 1)
 }
 
 fn setting(flag: &str) -> Option<&'static Setting> {
@@ -90,9 +91,9 @@ fn double_dash(word: OsString) -> OsString {
         return word;
     };
     let flag = rest.split('=').next().unwrap_or_default();
-    let known =
+    let is_known =
         setting(flag).is_some() || ["version", "build-info", "wait", "help"].contains(&flag);
-    if known { format!("--{rest}").into() } else { word }
+    if is_known { format!("--{rest}").into() } else { word }
 }
 
 #[cfg(test)]

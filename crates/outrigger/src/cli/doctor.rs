@@ -116,8 +116,9 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
 
 /// Whether `runtime` keeps its data in a folder, and that is not the canonical `folder`.
 fn has_another_folder(runtime: &Running, folder: Option<&Path>) -> bool {
-    let own = runtime.data_dir.as_ref().and_then(|own| own.canonicalize().ok());
-    own.is_some_and(|own| Some(&*own) != folder)
+    let its_folder =
+        runtime.data_dir.as_ref().and_then(|its_folder| its_folder.canonicalize().ok());
+    its_folder.is_some_and(|its_folder| Some(&*its_folder) != folder)
 }
 
 /// If the data folder is a cluster node: checks that the cluster survives the loss of a node, and the health of each.
@@ -393,12 +394,12 @@ async fn resolve(address: &str, layers: &Layers, context: &Context, findings: &m
     };
     findings.push(match lookup.look(id, namespace).await {
         Err(error) => failed(group, check, error),
-        Ok(found) if found.endpoints.is_empty() => {
+        Ok(resolution) if resolution.endpoints.is_empty() => {
             warn_if_hint(group, check, "name resolution finds no address for it".to_owned())
         }
-        Ok(found) => {
-            let addresses: Vec<String> = found.endpoints.iter().map(format_endpoint).collect();
-            let time = found.valid_for.map_or_else(
+        Ok(resolution) => {
+            let addresses: Vec<String> = resolution.endpoints.iter().map(format_endpoint).collect();
+            let time = resolution.valid_for.map_or_else(
                 || "until the configuration changes".to_owned(),
                 |time| format!("for {time:?}"),
             );

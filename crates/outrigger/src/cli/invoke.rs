@@ -77,8 +77,8 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
     let caller = caller.or(first.as_ref().map(|first| &*first.app_id));
     let client = args.port.client(caller, &context)?;
     let method = args.method.or(args.method_word).unwrap_or_default();
-    let given = args.data.or_else(|| args.data_file.map(|file| format!("@{file}")));
-    let body = given.as_deref().map(bytes).transpose()?.unwrap_or_default();
+    let argument = args.data.or_else(|| args.data_file.map(|file| format!("@{file}")));
+    let body = argument.as_deref().map(bytes).transpose()?.unwrap_or_default();
     let mut headers = Vec::new();
     for header in &args.headers {
         let (name, value) = header.split_once(':').ok_or_else(|| {

@@ -36,7 +36,7 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
     for runtime in &running {
         let reported = instances.get(&i64::from(runtime.pid)).into_iter().flatten();
         for app in &runtime.apps {
-            let reported = reported.clone().find(|one| one.app_id == app.app_id);
+            let reported = reported.clone().find(|instance| instance.app_id == app.app_id);
             rows.push(json!({
                 "health": reported.map_or("no answer", |instance| &instance.health),
                 "zone": reported.map(|instance| &instance.zone),

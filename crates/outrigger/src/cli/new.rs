@@ -99,9 +99,9 @@ fn app_name(folder: &Path) -> String {
         "outrigger",
         "outrigger-client",
     ];
-    let given = folder.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let folder_name = folder.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let words = Vec::from_iter(
-        given
+        folder_name
             .split(|character: char| !character.is_ascii_alphanumeric())
             .filter(|word| !word.is_empty()),
     );

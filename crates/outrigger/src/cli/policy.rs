@@ -279,15 +279,15 @@ pub(super) fn print_for_calls(
 /// A warning for each resiliency resource whose scopes exclude `app`.
 fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
     let namespace = Some(app.namespace.as_str());
-    let policies = resources.iter().filter(|one| matches!(one.body, Body::Resiliency(_)));
-    let others = policies.filter(|one| !one.applies_to(&app.id, namespace));
-    let warnings = others.filter_map(|one| {
-        let head = one.head();
+    let policies = resources.iter().filter(|resource| matches!(resource.body, Body::Resiliency(_)));
+    let others = policies.filter(|resource| !resource.applies_to(&app.id, namespace));
+    let warnings = others.filter_map(|resource| {
+        let head = resource.head();
         let first = head.scopes.first()?;
         Some(format!(
             "{} at {} is for calls of {} only: see them with --app-id {first}",
             head.name,
-            one.origin,
+            resource.origin,
             head.scopes.join(", ")
         ))
     });
@@ -300,10 +300,10 @@ fn running_app(id: &str, layers: &Layers, context: &Context) -> Option<RunningAp
     let port = port.and_then(|port| port.values.first()?.parse::<u16>().ok());
     context
         .running_apps()
-        .filter(|one| outrigger_command::target::is_meant(context, one, None))
-        .find(|one| match port {
-            _ if layers.is_set("app.id") => one.app_id == id,
-            Some(port) => one.http_port == port,
+        .filter(|app| outrigger_command::target::is_meant(context, app, None))
+        .find(|app| match port {
+            _ if layers.is_set("app.id") => app.app_id == id,
+            Some(port) => app.http_port == port,
             None => true,
         })
 }

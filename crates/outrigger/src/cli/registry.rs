@@ -34,10 +34,10 @@ pub(super) async fn query_all(running: &[Running], context: &Context) -> Registr
     // A runtime does not answer if it is stopped, of another release, or requires a token that was not given.
     let responses: Vec<_> = responses.into_iter().flatten().collect();
     let mut instances = HashMap::new();
-    for own in [false, true] {
+    for is_own in [false, true] {
         for response in &responses {
             let mut reported: HashMap<i64, Vec<AppInstance>> = HashMap::new();
-            for instance in response.instances.iter().filter(|one| one.own == own) {
+            for instance in response.instances.iter().filter(|instance| instance.own == is_own) {
                 reported.entry(instance.pid.into()).or_default().push(instance.clone());
             }
             instances.extend(reported);

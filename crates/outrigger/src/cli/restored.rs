@@ -141,9 +141,9 @@ async fn release(space: &Space, format: OutputFormat, context: &Context) -> Outc
 }
 
 /// A completed instance has no result, so its parent must not go on.
-fn refuse_lone_children(found: &[(Place, Unfinished)]) -> Result<(), Failure> {
-    let selected = BTreeSet::from_iter(found.iter().map(|(_, work)| (&work.app, &work.id)));
-    for (_, work) in found {
+fn refuse_lone_children(selection: &[(Place, Unfinished)]) -> Result<(), Failure> {
+    let selected = BTreeSet::from_iter(selection.iter().map(|(_, work)| (&work.app, &work.id)));
+    for (_, work) in selection {
         if let Some((app, parent)) = &work.parent
             && !selected.contains(&(app, parent))
         {
@@ -168,7 +168,7 @@ impl Selection {
             && (self.ids.is_empty() || self.ids.contains(&work.id))
             && filters
                 .iter()
-                .all(|(wanted, own)| wanted.as_ref().is_none_or(|wanted| wanted == own))
+                .all(|(wanted, actual)| wanted.as_ref().is_none_or(|wanted| wanted == actual))
     }
 
     async fn find(
@@ -176,14 +176,15 @@ impl Selection {
         space: &Space,
         context: &Context,
     ) -> Result<Vec<(Place, Unfinished)>, Failure> {
-        let mut found = Vec::new();
+        let mut selection = Vec::new();
         let mut left_out = BTreeSet::new();
         for range in catalog::spaces(space).await.map_err(store_failed)? {
             for recovery in BLOCKS.recovery() {
-                let all = recovery.unfinished(&range, usize::MAX).await.map_err(store_failed)?;
-                for work in all {
+                let of_block =
+                    recovery.unfinished(&range, usize::MAX).await.map_err(store_failed)?;
+                for work in of_block {
                     if self.matches(&work, given_namespace(context)) {
-                        found.push((Place { recovery, range: range.clone() }, work));
+                        selection.push((Place { recovery, range: range.clone() }, work));
                     } else if self.matches(&work, None) {
                         left_out
                             .insert(AppName::from_storage_name(&work.app).namespace().to_owned());
@@ -197,22 +198,22 @@ impl Selection {
                 "work also waits in the namespaces {names}; unset NAMESPACE to include it"
             ));
         }
-        Ok(found)
+        Ok(selection)
     }
 
     /// Removes what needs a decision of its own, and so is not meant by `--all`.
-    fn keep_routine_work(&self, found: &mut Vec<(Place, Unfinished)>) {
-        if found.is_empty() {
+    fn keep_routine_work(&self, selection: &mut Vec<(Place, Unfinished)>) {
+        if selection.is_empty() {
             output::note("nothing matches; `outrigger restored list` shows what waits");
         }
-        if found.extract_if(.., |(_, work)| work.kind == LOST || work.was_paused).count() > 0 {
+        if selection.extract_if(.., |(_, work)| work.kind == LOST || work.was_paused).count() > 0 {
             output::note(
                 "paused instances and lost-transactions are left out; name them by their ids",
             );
         }
         // Whoever resumes all sagas does not mean to overwrite values in another store.
         if self.kind.is_none()
-            && found.extract_if(.., |(_, work)| work.kind == CACHE_WRITE).count() > 0
+            && selection.extract_if(.., |(_, work)| work.kind == CACHE_WRITE).count() > 0
         {
             output::note(&format!(
                 "cache writes are left out; select them with --kind {CACHE_WRITE}"
@@ -224,9 +225,9 @@ impl Selection {
         if self.ids.is_empty() && !self.all {
             return Err(Failure::new("OUTR-0001", Exit::Usage, "name the ids, or give --all"));
         }
-        let mut found = self.find(space, context).await?;
+        let mut selection = self.find(space, context).await?;
         if self.all {
-            self.keep_routine_work(&mut found);
+            self.keep_routine_work(&mut selection);
         }
         if ruling != Ruling::Complete && is_held(space).await? {
             let what = "the store is on hold, so this work would only time out";
@@ -234,10 +235,10 @@ impl Selection {
                 .help("run `outrigger restored release` first"));
         }
         if ruling == Ruling::Complete {
-            refuse_lone_children(&found)?;
+            refuse_lone_children(&selection)?;
         }
         for id in &self.ids {
-            let failure = match found.iter().filter(|(_, work)| work.id == *id).count() {
+            let failure = match selection.iter().filter(|(_, work)| work.id == *id).count() {
                 1 => continue,
                 0 => Failure::new(
                     "OUTR-0022",
@@ -256,10 +257,10 @@ impl Selection {
             Ruling::Undo => ("UndoRestored", "being undone"),
         };
         audit(space, operation, context).await;
-        let rulings = stream::iter(&found)
+        let rulings = stream::iter(&selection)
             .map(|(place, work)| place.recovery.rule(&place.range, work, ruling));
         let results: Vec<_> = rulings.buffered(CONCURRENCY).collect().await;
-        let rows = found.iter().zip(&results).map(|((_, work), result)| match result {
+        let rows = selection.iter().zip(&results).map(|((_, work), result)| match result {
             Ok(()) => row(work, state),
             Err(error) => row(work, &format!("unchanged: {error}")),
         });

@@ -54,9 +54,9 @@ impl StopTarget<'_> {
         if self.is_whole() || !self.runtime.is_alive() {
             return !self.runtime.is_alive();
         }
-        let left = context.running().into_iter().filter(|one| one.pid == self.runtime.pid);
+        let left = context.running().into_iter().filter(|running| running.pid == self.runtime.pid);
         let mut left = left.flat_map(|runtime| runtime.apps);
-        !left.any(|one| self.apps.iter().any(|app| app.app_id == one.app_id))
+        !left.any(|running| self.apps.iter().any(|app| app.app_id == running.app_id))
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
             Err(failure) if context.name == ProgramName::Dapr => {
                 output::note(failure.what());
             }
-            found => chosen.push(found?),
+            result => chosen.push(result?),
         }
     }
     let running = context.running();
@@ -97,21 +97,21 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
         }
         output::note(&what);
     }
-    for one in &targets {
-        if one.is_whole() {
+    for target in &targets {
+        if target.is_whole() {
             // It may have ended since the list was read.
-            let _ = kill(Pid::from_raw(one.runtime.pid), Signal::SIGTERM);
+            let _ = kill(Pid::from_raw(target.runtime.pid), Signal::SIGTERM);
             continue;
         }
-        stop_apps(one, args.timeout, &context).await?;
+        stop_apps(target, args.timeout, &context).await?;
     }
     let world = &*context.world;
     let deadline = Deadline::after(world, args.timeout);
-    for one in targets {
-        let ids: Vec<&str> = one.apps.iter().map(|app| app.app_id.as_str()).collect();
-        while !one.has_stopped(&context) {
+    for target in targets {
+        let ids: Vec<&str> = target.apps.iter().map(|app| app.app_id.as_str()).collect();
+        while !target.has_stopped(&context) {
             if deadline.expired(world.mono()) {
-                let pid = one.runtime.pid;
+                let pid = target.runtime.pid;
                 let what = format!("{} of process {pid} has not ended yet", ids.join(", "));
                 return Err(Failure::new("OUTR-0023", Exit::Timeout, what)
                     .help("it may still be draining; a second signal ends it at once"));

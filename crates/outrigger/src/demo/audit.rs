@@ -155,14 +155,14 @@ fn check_order(report: &mut AuditReport, id: &str, order: &Order, stored: Option
 }
 
 async fn read(dapr: &Dapr, keys: &[String]) -> Result<BTreeMap<String, Value>> {
-    let mut found = BTreeMap::new();
+    let mut values = BTreeMap::new();
     for some in keys.chunks(BULK) {
         for mut item in dapr.states(some).await? {
             let key = item["key"].as_str().unwrap_or_default().to_owned();
-            found.insert(key, item["data"].take());
+            values.insert(key, item["data"].take());
         }
     }
-    Ok(found)
+    Ok(values)
 }
 
 #[cfg(test)]

@@ -102,17 +102,17 @@ impl Executions {
                 starts.entry((order, step, event)).or_default().push(at.parse().unwrap_or(0));
             }
         }
-        let mut found = Self { kills: kills.len(), ..Self::default() };
+        let mut counts = Self { kills: kills.len(), ..Self::default() };
         for (&(order, step, _), times) in &starts {
-            found.counts[step].0 += 1;
-            found.counts[step].1 += times.len();
+            counts.counts[step].0 += 1;
+            counts.counts[step].1 += times.len();
             // Not from the step's first start: the call of a killed worker can reach a restarted service seconds later.
             let sent = outcomes.get(order).map_or(0, |(_, sent)| sent.0);
             let under_way = sent.saturating_sub(DYING_MS)..=times[times.len() - 1];
             if times.len() > 1 + kills.iter().filter(|kill| under_way.contains(&kill.0)).count() {
                 let name = STEPS[step].name;
                 let times = times.len();
-                found.too_often.push(format!("{order}: '{name}' started {times} times"));
+                counts.too_often.push(format!("{order}: '{name}' started {times} times"));
             }
         }
         let mut asked = BTreeMap::<_, usize>::new();
@@ -122,16 +122,16 @@ impl Executions {
         for (order, (outcome, _)) in outcomes {
             for (index, Step { name, outcomes, .. }) in STEPS.iter().enumerate() {
                 match (asked.get(&(*order, index)), outcomes.contains(outcome)) {
-                    (None, true) => found.misplaced.push(format!("{order}: no '{name}'")),
-                    (Some(_), false) => found.misplaced.push(format!("{order}: '{name}'")),
+                    (None, true) => counts.misplaced.push(format!("{order}: no '{name}'")),
+                    (Some(_), false) => counts.misplaced.push(format!("{order}: '{name}'")),
                     (Some(events @ 2..), true) if !repeated.contains(order) => {
-                        found.too_often.push(format!("{order}: {events} events for '{name}'"));
+                        counts.too_often.push(format!("{order}: {events} events for '{name}'"));
                     }
                     _ => {}
                 }
             }
         }
-        found
+        counts
     }
 
     /// A table of the steps and their starts.

@@ -51,7 +51,7 @@ pub(super) fn head(
     };
     let mut out = format!("\n  Outrigger {}  data {data}\n\n", env!("CARGO_PKG_VERSION"));
     match sidecars {
-        [sidecar] => one(&mut out, sidecar),
+        [sidecar] => sidecar(&mut out, sidecar),
         sidecars => many(&mut out, sidecars),
     }
     if let Some(console) = console {
@@ -88,7 +88,7 @@ pub(super) fn console(url: &str, console: &Console, world: &dyn World) -> String
     }
 }
 
-fn one(out: &mut String, sidecar: &Sidecar) {
+fn sidecar(out: &mut String, sidecar: &Sidecar) {
     let ports = sidecar.ports();
     let http = format!("http://127.0.0.1:{:<6} (DAPR_HTTP_PORT set for your app)", ports.http);
     line(out, "Dapr HTTP API", &http);
@@ -97,7 +97,7 @@ fn one(out: &mut String, sidecar: &Sidecar) {
 }
 
 fn many(out: &mut String, sidecars: &[Arc<Sidecar>]) {
-    let width = sidecars.iter().map(|one| one.app_id().len()).max().unwrap_or_default();
+    let width = sidecars.iter().map(|sidecar| sidecar.app_id().len()).max().unwrap_or_default();
     for (index, sidecar) in sidecars.iter().enumerate() {
         let id = sidecar.app_id();
         let ports = sidecar.ports();

@@ -70,8 +70,8 @@ pub(crate) async fn run(
 ) -> Result<ExitCode, Failure> {
     let mut signals = Signals::install()?;
     if std::process::id() == 1 {
-        let own = Arc::clone(&world);
-        let orphans = async move { supervise::reap_orphans(&*own).await };
+        let task_world = Arc::clone(&world);
+        let orphans = async move { supervise::reap_orphans(&*task_world).await };
         drop(world.spawn("orphans", Box::pin(orphans)));
     }
     let pre_stop = pre_stop::Listener::bind(&options.environment)?;

@@ -269,7 +269,7 @@ impl Supervisor {
     async fn run_once(&mut self, process: &mut Process) -> RunEnd {
         self.changed().await;
         let port = self.slot.sidecar.wanted_port(process.pid());
-        let mut found = pin!(wait_for_port(&port, &*self.world));
+        let mut listening = pin!(wait_for_port(&port, &*self.world));
         let mut detecting = true;
         let mut late = self.world.sleep(LATE);
         let mut reported = false;
@@ -285,7 +285,7 @@ impl Supervisor {
                         tracing::info!(target: NOTICE, "waiting for {name} to listen on {host}:{port}");
                     }
                 }
-                port = &mut found, if detecting => {
+                port = &mut listening, if detecting => {
                     detecting = false;
                     self.slot.sidecar.attach(port);
                     self.changed().await;

@@ -132,8 +132,8 @@ impl Operation {
         }
         let below = self.name.strip_suffix("/**");
         let mut others = other.name.split('/');
-        let begins_alike = below.unwrap_or(&self.name).split('/').all(|own| {
-            others.next().is_some_and(|other| own == other || own == "*" && other != "**")
+        let begins_alike = below.unwrap_or(&self.name).split('/').all(|segment| {
+            others.next().is_some_and(|other| segment == other || segment == "*" && other != "**")
         });
         begins_alike && (below.is_some() || others.next().is_none())
     }

@@ -38,7 +38,7 @@ impl Configuration {
     fn read_spec(&mut self, report: &mut Report, spec: &mut Fields<'_>) {
         let features = spec.objects(report, "features");
         let features =
-            features.map(|all| all.into_iter().map(|f| read_feature(report, f)).collect());
+            features.map(|items| items.into_iter().map(|f| read_feature(report, f)).collect());
         set(&mut self.features, features);
         section(report, spec, "api", |report, api| {
             set(&mut self.api.allowed, read_api_rules(report, api, &self.api.names, "allowed"));
@@ -140,7 +140,7 @@ fn read_feature(report: &mut Report, mut fields: Fields<'_>) -> Feature {
 fn read_api_rules(
     report: &mut Report,
     fields: &mut Fields<'_>,
-    known: &[&'static str],
+    api_names: &[&'static str],
     name: &'static str,
 ) -> Option<Vec<ApiRule>> {
     let entries = fields.objects(report, name)?;
@@ -149,24 +149,24 @@ fn read_api_rules(
     Some(
         entries
             .into_iter()
-            .flat_map(|entry| read_api_rule(report, entry, known, unknown))
+            .flat_map(|entry| read_api_rule(report, entry, api_names, unknown))
             .collect(),
     )
 }
 
-/// Reads an entry; `unknown` is the severity of a name that is not `known`.
+/// Reads an entry; `unknown` is the severity of a name that is not `api_names`.
 fn read_api_rule(
     report: &mut Report,
     mut fields: Fields<'_>,
-    known: &[&'static str],
+    api_names: &[&'static str],
     unknown: Severity,
 ) -> Vec<ApiRule> {
     let name = fields.required(report, "name");
-    if !name.is_empty() && !known.is_empty() && !known.contains(&name.as_str()) {
+    if !name.is_empty() && !api_names.is_empty() && !api_names.contains(&name.as_str()) {
         let origin = report.origin(fields.position_of("name"));
         let message = format!("there is no part of the API called \"{name}\"");
         let issue = Issue::new(unknown, codes::BAD_VALUE, origin, message);
-        report.push(issue.did_you_mean(nearest(&name, known.iter().copied())));
+        report.push(issue.did_you_mean(nearest(&name, api_names.iter().copied())));
     }
     let version = read_api_version(report, &mut fields);
     let protocols = [("http", ApiProtocol::Http), ("grpc", ApiProtocol::Grpc)];
@@ -185,8 +185,8 @@ fn read_api_version(report: &mut Report, fields: &mut Fields<'_>) -> String {
     let short = text.to_ascii_lowercase().replace("v1.0-", "v1").replace("v1.0", "v1");
     if !text.is_empty() && !API_VERSIONS.contains(&short.as_str()) {
         let path = fields.path_of("version");
-        let known = API_VERSIONS.join(", ");
-        let message = format!("{path} must be one of {known}, not \"{text}\"");
+        let versions = API_VERSIONS.join(", ");
+        let message = format!("{path} must be one of {versions}, not \"{text}\"");
         report.error(codes::BAD_VALUE, fields.position_of("version"), message);
     }
     short

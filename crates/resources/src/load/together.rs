@@ -135,8 +135,9 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
     for (target, names, severity) in resiliencies().flat_map(targets) {
         let Some(origin) = &names.origin else { continue };
         for (kind, name) in &names.names {
-            let known = defined.get(kind).into_iter().flatten().copied();
-            if defined.get(kind).is_some_and(|known| known.contains(name.as_str())) {
+            let defined_names = defined.get(kind).into_iter().flatten().copied();
+            if defined.get(kind).is_some_and(|defined_names| defined_names.contains(name.as_str()))
+            {
                 continue;
             }
             let kind_name = kind.display_name();
@@ -145,7 +146,7 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
             let code = codes::UNDEFINED_POLICY;
             let origin = origin.clone();
             let issue = Issue::new(severity, code, origin, message);
-            issues.push(issue.did_you_mean(nearest(name, known)));
+            issues.push(issue.did_you_mean(nearest(name, defined_names)));
         }
     }
 }

@@ -164,7 +164,10 @@ fn component_type(text: &str) -> Result<(), NeverMatches> {
         return Ok(());
     }
     // Any other name within a block may be the type of a pluggable component.
-    let near = type_catalog::ALL.iter().map(|known| known.name).find(|known| is_slip(name, known));
+    let near = type_catalog::ALL
+        .iter()
+        .map(|candidate| candidate.name)
+        .find(|candidate| is_slip(name, candidate));
     if near.is_some() || Block::of(name).is_none() {
         return Err(NeverMatches::Unknown { what: "type of component", near });
     }

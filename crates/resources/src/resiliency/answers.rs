@@ -1,7 +1,8 @@
 //! Settings of cache, fallback and fault injection policies.
 
 use super::setting::{
-    ANY, COUNTS, Check, Given, HEADER, HEADERS_MAX, PERCENT, Setting, SettingsTable, Slot, settings,
+    ANY, COUNTS, Check, HEADER, HEADERS_MAX, PERCENT, Section, Setting, SettingsTable, Slot,
+    settings,
 };
 use crate::{codes, fields::Report, spellings};
 use outrigger_resilience::{
@@ -65,9 +66,9 @@ impl SettingsTable for CachePolicy {
         "coalesce" => |to| Slot::word(&mut to.coalesce_any, &[("kept", false), ("any", true)]),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
         if self.key_headers.len() > HEADERS_MAX {
-            given.refuse(report, "keyHeaders", &format!("names more than {HEADERS_MAX} headers"));
+            section.refuse(report, "keyHeaders", &format!("names more than {HEADERS_MAX} headers"));
         }
         self.key_headers.iter_mut().for_each(|name| name.make_ascii_lowercase());
         self.settings.body_max = self.settings.body_max.min(self.settings.bounds.bytes_max);
@@ -216,38 +217,38 @@ impl SettingsTable for FallbackPolicy {
         "gRPCAnswer.message" or "empty" => |to| Slot::Text(&mut to.grpc().words, ANY),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        given.some_of(report, &["lastGood", "target", "answer", "gRPCAnswer"]);
-        let has_safe_methods = self.all_methods || given.has("gRPCSafeMethods");
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
+        section.some_of(report, &["lastGood", "target", "answer", "gRPCAnswer"]);
+        let has_safe_methods = self.all_methods || section.has("gRPCSafeMethods");
         for key in ["gRPCStatusCodes", "gRPCAnswer"]
             .iter()
-            .filter(|key| given.has(key) && !has_safe_methods)
+            .filter(|key| section.has(key) && !has_safe_methods)
         {
             let message = format!(
                 "{} has no effect: no gRPC methods are marked as safe (read-only); name them in gRPCSafeMethods, or say \
                  methods: all",
-                given.path(key)
+                section.path(key)
             );
-            report.warn(codes::NO_EFFECT, given.position(key), message);
+            report.warn(codes::NO_EFFECT, section.position(key), message);
         }
         self.max_body = self.max_body.min(self.max_bytes);
         for method in &mut self.grpc_safe {
             *method = method.trim_start_matches('/').to_owned();
         }
         let Some(answer) = &mut self.grpc_answer else { return };
-        if answer.status.is_some() && given.has("gRPCAnswer.data") {
+        if answer.status.is_some() && section.has("gRPCAnswer.data") {
             let why = "cannot be combined with status: a failed gRPC call has no response message";
-            given.refuse(report, "gRPCAnswer.data", why);
+            section.refuse(report, "gRPCAnswer.data", why);
         }
-        if answer.status.is_none() && given.has("gRPCAnswer.message") {
+        if answer.status.is_none() && section.has("gRPCAnswer.message") {
             let why = "needs a status: it is the message of an error; a response goes into data";
-            given.refuse(report, "gRPCAnswer.message", why);
+            section.refuse(report, "gRPCAnswer.message", why);
         }
         match spellings::base64(answer.data.trim()) {
             Some(message) => answer.message = message,
             None => {
                 let why = "must be a message as its service encodes it, in base64";
-                given.refuse(report, "gRPCAnswer.data", why);
+                section.refuse(report, "gRPCAnswer.data", why);
             }
         }
     }
@@ -358,15 +359,15 @@ impl SettingsTable for FaultPolicy {
         "bandwidth.bytesPerSecond" or "required" => |to| Slot::Whole(&mut all(&mut to.bandwidth).1, 1..=1 << 40),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
         if self.lasts > FAULTS_FOR_MAX {
-            given.refuse(report, "for", "must be a day at most");
+            section.refuse(report, "for", "must be a day at most");
         }
-        given.some_of(report, &["delay", "abort", "drop", "corrupt", "bandwidth"]);
-        given.one_of(report, &["abort.httpStatus", "abort.grpcStatus", "abort.reset"]);
+        section.some_of(report, &["delay", "abort", "drop", "corrupt", "bandwidth"]);
+        section.one_of(report, &["abort.httpStatus", "abort.grpcStatus", "abort.reset"]);
         let delay = self.delay.map(|(share, (least, most))| {
             let most = most.unwrap_or(least);
-            given.ordered(report, ("delay.min", least), ("delay.max", most));
+            section.ordered(report, ("delay.min", least), ("delay.max", most));
             (share, Fault::Delay { least, most })
         });
         let abort = self.abort.and_then(|(share, (http, grpc, resets))| {

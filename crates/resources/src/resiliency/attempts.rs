@@ -1,6 +1,6 @@
 //! Settings of timeout, retry, hedge and circuit breaker policies.
 
-use super::setting::{ANY, COUNTS, Given, PERCENT, Setting, SettingsTable, Slot, settings};
+use super::setting::{ANY, COUNTS, PERCENT, Section, Setting, SettingsTable, Slot, settings};
 use crate::{Origin, fields::Report};
 use outrigger_resilience::{
     AdaptiveTimeout, Backoff, BreakerSettings, BudgetSettings, HedgeSettings, Matching, Rates,
@@ -54,13 +54,13 @@ impl SettingsTable for TimeoutPolicy {
         "adaptive.minCalls" => |to| Slot::Whole(&mut to.adaptive().warm_up, COUNTS),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        given.ordered(report, ("attempt", self.attempt), ("overall", self.overall));
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
+        section.ordered(report, ("attempt", self.attempt), ("overall", self.overall));
         let Some(adaptive) = &mut self.adaptive else { return };
-        given.ordered(report, ("adaptive.min", adaptive.min), ("adaptive.max", adaptive.max));
-        if !given.has("adaptive.max") {
+        section.ordered(report, ("adaptive.min", adaptive.min), ("adaptive.max", adaptive.max));
+        if !section.has("adaptive.max") {
             // No built-in maximum: it would cut a slower target off permanently.
-            let min = if given.has("adaptive.min") { adaptive.min } else { Duration::ZERO };
+            let min = if section.has("adaptive.min") { adaptive.min } else { Duration::ZERO };
             adaptive.max = self.attempt.unwrap_or(Duration::MAX).max(min);
         }
     }
@@ -181,21 +181,21 @@ impl SettingsTable for RetryPolicy {
         "budget.minConcurrent" => |to| Slot::Whole(&mut to.rules().budget.concurrent_floor, 0..=100_000),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
         let (unused, why): (&[&str], _) = match self.exponential {
             true => (&["duration"], "the policy is exponential"),
             false => (&["jitter", "initialInterval", "maxInterval"], "the policy is constant"),
         };
-        unused.iter().for_each(|key| given.no_effect(report, key, why));
+        unused.iter().for_each(|key| section.no_effect(report, key, why));
         // An empty list counts as absent.
         self.retry.matching.http.take_if(|codes| codes.is_empty());
         self.retry.matching.grpc.take_if(|codes| codes.is_empty());
-        if RULES.iter().any(|key| given.has(key)) {
+        if RULES.iter().any(|key| section.has(key)) {
             self.rules();
-            let own = &mut self.retry.matching;
+            let matching = &mut self.retry.matching;
             let faults = Matching::server_faults();
-            own.http = own.http.take().or(faults.http);
-            own.grpc = own.grpc.take().or(faults.grpc);
+            matching.http = matching.http.take().or(faults.http);
+            matching.grpc = matching.grpc.take().or(faults.grpc);
         }
         self.retry.backoff = self.backoff();
         self.retry.max_retries = u32::try_from(self.max_retries).ok();
@@ -269,24 +269,24 @@ impl SettingsTable for BreakerPolicy {
         "rampUp" => |to| Slot::Time(&mut to.settings.ramp),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        given.one_of(report, &["window.calls", "window.time"]);
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
+        section.one_of(report, &["window.calls", "window.time"]);
         self.settings.max_requests = self.settings.max_requests.max(1);
         if self.settings.timeout.is_zero() {
             self.settings.timeout = BreakerSettings::default().timeout;
         }
-        self.origin = self.trip.is_some().then(|| report.origin(given.position("trip")));
+        self.origin = self.trip.is_some().then(|| report.origin(section.position("trip")));
         let Some(rates) = &mut self.rates else { return };
         let time = self.window_time.map(Window::Time);
         rates.window = self.window_calls.map(Window::Calls).or(time).unwrap_or(rates.window);
-        if !given.has("slowCallPercent") && !given.has("slowCallDuration") {
+        if !section.has("slowCallPercent") && !section.has("slowCallDuration") {
             // Only the user knows which duration is slow, so slow calls count only if configured.
             rates.slow_after = Duration::ZERO;
         }
         self.settings.trip = Trip::Rates(*rates);
-        if given.has("trip") {
+        if section.has("trip") {
             let why = "cannot be combined with window and its conditions: the breaker opens on one or the others";
-            given.refuse(report, "trip", why);
+            section.refuse(report, "trip", why);
         }
     }
 }

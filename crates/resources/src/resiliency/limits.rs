@@ -7,7 +7,9 @@
 //!   cells: {maxConcurrent: 160, shards: {by: caller, count: 16, perKey: 4}}    a caller that fills its own leaves the others theirs
 //! ```
 
-use super::setting::{COUNTS, Given, KeyBy, NAME, PERCENT, Setting, SettingsTable, Slot, settings};
+use super::setting::{
+    COUNTS, KeyBy, NAME, PERCENT, Section, Setting, SettingsTable, Slot, settings,
+};
 use crate::fields::Report;
 use outrigger_resilience::{
     Algorithm, BalanceSettings, BulkheadSettings, CellBulkheadSettings, Concurrency, LimitSettings,
@@ -67,11 +69,11 @@ impl SettingsTable for BulkheadPolicy {
         "shards.perKey" => |to| Slot::Whole(&mut to.shards().shards.hand, 1..=16),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        given.exclusive(report, "adaptive", "maxConcurrent", "they are alternatives");
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
+        section.exclusive(report, "adaptive", "maxConcurrent", "they are alternatives");
         let LimitSettings { initial, min, max } = &mut self.adaptive;
-        given.ordered(report, ("adaptive.min", *min), ("adaptive.max", *max));
-        if !given.has("adaptive.max") {
+        section.ordered(report, ("adaptive.min", *min), ("adaptive.max", *max));
+        if !section.has("adaptive.max") {
             *max = (*max).max(*min);
         }
         *min = (*min).min(*max);
@@ -82,20 +84,20 @@ impl SettingsTable for BulkheadPolicy {
         let Some(ShardPolicy { shards, .. }) = &mut self.shards else { return };
         let count = shards.cells;
         let per_key = shards.hand;
-        given.ordered(report, ("shards.perKey", per_key), ("shards.count", count as usize));
-        let Some(all) = fixed else {
-            if !given.has("maxConcurrent") {
+        section.ordered(report, ("shards.perKey", per_key), ("shards.count", count as usize));
+        let Some(total) = fixed else {
+            if !section.has("maxConcurrent") {
                 let why = "needs maxConcurrent: only a fixed limit can be divided into shards";
-                given.refuse(report, "shards", why);
+                section.refuse(report, "shards", why);
             }
             return;
         };
-        if all < count {
-            let why = format!("is {all}, which is less than one for each of the {count} shards");
-            given.refuse(report, "maxConcurrent", &why);
+        if total < count {
+            let why = format!("is {total}, which is less than one for each of the {count} shards");
+            section.refuse(report, "maxConcurrent", &why);
         }
         shards.cell = BulkheadSettings {
-            seats: Concurrency::Fixed(all.div_ceil(count)),
+            seats: Concurrency::Fixed(total.div_ceil(count)),
             queue_max: self.settings.queue_max.div_ceil(count),
             ..self.settings
         };
@@ -174,22 +176,22 @@ impl SettingsTable for RateLimitPolicy {
         "shared" => |to| Slot::Switch(&mut to.shared),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
         let is_sliding = self.algorithm == Algorithm::SlidingWindow;
         if is_sliding {
-            given.no_effect(report, "burst", "a sliding window has no burst");
+            section.no_effect(report, "burst", "a sliding window has no burst");
         }
         if self.by.is_none() {
-            given.no_effect(report, "maxKeys", "without `by`, all calls share one limit");
+            section.no_effect(report, "maxKeys", "without `by`, all calls share one limit");
         }
         if !self.shared {
             return;
         }
         if self.by.is_some() {
-            given.exclusive(report, "by", "shared", "a shared limit is one limit for all calls");
+            section.exclusive(report, "by", "shared", "a shared limit is one limit for all calls");
         }
         if is_sliding {
-            given.exclusive(
+            section.exclusive(
                 report,
                 "algorithm",
                 "shared",
@@ -197,8 +199,8 @@ impl SettingsTable for RateLimitPolicy {
             );
         }
         // Shares are counted in thousandths of a call a second, so a lower rate could not be divided.
-        if given.has("calls") && self.period > Duration::from_secs(self.calls.into()) {
-            given.refuse(report, "shared", "needs a limit of at least one call a second");
+        if section.has("calls") && self.period > Duration::from_secs(self.calls.into()) {
+            section.refuse(report, "shared", "needs a limit of at least one call a second");
         }
     }
 }
@@ -283,23 +285,23 @@ impl SettingsTable for LoadBalancerPolicy {
         "ejection.maxPercent" => |to| Slot::Percent(&mut to.ejection().ejected_share_max, PERCENT),
     };
 
-    fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
+    fn complete(&mut self, report: &mut Report, section: &Section<'_>) {
         let OutlierSettings { ejection_base, ejection_max, .. } = *self.ejection();
         let base = ("ejection.baseTime", ejection_base);
         let max = ("ejection.maxTime", ejection_max);
-        given.ordered(report, base, max);
+        section.ordered(report, base, max);
         self.ejection().ejection_max = ejection_max.max(ejection_base);
-        given.one_of(report, &["stickyBy.header", "stickyBy.cookie"]);
+        section.one_of(report, &["stickyBy.header", "stickyBy.cookie"]);
         if let Some(header) = &mut self.sticky_header {
             header.make_ascii_lowercase();
         }
         if let Strategy::Sticky { load_factor } = &mut self.settings.strategy {
             *load_factor = self.load_factor;
-            given.some_of(report, &["stickyBy"]);
+            section.some_of(report, &["stickyBy"]);
             return;
         }
         for key in ["stickyBy", "loadFactor"] {
-            given.no_effect(report, key, "the strategy is not sticky");
+            section.no_effect(report, key, "the strategy is not sticky");
         }
     }
 }

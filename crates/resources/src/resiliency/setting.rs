@@ -22,7 +22,7 @@ pub(super) trait SettingsTable: Default + 'static {
     const ROWS: &'static [Setting<Self>];
 
     /// Reports conflicting settings, and computes the values that depend on several of them.
-    fn complete(&mut self, _report: &mut Report, _given: &Given<'_>) {}
+    fn complete(&mut self, _report: &mut Report, _given: &Section<'_>) {}
 }
 
 pub(super) struct Setting<T: 'static> {
@@ -253,7 +253,7 @@ fn size(number: i64) -> String {
 }
 
 /// A mapping that was read: which settings are given, and where.
-pub(super) struct Given<'n> {
+pub(super) struct Section<'n> {
     fields: Fields<'n>,
     /// The nested mappings, by their keys.
     inner: Vec<(&'static str, Fields<'n>)>,
@@ -262,13 +262,13 @@ pub(super) struct Given<'n> {
 
 /// Reads the settings of a mapping.
 pub(super) fn read<T: SettingsTable>(report: &mut Report, fields: Fields<'_>) -> T {
-    let mut given = Given { fields, inner: Vec::new(), usable: Vec::new() };
+    let mut section = Section { fields, inner: Vec::new(), usable: Vec::new() };
     let mut settings = T::default();
     for row in T::ROWS {
         let (fields, name) = match row.key.split_once('.') {
-            None => (&mut given.fields, row.key),
+            None => (&mut section.fields, row.key),
             Some((mapping, name)) => {
-                let inner = given.inner.iter_mut().find(|(key, _)| *key == mapping);
+                let inner = section.inner.iter_mut().find(|(key, _)| *key == mapping);
                 let Some((_, fields)) = inner else { continue };
                 (fields, name)
             }
@@ -278,11 +278,11 @@ pub(super) fn read<T: SettingsTable>(report: &mut Report, fields: Fields<'_>) ->
             let slot = (row.slot)(&mut settings);
             if let Slot::Mapping = slot {
                 let inner = fields.object(report, name);
-                given.inner.extend(inner.map(|inner| (row.key, inner)));
+                section.inner.extend(inner.map(|inner| (row.key, inner)));
                 continue;
             }
             if slot.read(report, fields, name) {
-                given.usable.push(row.key);
+                section.usable.push(row.key);
                 continue;
             }
         }
@@ -290,13 +290,13 @@ pub(super) fn read<T: SettingsTable>(report: &mut Report, fields: Fields<'_>) ->
             fields.missing(report, name);
         }
     }
-    settings.complete(report, &given);
-    given.inner.into_iter().for_each(|(_, fields)| fields.finish(report));
-    given.fields.finish(report);
+    settings.complete(report, &section);
+    section.inner.into_iter().for_each(|(_, fields)| fields.finish(report));
+    section.fields.finish(report);
     settings
 }
 
-impl Given<'_> {
+impl Section<'_> {
     /// The mapping that has the setting, and its name there.
     fn of<'k>(&self, key: &'k str) -> (&Fields<'_>, &'k str) {
         let inner = key.split_once('.').and_then(|(mapping, name)| {

@@ -161,11 +161,11 @@ fn named<T>(
     name: &'static str,
     read: impl Fn(&mut Report, &mut Fields<'_>) -> T,
 ) -> BTreeMap<String, T> {
-    let mut all = BTreeMap::new();
+    let mut targets = BTreeMap::new();
     for (key, node, path) in fields.entries(report, name).unwrap_or_default() {
         let Some(mut entry) = Fields::open(report, node, path) else { continue };
-        all.insert(key.to_owned(), read(report, &mut entry));
+        targets.insert(key.to_owned(), read(report, &mut entry));
         entry.finish(report);
     }
-    all
+    targets
 }

@@ -133,7 +133,7 @@ fn read_app(
     }
     let folder = app_dir.file_name().map(|name| name.to_string_lossy().into_owned());
     let app_id = fields.string(report, "appID").or(folder).unwrap_or_default();
-    let own = read_shared(report, &mut fields, paths, &app_dir);
+    let of_app = read_shared(report, &mut fields, paths, &app_dir);
     let mut settings = common.settings.clone();
     // The app's own `.dapr` folder overrides `common`.
     for (key, name) in [("resources.paths", "resources"), ("config.paths", "config.yaml")] {
@@ -142,7 +142,7 @@ fn read_app(
             settings.insert(key, vec![beside.display().to_string()]);
         }
     }
-    settings.extend(own.settings);
+    settings.extend(of_app.settings);
     settings.extend(read_settings(report, &mut fields, &APP_ONLY));
     let weight = fields.integer(report, "appWeight", 0..=1_000_u32);
     settings.extend(weight.map(|weight| ("app.weight", vec![weight.to_string()])));
@@ -155,7 +155,7 @@ fn read_app(
     }
     settings.insert("app.id", vec![app_id.clone()]);
     let mut env = common.env.clone();
-    env.extend(own.env);
+    env.extend(of_app.env);
     let command = read_command(report, &mut fields);
     let app = App {
         app_id,
@@ -163,7 +163,7 @@ fn read_app(
         command,
         env,
         settings,
-        app_log: own.app_log.or(common.app_log).unwrap_or(LogDestination::FileAndConsole),
+        app_log: of_app.app_log.or(common.app_log).unwrap_or(LogDestination::FileAndConsole),
         origin: report.origin(fields.position()),
     };
     finish(report, fields);

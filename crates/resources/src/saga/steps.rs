@@ -31,14 +31,14 @@ impl Reader<'_> {
         is_parallel: bool,
     ) -> Vec<Step> {
         let errors = self.report.errors();
-        let all = fields.objects(self.report, name).unwrap_or_default();
-        if all.is_empty() && errors == self.report.errors() {
+        let items = fields.objects(self.report, name).unwrap_or_default();
+        if items.is_empty() && errors == self.report.errors() {
             fields.missing(self.report, name);
         }
         let before = self.visible.len();
         let mut hidden = Vec::new();
         let mut steps = Vec::new();
-        for fields in all {
+        for fields in items {
             steps.extend(self.step(fields));
             if is_parallel {
                 hidden.extend(self.visible.drain(before..));

@@ -89,7 +89,7 @@ impl Expression {
     }
 
     fn value(&self, scope: &Json) -> Result<Json, String> {
-        let found = match &self.form {
+        let result = match &self.form {
             Form::Cel(_) if self.orders_long_integer(scope) => {
                 Err("an integer of more than 64 bits has no order; compare its double(...)"
                     .to_owned())
@@ -99,7 +99,7 @@ impl Expression {
             }
             Form::Selection(names) => select(scope, names).cloned(),
         };
-        found.map_err(|why| format!("`{}` cannot be evaluated: {why:.300}", self.text))
+        result.map_err(|why| format!("`{}` cannot be evaluated: {why:.300}", self.text))
     }
 
     /// Whether an operand of `<` or `>` selects an integer that CEL gets as a text, and would put in alphabetical order.

@@ -114,14 +114,14 @@ fn iso_nanoseconds(rest: &str) -> Result<u128, &'static str> {
         while !rest.is_empty() {
             let (number, after) = split_number(rest)?;
             let unit = after.get(..1).ok_or("a number has no unit")?;
-            let found = units[next..].iter().position(|(name, _)| name.eq_ignore_ascii_case(unit));
+            let offset = units[next..].iter().position(|(name, _)| name.eq_ignore_ascii_case(unit));
             let calendar = units[0].0 == "W" && matches!(unit, "Y" | "y" | "M" | "m");
             if calendar && number.times(DAY) == Ok(0) {
                 rest = &after[1..];
                 continue;
             }
             let index = next
-                + found.ok_or(if calendar {
+                + offset.ok_or(if calendar {
                     "years and months have no fixed length"
                 } else {
                     "the units are not W, D, T, H, M, S, in that order"

@@ -23,16 +23,16 @@ impl Glob {
     /// # Errors
     /// [`Misspelt`] for a malformed class, or a backslash at the end.
     pub fn parse(text: &str) -> Result<Self, Misspelt> {
-        let one = |c: char, is_negated| Token::Class { ranges: vec![c..=c], is_negated };
+        let single = |c: char, is_negated| Token::Class { ranges: vec![c..=c], is_negated };
         let mut rest = text.chars().peekable();
         let mut tokens = Vec::new();
         while let Some(next) = rest.next() {
             let token = match next {
                 '*' => Some(Token::Star),
-                '?' => Some(one('/', true)),
+                '?' => Some(single('/', true)),
                 '[' => class(&mut rest),
-                '\\' => rest.next().map(|c| one(c, false)),
-                c => Some(one(c, false)),
+                '\\' => rest.next().map(|c| single(c, false)),
+                c => Some(single(c, false)),
             };
             let reason = "write a class like [a-z], and \\ before a literal [ or \\";
             tokens.push(token.ok_or_else(|| Misspelt::new(text, "a pattern", reason))?);

@@ -14,7 +14,7 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let name = name.to_ascii_lowercase();
     // A third of the letters may be wrong: two in `scpoes`, none in `id`.
     let tolerance = name.chars().count() / 3;
-    let distance = |known: &str| osa_distance(&name, &known.to_ascii_lowercase());
+    let distance = |candidate: &str| osa_distance(&name, &candidate.to_ascii_lowercase());
     let scored = known.into_iter().map(|candidate| (distance(candidate), candidate));
     scored.filter(|(d, _)| *d <= tolerance).min_by_key(|(d, _)| *d).map(|(_, candidate)| candidate)
 }

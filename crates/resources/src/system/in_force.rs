@@ -160,9 +160,10 @@ fn other_restrictions(configuration: &Configuration) -> Vec<Rule> {
     if !allowed.is_empty() || !denied.is_empty() {
         for (protocol, shown) in [(ApiProtocol::Http, "HTTP"), (ApiProtocol::Grpc, "gRPC")] {
             let parts = |list: &[ApiRule]| {
-                let own: Vec<_> = list.iter().filter(|rule| rule.protocol == protocol).collect();
-                (!own.is_empty()).then(|| {
-                    listed(own.iter().map(|rule| format!("{} {}", rule.name, rule.version)))
+                let of_protocol: Vec<_> =
+                    list.iter().filter(|rule| rule.protocol == protocol).collect();
+                (!of_protocol.is_empty()).then(|| {
+                    listed(of_protocol.iter().map(|rule| format!("{} {}", rule.name, rule.version)))
                 })
             };
             let served = parts(allowed)
@@ -326,12 +327,12 @@ fn requirements(document: &GatewayResource, policy: &RoutePolicy) -> Option<Stri
     let token = policy.jwt.as_ref().map(|jwt| format!("a token of {}", jwt.issuer));
     let key = policy.api_key.as_ref().map(|_| "an API key".to_owned());
     let login = token.into_iter().chain(key).reduce(|token, key| format!("{token} or {key}"));
-    let all = login
+    let conditions = login
         .into_iter()
         .chain(address("in", &options.allowed_addresses))
         .chain(address("outside", &options.denied_addresses))
         .chain(options.external_auth.is_some().then(|| "external authorisation".to_owned()))
         .chain(policy.allow.clone())
         .reduce(|login, condition| format!("{login}, and {condition}"));
-    all.map(|all| format!("needs {all}"))
+    conditions.map(|conditions| format!("needs {conditions}"))
 }

@@ -45,22 +45,27 @@ const REDIS_PORT: &str = "redisPort";
 /// As [`addresses`](super::addresses), from settings that are resolved already; `setting` finds one by name, whatever its case.
 #[must_use]
 pub fn addresses_in(type_name: &str, setting: &dyn Fn(&str) -> Option<String>) -> Vec<HostPort> {
-    let Some(known) = find(type_name) else { return Vec::new() };
-    let is_redis = known.address_settings.contains(&"redisHost");
+    let Some(component_type) = find(type_name) else { return Vec::new() };
+    let is_redis = component_type.address_settings.contains(&"redisHost");
     let port = setting(if is_redis { REDIS_PORT } else { PORT });
-    let port = port.and_then(|port| port.trim().parse().ok()).unwrap_or(known.port);
-    let texts = || known.address_settings.iter().filter_map(|name| setting(name));
-    let found = texts().map(|text| read(&text, port)).find(|found| !found.is_empty());
-    let found = found.unwrap_or_default();
-    if !known.name.contains(".postgres") {
-        return found;
+    let port = port.and_then(|port| port.trim().parse().ok()).unwrap_or(component_type.port);
+    let texts = || component_type.address_settings.iter().filter_map(|name| setting(name));
+    let addresses = texts().map(|text| read(&text, port)).find(|addresses| !addresses.is_empty());
+    let addresses = addresses.unwrap_or_default();
+    if !component_type.name.contains(".postgres") {
+        return addresses;
     }
     let url = texts().next().unwrap_or_default();
-    let given = |name: &str| {
+    let text_of = |name: &str| {
         let own = setting(name).filter(|value| !value.trim().is_empty());
         own.or_else(|| url_parameter(&url, name))
     };
-    overridden(found, HOST_OVERRIDES.into_iter().find_map(given), given(PORT), known.port)
+    overridden(
+        addresses,
+        HOST_OVERRIDES.into_iter().find_map(text_of),
+        text_of(PORT),
+        component_type.port,
+    )
 }
 
 /// The value of the parameter `name` in the query of `url`.
@@ -70,17 +75,18 @@ fn url_parameter(url: &str, name: &str) -> Option<String> {
     pairs.rfind(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
 }
 
-/// `found` with other hosts, other ports, or both. Each is a list separated by commas.
+/// `addresses` with other hosts, other ports, or both. Each is a list separated by commas.
 fn overridden(
-    found: Vec<HostPort>,
+    addresses: Vec<HostPort>,
     hosts: Option<String>,
     ports: Option<String>,
     default_port: u16,
 ) -> Vec<HostPort> {
     if hosts.is_none() && ports.is_none() {
-        return found;
+        return addresses;
     }
-    let list = |part: fn(&HostPort) -> String| found.iter().map(part).collect::<Vec<_>>().join(",");
+    let list =
+        |part: fn(&HostPort) -> String| addresses.iter().map(part).collect::<Vec<_>>().join(",");
     let hosts = hosts.unwrap_or_else(|| list(|at| at.host.clone()));
     let ports = ports.unwrap_or_else(|| list(|at| at.port.to_string()));
     hosts_with_ports(&hosts, &ports, default_port)

@@ -126,7 +126,7 @@ impl ComponentType {
 /// The known type called `type_name`, in any case.
 #[must_use]
 pub fn find(type_name: &str) -> Option<&'static ComponentType> {
-    ALL.iter().find(|known| known.name.eq_ignore_ascii_case(type_name))
+    ALL.iter().find(|entry| entry.name.eq_ignore_ascii_case(type_name))
 }
 
 #[cfg(test)]

@@ -112,8 +112,8 @@ impl Node {
     /// The first result of `test` for the entries at any depth.
     pub(crate) fn find_below<T>(&self, test: &dyn Fn(&Entry) -> Option<T>) -> Option<T> {
         let in_entry = |entry: &Entry| test(entry).or_else(|| entry.node.find_below(test));
-        let found = self.entries().iter().find_map(in_entry);
-        found.or_else(|| self.items().iter().find_map(|item| item.find_below(test)))
+        let result = self.entries().iter().find_map(in_entry);
+        result.or_else(|| self.items().iter().find_map(|item| item.find_below(test)))
     }
 
     /// Whether an entry at any depth passes `test`.

@@ -204,9 +204,14 @@ fn http_error_status(status: StatusCode, content: &[u8], metadata: MetadataMap) 
         type_url: "type.googleapis.com/google.rpc.ErrorInfo".to_owned(),
         value: info.encode_to_vec(),
     };
-    let all =
+    let rich_status =
         rpc::Status { code: code as i32, message: reason_phrase.to_owned(), details: vec![detail] };
-    Status::with_details_and_metadata(code, reason_phrase, all.encode_to_vec().into(), metadata)
+    Status::with_details_and_metadata(
+        code,
+        reason_phrase,
+        rich_status.encode_to_vec().into(),
+        metadata,
+    )
 }
 
 /// Copies the app's response headers into the response metadata.
@@ -214,9 +219,9 @@ fn copy_headers(headers: &HeaderMap, metadata: &mut MetadataMap) {
     let mut kept = app_grpc::forwardable_headers(headers);
     kept.remove(header::DATE);
     // The map is built whole, because its typed view refuses binary entries that are not base64.
-    let mut all = std::mem::take(metadata).into_headers();
-    all.extend(kept);
-    *metadata = MetadataMap::from_headers(all);
+    let mut merged = std::mem::take(metadata).into_headers();
+    merged.extend(kept);
+    *metadata = MetadataMap::from_headers(merged);
     let broken: Vec<String> = metadata
         .keys()
         .filter_map(|key| match key {

@@ -6,8 +6,7 @@ use super::{
 };
 use crate::{
     errors::http_of,
-    host::Host,
-    host::access_log::open_spans::OpenSpans,
+    host::{Host, access_log::open_spans::OpenSpans},
     observation::{CallFacts, EdgeKind, Observation, Outcome},
     trace::Started,
 };

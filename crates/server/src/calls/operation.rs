@@ -67,14 +67,14 @@ pub(crate) async fn resolve(
     let Settings { call_timeout, request_timeout, .. } = host.settings;
     let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
     let deadline = named.map_or(default_deadline, |named| named.earliest(default_deadline));
-    let found = find(host, address, deadline).await;
+    let resolution = find(host, address, deadline).await;
     let components = host.components.load();
-    let (target, is_absent) = match found {
+    let (target, is_absent) = match resolution {
         Ok(target) => (target, false),
         Err(CallError::NotFound { app, namespace }) => {
             // The policy of an app that is gone may have cached answers or a fallback.
-            let known = components.calls.known(&app);
-            if !known.is_some_and(|policy| policy.answers_without_target()) {
+            let earlier_policy = components.calls.known(&app);
+            if !earlier_policy.is_some_and(|policy| policy.answers_without_target()) {
                 let error = CallError::NotFound { app: app.clone(), namespace: namespace.clone() };
                 health::not_reached(host, (&app, &namespace), &error);
                 return Err(error);
@@ -132,8 +132,8 @@ pub(crate) async fn policy(
     deadline: Deadline,
 ) -> Result<Option<Arc<CallPolicy>>, CallError> {
     // An app that a resource names, or that was called before, may be temporarily absent.
-    if let Some(known) = host.components.load().calls.known(address) {
-        return Ok(Some(known));
+    if let Some(policy) = host.components.load().calls.known(address) {
+        return Ok(Some(policy));
     }
     let target = find(host, address, deadline).await?;
     Ok(host.components.load().calls.of(&target, &host.namespace))

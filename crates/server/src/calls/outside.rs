@@ -78,11 +78,11 @@ impl Alternates for MarkedTargets<'_> {
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
         let finding = self.0.find(name, headers, deadline);
         Box::pin(async move {
-            let found = finding.await?;
+            let alternate = finding.await?;
             Ok(Alternate {
-                edits: from_outside(found.edits, matches!(found.target, Target::App(_))),
-                target: self.0.host.invoker.outbound().backend(&found.target),
-                ..found
+                edits: from_outside(alternate.edits, matches!(alternate.target, Target::App(_))),
+                target: self.0.host.invoker.outbound().backend(&alternate.target),
+                ..alternate
             })
         })
     }

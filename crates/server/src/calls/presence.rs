@@ -116,8 +116,8 @@ pub struct StandbyKnown(pub CancellationToken);
 
 /// Whether the app is on [standby](crate::HostState::standby), for work that begins before the app listens.
 pub async fn standby(host: &Host) -> watch::Receiver<bool> {
-    if let Some(StandbyKnown(known)) = host.part().get() {
-        known.cancelled().await;
+    if let Some(StandbyKnown(standby_known)) = host.part().get() {
+        standby_known.cancelled().await;
     }
     host.standby.subscribe()
 }
@@ -156,7 +156,7 @@ pub fn unless_on_standby(host: &Host, mut health: HealthWatch) -> HealthWatch {
                 changed = health_changed => if changed.is_err() { return },
             }
             let now = now(&mut health, &mut standby);
-            sender.send_if_modified(|known| std::mem::replace(known, now) != now);
+            sender.send_if_modified(|previous| std::mem::replace(previous, now) != now);
         }
     };
     drop(host.world.spawn("standby", Box::pin(following)));

@@ -78,20 +78,20 @@ impl CallPolicies {
     #[must_use]
     pub fn with_state_of(mut self, old: &Self) -> Self {
         for (target, policy) in &mut self.named {
-            if let Some(known) = old.known(target) {
-                *policy = Arc::new(policy.with_state_of(&known));
+            if let Some(earlier) = old.known(target) {
+                *policy = Arc::new(policy.with_state_of(&earlier));
             }
         }
-        if let Some((default, known)) = self.default.as_mut().zip(old.default.as_ref()) {
+        if let Some((default, earlier)) = self.default.as_mut().zip(old.default.as_ref()) {
             // State that all targets under the default share, such as a cache, is carried over.
-            *default = Arc::new(default.with_state_of(known));
+            *default = Arc::new(default.with_state_of(earlier));
         }
         let before = old.derived.lock();
         let kept = before.by_target.iter().filter(|(target, _)| !self.named.contains_key(*target));
-        let kept = kept.filter_map(|(target, known)| {
-            let (origin, after) = self.origin(known.after.as_deref())?;
-            let policy = Arc::new(origin.with_fresh_state().with_state_of(&known.policy));
-            Some((target.clone(), DerivedPolicy { policy, after, used: known.used }))
+        let kept = kept.filter_map(|(target, earlier)| {
+            let (origin, after) = self.origin(earlier.after.as_deref())?;
+            let policy = Arc::new(origin.with_fresh_state().with_state_of(&earlier.policy));
+            Some((target.clone(), DerivedPolicy { policy, after, used: earlier.used }))
         });
         let derived = DerivedPolicies { by_target: kept.collect(), uses: before.uses };
         self.derived = Arc::new(Mutex::new(derived));
@@ -116,16 +116,17 @@ impl CallPolicies {
     /// The existing policy for `target`; derives none.
     pub(crate) fn known(&self, target: &str) -> Option<Arc<CallPolicy>> {
         let derived = || self.derived.lock();
-        let known = || derived().by_target.get(target).map(|derived| Arc::clone(&derived.policy));
-        self.named.get(target).cloned().or_else(known)
+        let derived_policy =
+            || derived().by_target.get(target).map(|derived| Arc::clone(&derived.policy));
+        self.named.get(target).cloned().or_else(derived_policy)
     }
 
     /// All existing policies, each with its target.
     pub(crate) fn all(&self) -> Vec<(String, Arc<CallPolicy>)> {
         let derived = self.derived.lock();
         let derived = derived.by_target.iter().map(|(target, derived)| (target, &derived.policy));
-        let all = self.named.iter().chain(derived);
-        all.map(|(target, policy)| (target.clone(), Arc::clone(policy))).collect()
+        let policies = self.named.iter().chain(derived);
+        policies.map(|(target, policy)| (target.clone(), Arc::clone(policy))).collect()
     }
 
     /// Sets the retry for apps that cannot be reached.

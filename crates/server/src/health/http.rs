@@ -120,13 +120,13 @@ async fn healthz(
 
 /// The outages of `host`, and the dependencies that have not answered yet.
 async fn outages(host: &Host) -> Vec<Outage> {
-    let is_new = |one: &Outage| {
-        one.state == State::Unknown && one.duration(&*host.world) < FIRST_PROBE_WITHIN
+    let is_new = |outage: &Outage| {
+        outage.state == State::Unknown && outage.duration(&*host.world) < FIRST_PROBE_WITHIN
     };
     loop {
         let mut troubles = host.outages().troubles(&host.app_id);
         if !troubles.iter().any(is_new) {
-            troubles.retain(|one| matches!(one.state, State::Unavailable | State::Unknown));
+            troubles.retain(|outage| matches!(outage.state, State::Unavailable | State::Unknown));
             return troubles;
         }
         host.world.sleep(Duration::from_millis(5)).await;

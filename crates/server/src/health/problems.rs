@@ -11,12 +11,12 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let app = host.typed_storage_name();
     let id = &host.app_id;
     let unavailable =
-        host.outages().troubles(id).into_iter().filter(|one| one.state == State::Unavailable);
+        host.outages().troubles(id).into_iter().filter(|outage| outage.state == State::Unavailable);
     unavailable
-        .map(|one| {
-            let [what, _] = one.kind.sentences(&one.name);
-            let name = outrigger_command::output::shell_value(&one.name);
-            let (kind, app, next) = match one.kind {
+        .map(|outage| {
+            let [what, _] = outage.kind.sentences(&outage.name);
+            let name = outrigger_command::output::shell_value(&outage.name);
+            let (kind, app, next) = match outage.kind {
                 Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
                 Kind::Disk => ("store-full", "", "outrigger doctor".to_owned()),
                 Kind::Component => {
@@ -28,7 +28,11 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
                 }
             };
             let problem = ListedProblem::new(Severity::Error, kind, app, what);
-            problem.since(one.since.0).cause(one.cause).next(next).about("target", one.name)
+            problem
+                .since(outage.since.0)
+                .cause(outage.cause)
+                .next(next)
+                .about("target", outage.name)
         })
         .chain(super::store::problems(host))
         .chain(super::app::problem(host))
@@ -38,5 +42,5 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
 /// Whether the runtime's store refuses writes for lack of space.
 #[must_use]
 pub fn is_store_full(host: &Host) -> bool {
-    host.outages().troubles(&host.app_id).iter().any(|one| one.kind == Kind::Disk)
+    host.outages().troubles(&host.app_id).iter().any(|outage| outage.kind == Kind::Disk)
 }

@@ -58,8 +58,8 @@ async fn runtimes(host: &Host) -> Vec<ListedRuntime> {
         let deadline = Deadline::after(&*host.world, READ_TIMEOUT);
         for block in host.blocks.diagnostics() {
             let read = within(&*host.world, deadline, block.runtimes_elsewhere(host)).await;
-            if let Ok(Ok(found)) = read {
-                runtimes.extend(found);
+            if let Ok(Ok(elsewhere)) = read {
+                runtimes.extend(elsewhere);
             }
         }
     }

@@ -97,24 +97,25 @@ pub(super) async fn follow(host: &Host) {
     loop {
         let open = open_breakers(host);
         let now = world.mono();
-        outages.forget(world, app_id, |one| {
-            !one.kind.is_probed() && now.since(one.failed_at) >= LISTED_FOR
+        outages.forget(world, app_id, |outage| {
+            !outage.kind.is_probed() && now.since(outage.failed_at) >= LISTED_FOR
         });
         let troubles = outages.troubles(app_id);
-        for one in troubles.iter().filter(|one| one.kind == Kind::Breaker) {
-            if !open.contains_key(&one.name) {
-                outages.works(world, (app_id, Kind::Breaker, &one.name));
+        for outage in troubles.iter().filter(|outage| outage.kind == Kind::Breaker) {
+            if !open.contains_key(&outage.name) {
+                outages.works(world, (app_id, Kind::Breaker, &outage.name));
             }
         }
         for (name, cause) in open {
             let Some(cause) = cause else { continue };
-            let callee = troubles.iter().find(|one| one.kind != Kind::Breaker && one.name == name);
-            let cause = callee.map_or(cause.clone(), |one| format!("{cause}; {}", one.cause));
+            let callee =
+                troubles.iter().find(|outage| outage.kind != Kind::Breaker && outage.name == name);
+            let cause = callee.map_or(cause.clone(), |outage| format!("{cause}; {}", outage.cause));
             outages.failed(world, (app_id, Kind::Breaker, &name), (now, 1), cause);
         }
         world.sleep(PAUSE).await;
         let troubled = host.metrics.troubled.notified();
-        if outages.troubles(app_id).iter().any(|one| !one.kind.is_probed()) {
+        if outages.troubles(app_id).iter().any(|outage| !outage.kind.is_probed()) {
             let _ = within(world, Deadline::after(world, LISTED_FOR / 10), troubled).await;
         } else {
             troubled.await;
@@ -135,13 +136,14 @@ fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
             None if status.phase == Phase::HalfOpen => None,
             _ => return,
         };
-        let known = open.entry(target.to_owned()).or_default();
-        *known = known.take().or(why);
+        let reason = open.entry(target.to_owned()).or_default();
+        *reason = reason.take().or(why);
     };
     let of_calls = components.calls.all();
     let inbound = host.app.as_ref().and_then(|app| app.inbound());
-    let own = inbound.as_ref().map(|inbound| (&*host.app_id, inbound.policy()));
-    for (target, policy) in of_calls.iter().map(|(name, policy)| (&**name, &**policy)).chain(own) {
+    let of_app = inbound.as_ref().map(|inbound| (&*host.app_id, inbound.policy()));
+    for (target, policy) in of_calls.iter().map(|(name, policy)| (&**name, &**policy)).chain(of_app)
+    {
         policy.target_breaker().into_iter().for_each(|breaker| look(target, "calls", breaker));
         for (_, breaker) in policy.breakers().iter().flat_map(|breakers| breakers.all()) {
             look(target, "calls of one operation", &breaker);

@@ -45,9 +45,11 @@ impl AppMetadata {
     }
 
     pub(crate) fn extended(&self) -> BTreeMap<String, String> {
-        let mut all = self.added.lock().clone();
-        all.extend(self.profile.borrow().metadata.clone());
-        all.entry("daprRuntimeVersion".to_owned()).or_insert_with(|| names::API_RELEASE.to_owned());
-        all
+        let mut attributes = self.added.lock().clone();
+        attributes.extend(self.profile.borrow().metadata.clone());
+        attributes
+            .entry("daprRuntimeVersion".to_owned())
+            .or_insert_with(|| names::API_RELEASE.to_owned());
+        attributes
     }
 }

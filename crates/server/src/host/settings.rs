@@ -81,16 +81,17 @@ impl Settings {
     /// Whether these headers carry the API token, or no token is required.
     pub(crate) fn admits(&self, headers: &HeaderMap) -> bool {
         let expected = self.api_token.as_deref().unwrap_or_default();
-        let is_expected =
-            |given: &http::HeaderValue| constant_time_eq(given.as_bytes(), expected.as_bytes());
+        let is_expected = |presented: &http::HeaderValue| {
+            constant_time_eq(presented.as_bytes(), expected.as_bytes())
+        };
         expected.is_empty() || headers.get(names::API_TOKEN).is_some_and(is_expected)
     }
 }
 
 /// Compares in constant time. The length may leak; it is no secret.
-pub(crate) fn constant_time_eq(given: &[u8], expected: &[u8]) -> bool {
-    let difference = given.iter().zip(expected).fold(0, |all, (a, b)| all | (a ^ b));
-    given.len() == expected.len() && std::hint::black_box(difference) == 0
+pub(crate) fn constant_time_eq(presented: &[u8], expected: &[u8]) -> bool {
+    let difference = presented.iter().zip(expected).fold(0, |bits, (a, b)| bits | (a ^ b));
+    presented.len() == expected.len() && std::hint::black_box(difference) == 0
 }
 
 /// How the app is reached.
@@ -151,15 +152,15 @@ impl AdminToken {
         (!text.is_empty()).then(|| Self(text.trim().to_owned()))
     }
 
-    /// Whether `given` is this token.
+    /// Whether `presented` is this token.
     #[must_use]
-    pub fn is(&self, given: &[u8]) -> bool {
-        !given.is_empty() && constant_time_eq(given, self.0.as_bytes())
+    pub fn is(&self, presented: &[u8]) -> bool {
+        !presented.is_empty() && constant_time_eq(presented, self.0.as_bytes())
     }
 
     /// Whether `headers` have this token.
     pub(crate) fn is_in(&self, headers: &HeaderMap) -> bool {
-        headers.get(names::ADMIN_TOKEN).is_some_and(|given| self.is(given.as_bytes()))
+        headers.get(names::ADMIN_TOKEN).is_some_and(|presented| self.is(presented.as_bytes()))
     }
 }
 

@@ -187,15 +187,15 @@ impl<'a> KeyedCall<'a> {
                 self.host.metrics.keyed("handled");
                 Ok(result)
             }
-            Err(known) => self.replay(known).await.map(Ok),
+            Err(key_state) => self.replay(key_state).await.map(Ok),
         }
     }
 
-    async fn replay(&self, known: Known) -> Result<Reply, Fault> {
+    async fn replay(&self, key_state: Known) -> Result<Reply, Fault> {
         let host = self.host;
-        let may_get_response = known == Known::Interrupted
+        let may_get_response = key_state == Known::Interrupted
             && self.keys.may_get_response(&self.request.key).await.unwrap_or(true);
-        let stored = stored(host, known).map_err(|fault| {
+        let stored = stored(host, key_state).map_err(|fault| {
             if may_get_response { fault.retry_after(ASKED_AGAIN_AFTER) } else { fault }
         })?;
         let mut reply = response::replay(stored, &self.owner, self.accepted_encodings.as_ref())

@@ -176,8 +176,8 @@ fn keys(host: &Host) -> Result<&Keys, Fault> {
 }
 
 /// The stored response, or why there is none to give.
-fn stored(host: &Host, known: Known) -> Result<Bytes, Fault> {
-    let (entry, why) = match known {
+fn stored(host: &Host, key_state: Known) -> Result<Bytes, Fault> {
+    let (entry, why) = match key_state {
         Known::Answered(response) => return Ok(response),
         Known::UnderWay => (
             &catalogue::IDEMPOTENCY_IN_PROGRESS,
@@ -208,7 +208,7 @@ fn store_fault(host: &Host, fault: &StoreFault) -> Fault {
 
 /// Counts a refusal, and makes its error.
 fn refusal(host: &Host, entry: &'static Entry, message: String) -> Fault {
-    let name = REFUSALS.iter().find(|(_, known)| *known == entry).map_or("", |(name, _)| name);
+    let name = REFUSALS.iter().find(|(_, listed)| *listed == entry).map_or("", |(name, _)| name);
     host.metrics.keyed(name);
     named(name, entry, message)
 }
@@ -224,8 +224,8 @@ fn named(name: &'static str, entry: &'static Entry, message: String) -> Fault {
 
 /// The refusal that another runtime has sent as a gRPC status with these headers, so that HTTP gives it its own status.
 pub(crate) fn relayed(headers: &HeaderMap, message: &str) -> Option<Fault> {
-    let given = headers.get(&REFUSAL)?;
-    let (name, entry) = REFUSALS.iter().find(|(name, _)| given == name)?;
+    let refusal_name = headers.get(&REFUSAL)?;
+    let (name, entry) = REFUSALS.iter().find(|(name, _)| refusal_name == name)?;
     let refusal = named(name, entry, String::new()).worded(message);
     let asks_again = headers.contains_key(http::header::RETRY_AFTER);
     Some(if asks_again { refusal.retry_after(Duration::from_secs(1)) } else { refusal })

@@ -105,12 +105,12 @@ impl RequestKey {
         meaning: &dyn Fn() -> Bytes,
     ) -> Result<Option<Box<Self>>, Fault> {
         let Some(replayed) = extensions.get::<Replayed>().cloned() else { return Ok(None) };
-        let found =
+        let keyed_request =
             with_settings(host, |settings| request(host, settings, (headers, &[]), fingerprint()));
         let mut details = Details::default();
         details.meaning = Some(meaning());
         let keyed = |request| Box::new(Self { host: Arc::clone(host), request, details, replayed });
-        Ok(found.transpose()?.flatten().map(keyed))
+        Ok(keyed_request.transpose()?.flatten().map(keyed))
     }
 
     /// Runs `change` unless the key is known, and stores `result` for the key. Returns the result that is stored.
@@ -130,8 +130,8 @@ impl RequestKey {
         let done = if let Some(receipt) =
             space.and_then(|space| keys.receipt(space, request, response.clone()))
         {
-            if let Some(known) = keys.known(request).await.map_err(failed)? {
-                return self.replay(known);
+            if let Some(key_state) = keys.known(request).await.map_err(failed)? {
+                return self.replay(key_state);
             }
             let receipt = slot.get_or_init(|| receipt);
             let done = change(deadline).await;
@@ -140,9 +140,9 @@ impl RequestKey {
                 return self
                     .replay(keys.known(request).await.map_err(failed)?.unwrap_or(Known::UnderWay));
             } else if done.is_err()
-                && let Ok(Some(known)) = keys.known(request).await
+                && let Ok(Some(key_state)) = keys.known(request).await
             {
-                return self.replay(known);
+                return self.replay(key_state);
             }
             done
         } else {
@@ -158,15 +158,15 @@ impl RequestKey {
             };
             match keys.run(request, changing).await.map_err(failed)? {
                 Ok(done) => done,
-                Err(known) => return self.replay(known),
+                Err(key_state) => return self.replay(key_state),
             }
         };
         host.metrics.keyed("handled");
         done.map(|()| result)
     }
 
-    fn replay(&self, known: Known) -> Result<String, Fault> {
-        let result = stored(&self.host, known)?;
+    fn replay(&self, key_state: Known) -> Result<String, Fault> {
+        let result = stored(&self.host, key_state)?;
         self.replayed.0.store(true, Ordering::Relaxed);
         self.host.metrics.keyed("replayed");
         Ok(String::from_utf8_lossy(&result).into_owned())

@@ -145,8 +145,8 @@ fn session(head: &Parts) -> Option<Login> {
 
 /// Whether `cookie` has this `name`, or is a numbered part of it. Large sessions are split into `NAME_0`, `NAME_1`, or `NAME.0`.
 fn is_part_of(cookie: &[u8], name: &str) -> bool {
-    let given = cookie.split(|byte| *byte == b'=').next().unwrap_or_default();
-    match given.strip_prefix(name.as_bytes()) {
+    let cookie_name = cookie.split(|byte| *byte == b'=').next().unwrap_or_default();
+    match cookie_name.strip_prefix(name.as_bytes()) {
         Some([]) => true,
         Some([b'_' | b'.', number @ ..]) => number.iter().all(u8::is_ascii_digit),
         _ => false,

@@ -87,11 +87,11 @@ pub enum Listener {
 
 impl Listener {
     async fn accept(&self) -> std::io::Result<Socket> {
-        let own = match self {
+        let descriptor = match self {
             Self::Tcp(listener) => listener.as_fd(),
             Self::Unix(listener) => listener.as_fd(),
         };
-        if is_short_of_open_files(own) {
+        if is_short_of_open_files(descriptor) {
             let why = "nearly all files that this process may open are in use; raise `ulimit -n`";
             return Err(std::io::Error::other(why));
         }

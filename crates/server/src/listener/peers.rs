@@ -105,8 +105,10 @@ fn upgrade(
     mut request: Request<Incoming>,
 ) -> Response<Body> {
     let protocol = request.headers().get(header::UPGRADE).cloned();
-    let known = protocol.as_ref().and_then(|protocol| protocol.to_str().ok());
-    let serve = match known.map_or(Err(StatusCode::NOT_FOUND), |protocol| upgrades(protocol)) {
+    let protocol_name = protocol.as_ref().and_then(|protocol| protocol.to_str().ok());
+    let serve = match protocol_name
+        .map_or(Err(StatusCode::NOT_FOUND), |protocol| upgrades(protocol))
+    {
         Ok(serve) => serve,
         Err(status) => {
             // A hint for a person who tries this socket with curl.

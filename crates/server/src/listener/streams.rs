@@ -87,7 +87,7 @@ impl<'a> Streams<'a> {
         });
         if accepted.len() > 1 {
             self.running
-                .extend(accepted.into_iter().map(|one| AssertUnwindSafe(one).catch_unwind()));
+                .extend(accepted.into_iter().map(|stream| AssertUnwindSafe(stream).catch_unwind()));
             cx.waker().wake_by_ref();
         } else if let Some(stream) = accepted.pop() {
             drop(self.world.spawn(TASK, stream));
@@ -126,8 +126,8 @@ mod tests {
                         sender.send(is_multiplexed()).await.unwrap();
                     });
                 }
-                while let Poll::Ready(Some(one)) = seen.poll_recv(cx) {
-                    all.push(one);
+                while let Poll::Ready(Some(stream)) = seen.poll_recv(cx) {
+                    all.push(stream);
                 }
                 if all.len() == count - panics { Poll::Ready(()) } else { Poll::Pending }
             })

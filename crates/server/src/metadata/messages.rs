@@ -166,12 +166,12 @@ impl From<pb::GetMetadataResponse> for RuntimeMetadata {
     fn from(all: pb::GetMetadataResponse) -> Self {
         let actors = all.actor_runtime.unwrap_or_default();
         let count =
-            |one: pb::ActiveActorsCount| ActorCount { r#type: one.r#type, count: one.count };
-        let component = |one: pb::RegisteredComponents| ListedComponent {
-            name: one.name,
-            r#type: one.r#type,
-            version: one.version,
-            capabilities: one.capabilities,
+            |item: pb::ActiveActorsCount| ActorCount { r#type: item.r#type, count: item.count };
+        let component = |item: pb::RegisteredComponents| ListedComponent {
+            name: item.name,
+            r#type: item.r#type,
+            version: item.version,
+            capabilities: item.capabilities,
         };
         let named = |name| NamedResource { name };
         Self {
@@ -180,12 +180,12 @@ impl From<pb::GetMetadataResponse> for RuntimeMetadata {
             enabled_features: all.enabled_features,
             components: all.registered_components.into_iter().map(component).collect(),
             subscriptions: all.subscriptions.into_iter().map(subscription).collect(),
-            http_endpoints: all.http_endpoints.into_iter().map(|one| named(one.name)).collect(),
-            resiliencies: all.resiliencies.into_iter().map(|one| named(one.name)).collect(),
+            http_endpoints: all.http_endpoints.into_iter().map(|item| named(item.name)).collect(),
+            resiliencies: all.resiliencies.into_iter().map(|item| named(item.name)).collect(),
             workflow_access_policies: all
                 .workflow_access_policies
                 .into_iter()
-                .map(|one| named(one.name))
+                .map(|item| named(item.name))
                 .collect(),
             workflows: all
                 .workflows

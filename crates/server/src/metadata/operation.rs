@@ -16,11 +16,11 @@ pub(super) fn get(host: &Host) -> pb::GetMetadataResponse {
     let registered_components = components
         .registered
         .iter()
-        .map(|one| pb::RegisteredComponents {
-            name: one.name.clone(),
-            r#type: one.type_name.clone(),
-            version: one.version.clone(),
-            capabilities: one.capabilities.clone(),
+        .map(|component| pb::RegisteredComponents {
+            name: component.name.clone(),
+            r#type: component.type_name.clone(),
+            version: component.version.clone(),
+            capabilities: component.capabilities.clone(),
         })
         .collect();
     let named = |name: &String| pb::MetadataResiliency { name: name.clone() };

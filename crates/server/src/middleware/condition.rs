@@ -33,7 +33,7 @@ impl RequestCondition {
         for (name, value) in Query(head.uri.query().unwrap_or_default()).pairs() {
             query
                 .entry(name)
-                .and_modify(|all| all.extend([",", &value]))
+                .and_modify(|joined| joined.extend([",", &value]))
                 .or_insert_with(|| value.into_owned());
         }
         let request = json!({

@@ -157,12 +157,12 @@ impl Keys {
         let keys = match &self.url {
             Some(named) => named.clone(),
             None => {
-                let found: OpenIdConfiguration = document(context, &self.discovery).await?;
-                if !self.may_be_called(&found.issuer) {
-                    return Err(ProviderError::OtherIssuer(found.issuer));
+                let configuration: OpenIdConfiguration = document(context, &self.discovery).await?;
+                if !self.may_be_called(&configuration.issuer) {
+                    return Err(ProviderError::OtherIssuer(configuration.issuer));
                 }
-                issuer = found.issuer;
-                ServiceUrl::parse(&found.jwks_uri).map_err(ProviderError::KeysUrl)?
+                issuer = configuration.issuer;
+                ServiceUrl::parse(&configuration.jwks_uri).map_err(ProviderError::KeysUrl)?
             }
         };
         let set: JwkSetBody = document(context, &keys).await?;

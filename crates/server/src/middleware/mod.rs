@@ -208,14 +208,14 @@ struct HandlerSettings<'a>(&'a BTreeMap<String, String>, &'a RefCell<Vec<String>
 impl<'a> HandlerSettings<'a> {
     fn text(self, name: &str) -> Option<&'a str> {
         self.1.borrow_mut().push(name.to_owned());
-        let found = self.0.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-        found.map(|(_, text)| text.trim()).filter(|text| !text.is_empty())
+        let entry = self.0.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        entry.map(|(_, text)| text.trim()).filter(|text| !text.is_empty())
     }
 
     /// The value of the first of `names` that is set.
     fn required(self, names: &[&str]) -> Result<&'a str, SetupError> {
-        let found = names.iter().find_map(|name| self.text(name));
-        found.ok_or_else(|| {
+        let value = names.iter().find_map(|name| self.text(name));
+        value.ok_or_else(|| {
             SetupError::Missing(names.first().copied().unwrap_or_default().to_owned())
         })
     }
@@ -223,7 +223,7 @@ impl<'a> HandlerSettings<'a> {
     /// A switch that is off unless it is given. An empty one is refused, since an unfilled template must not turn a check off.
     fn switch(self, name: &str) -> Result<bool, SetupError> {
         let text = self.text(name).unwrap_or_default();
-        if !self.0.keys().any(|given| given.eq_ignore_ascii_case(name)) {
+        if !self.0.keys().any(|key| key.eq_ignore_ascii_case(name)) {
             return Ok(false);
         }
         spellings::switch(text).map_err(|_| SetupError::Switch(name.to_owned()))

@@ -39,15 +39,15 @@ impl RouterAlias {
 
     /// Rewrites an alias path. Its `{name}` parameters become query parameters.
     pub(super) fn pass(&self, head: &mut Parts) -> Result<(), Fault> {
-        let Ok(found) = self.0.at(head.uri.path()) else { return Ok(()) };
-        let parameters = found.params.iter().map(|(name, value)| {
+        let Ok(alias) = self.0.at(head.uri.path()) else { return Ok(()) };
+        let parameters = alias.params.iter().map(|(name, value)| {
             let value = percent_decode_str(value).decode_utf8_lossy();
             format!("{name}={}", url::query_value(&value))
         });
         let query: Vec<String> =
             parameters.chain(head.uri.query().map(ToOwned::to_owned)).collect();
-        let to = found.value;
-        let separator = if found.value.contains('?') { "&" } else { "?" };
+        let to = alias.value;
+        let separator = if alias.value.contains('?') { "&" } else { "?" };
         let separator = if query.is_empty() { "" } else { separator };
         let target = PathAndQuery::try_from(format!("{to}{separator}{}", query.join("&")));
         let mut uri = head.uri.clone().into_parts();

@@ -109,7 +109,8 @@ impl<'a> Token<'a> {
         };
         if !self.is_of(issuer) {
             Err(Invalid::Issuer)
-        } else if !strings(audience).any(|given| audiences.iter().any(|audience| audience == given))
+        } else if !strings(audience)
+            .any(|claimed| audiences.iter().any(|audience| audience == claimed))
         {
             Err(Invalid::Audience)
         } else if !holds("exp", &|end| now <= end + CLOCK_SKEW_SECONDS) {

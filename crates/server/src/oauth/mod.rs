@@ -143,8 +143,8 @@ impl TokenClient {
             };
             let status = response.status();
             if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-                let asked = retry_after(response.headers(), world.wall());
-                return Err(self.fail(world, TokenError::Busy(status), asked));
+                let provider_pause = retry_after(response.headers(), world.wall());
+                return Err(self.fail(world, TokenError::Busy(status), provider_pause));
             }
             let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
             if status.is_success()
@@ -162,9 +162,15 @@ impl TokenClient {
         Err(self.fail(world, TokenError::Refused(reasons.join(", and then ")), None))
     }
 
-    fn fail(&self, world: &dyn World, error: TokenError, asked: Option<Duration>) -> TokenError {
+    fn fail(
+        &self,
+        world: &dyn World,
+        error: TokenError,
+        provider_pause: Option<Duration>,
+    ) -> TokenError {
         let mut state = self.state.lock();
-        let pause = state.backoff.fail().max(asked.unwrap_or_default().min(RETRY_AFTER_MAX));
+        let pause =
+            state.backoff.fail().max(provider_pause.unwrap_or_default().min(RETRY_AFTER_MAX));
         state.failure = Some((error.clone(), world.mono().plus(pause)));
         error
     }

@@ -83,7 +83,7 @@ fn bytes() -> Value {
 /// Moves `schema` into `schemas`, so that its type has the same name in all clients. It stays if it says nothing, or if
 /// another schema has the name.
 fn give_name(schema: &mut Value, name: &str, schemas: &mut Value) {
-    let is_taken = schemas.get(name).is_some_and(|known| *known != *schema);
+    let is_taken = schemas.get(name).is_some_and(|existing| *existing != *schema);
     if !is_taken && !is_anything(schema) {
         schemas[name] = std::mem::replace(schema, json!({ "$ref": format!("{SCHEMAS}{name}") }));
     }
@@ -92,8 +92,8 @@ fn give_name(schema: &mut Value, name: &str, schemas: &mut Value) {
 /// Names each variant of the form `{"drop": ..}` after its schema and its member. openapi-python-client fails on an
 /// object inside a variant that has no name.
 fn name_variants(schemas: &mut Value) {
-    let all = schemas.as_object().cloned().unwrap_or_default();
-    for (name, mut schema) in all {
+    let definitions = schemas.as_object().cloned().unwrap_or_default();
+    for (name, mut schema) in definitions {
         for variant in children_at(&mut schema, "oneOf") {
             let required = variant["required"].as_array().map(Vec::as_slice);
             let Some([Value::String(member)]) = required else { continue };
@@ -121,7 +121,7 @@ fn simplify(schema: &mut Value) {
     }
     let Some(keywords) = schema.as_object_mut() else { return };
     let alternatives = keywords.get("anyOf").and_then(Value::as_array);
-    if alternatives.is_some_and(|all| all.iter().any(is_anything)) {
+    if alternatives.is_some_and(|choices| choices.iter().any(is_anything)) {
         keywords.remove("anyOf");
     }
     // Generators write a default as a literal of the field's type, which they can do only for scalars.
@@ -182,12 +182,12 @@ fn is_anything(schema: &Value) -> bool {
 
 /// The values in an object or an array.
 fn children(value: &mut Value) -> impl Iterator<Item = &mut Value> {
-    let all: Vec<&mut Value> = match value {
+    let values: Vec<&mut Value> = match value {
         Value::Object(members) => members.values_mut().collect(),
         Value::Array(items) => items.iter_mut().collect(),
         _ => Vec::new(),
     };
-    all.into_iter()
+    values.into_iter()
 }
 
 /// The values in the member `name`. Unlike indexing, this does not add a member that is absent.

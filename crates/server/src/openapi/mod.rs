@@ -151,9 +151,9 @@ impl Document {
             }
             Access::Read | Access::App => {}
         }
-        let own = format!("{}.500", self.block);
+        let response_name = format!("{}.500", self.block);
         for (status, name) in
-            [("401", "Unauthorized"), ("4XX", "Error"), ("500", &own), ("5XX", "Error")]
+            [("401", "Unauthorized"), ("4XX", "Error"), ("500", &response_name), ("5XX", "Error")]
         {
             let response = &mut operation["responses"][status];
             if response.is_null() {

@@ -35,18 +35,21 @@ pub(crate) fn allow_origin(allowed: &[String], parts: &Parts, headers: &mut Head
     headers.append(header::VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = allowed_origin(allowed, &parts.headers) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        let all = HeaderValue::from_static("*");
-        headers.entry(header::ACCESS_CONTROL_EXPOSE_HEADERS).or_insert(all);
+        let wildcard = HeaderValue::from_static("*");
+        headers.entry(header::ACCESS_CONTROL_EXPOSE_HEADERS).or_insert(wildcard);
     }
 }
 
 fn allowed_origin(allowed: &[String], headers: &HeaderMap) -> Option<HeaderValue> {
     let origin = headers.get(header::ORIGIN)?;
-    if allowed.iter().any(|one| one == "*") {
+    if allowed.iter().any(|pattern| pattern == "*") {
         return Some(HeaderValue::from_static("*"));
     }
     let text = origin.to_str().ok()?.to_ascii_lowercase();
-    allowed.iter().any(|one| covers(&one.to_ascii_lowercase(), &text)).then(|| origin.clone())
+    allowed
+        .iter()
+        .any(|pattern| covers(&pattern.to_ascii_lowercase(), &text))
+        .then(|| origin.clone())
 }
 
 /// Whether `allowed` is `origin`. One `*` in it stands for any text, as in `https://*.example.com`.

@@ -165,23 +165,23 @@ fn route_for<'a>(
     method: &Method,
     path: &'a str,
 ) -> Matched<'a> {
-    let found = host.blocks.routes.find(method, path);
+    let matched = host.blocks.routes.find(method, path);
     host.with_configuration_of(&components, |configuration| {
-        permitted(&configuration.api, surface, found)
+        permitted(&configuration.api, surface, matched)
     })
 }
 
 /// The route to serve. One that this listener or the API allow and deny lists exclude counts as unmatched, so the
 /// request may still be an invocation by header.
-fn permitted<'a>(lists: &ApiAccess, surface: Surface, found: Option<Matched<'a>>) -> Matched<'a> {
-    let found = found.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
+fn permitted<'a>(lists: &ApiAccess, surface: Surface, matched: Option<Matched<'a>>) -> Matched<'a> {
+    let matched = matched.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
     if surface == Surface::Public {
-        let public = found.is_public();
-        return if public { found } else { Matched::without_path(&calls::NOT_FOUND) };
+        let public = matched.is_public();
+        return if public { matched } else { Matched::without_path(&calls::NOT_FOUND) };
     }
     let served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
-    if found.is_probe() || served(found.api, found.version) {
-        found
+    if matched.is_probe() || served(matched.api, matched.version) {
+        matched
     } else if served("invoke", "v1") {
         Matched::without_path(&calls::BY_HEADER)
     } else {
@@ -216,15 +216,18 @@ pub(crate) fn handle_from(
 ) -> impl Future<Output = Reply> + Send {
     let is_own = || {
         let path = clean(request.uri().path());
-        host.blocks.routes.find(request.method(), &path).is_some_and(|found| found.api != "invoke")
+        host.blocks
+            .routes
+            .find(request.method(), &path)
+            .is_some_and(|matched| matched.api != "invoke")
     };
     if !has_key(&host, request.headers()) || !is_own() {
         return Either::Left(serve(client, host, surface, request));
     }
     let serving: BoxFuture<'static, Reply> = Box::pin(async move {
-        let own = Arc::clone(&host);
+        let task_host = Arc::clone(&host);
         let serve_it = |request| -> BoxFuture<'static, Reply> {
-            Box::pin(serve(client, own, surface, request))
+            Box::pin(serve(client, task_host, surface, request))
         };
         detached(&host, request, serve_it).await.unwrap_or_else(Fault::into_reply)
     });

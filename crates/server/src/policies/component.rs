@@ -63,7 +63,7 @@ impl ComponentPolicy {
             return None;
         }
         let mut shards = self.shards.lock();
-        let own = shards.entry(shard.to_owned()).or_insert_with(|| {
+        let shard_policy = shards.entry(shard.to_owned()).or_insert_with(|| {
             let breaker = self
                 .policy
                 .breaker
@@ -72,7 +72,7 @@ impl ComponentPolicy {
             let state = self.state.clone().with_shared_breaker(breaker);
             Arc::new(Self { policy: self.policy.clone(), state, ..Self::default() })
         });
-        Some(Arc::clone(own))
+        Some(Arc::clone(shard_policy))
     }
 
     /// Runs attempts under the policy of the component `name`; each is given its deadline.

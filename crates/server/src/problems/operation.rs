@@ -39,19 +39,19 @@ pub(super) async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> 
     let timeout = if host.is_store_unavailable() { Duration::ZERO } else { STORE_TIMEOUT };
     let deadline = Deadline::after(&*host.world, timeout);
     let mut names = Vec::new();
-    let mut asked = Vec::new();
+    let mut readings = Vec::new();
     for block in host.blocks.iter() {
         let Some(diagnostics) = block.roles().diagnostics else { continue };
         names.push(block.describe().name);
-        asked.push(within(&*host.world, deadline, diagnostics.stored_problems(host, apps)));
+        readings.push(within(&*host.world, deadline, diagnostics.stored_problems(host, apps)));
     }
     let mut problems = Vec::new();
     let mut unchecked = Vec::new();
     let mut cause = String::new();
-    for (name, answer) in names.into_iter().zip(join_all(asked).await) {
+    for (name, answer) in names.into_iter().zip(join_all(readings).await) {
         cause = match answer {
-            Ok(Ok(found)) => {
-                problems.extend(found);
+            Ok(Ok(of_block)) => {
+                problems.extend(of_block);
                 continue;
             }
             Ok(Err(fault)) => fault.to_string(),
@@ -72,11 +72,17 @@ pub(super) async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> 
 
 /// Puts problems in order. Of those that several runtimes report, the oldest report stays.
 pub(super) fn listed(mut problems: Vec<ListedProblem>, more: usize) -> ProblemList {
-    problems.sort_by_cached_key(|one| {
-        (one.severity, one.since.is_none(), one.since.clone(), one.app.clone(), one.what.clone())
+    problems.sort_by_cached_key(|problem| {
+        (
+            problem.severity,
+            problem.since.is_none(),
+            problem.since.clone(),
+            problem.app.clone(),
+            problem.what.clone(),
+        )
     });
     let mut seen = BTreeSet::new();
-    problems.retain(|one| seen.insert((one.app.clone(), one.what.clone())));
+    problems.retain(|problem| seen.insert((problem.app.clone(), problem.what.clone())));
     let more = more + problems.len().saturating_sub(LISTED_MAX);
     problems.truncate(LISTED_MAX);
     ProblemList { problems, more }

@@ -86,16 +86,16 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
 }
 
 fn wrong_clock(host: &Host) -> Option<ListedProblem> {
-    let own = host.world.host_wall();
+    let host_time = host.world.host_wall();
     let store = host.world.wall();
-    if own.distance(store) <= CLOCK_ERROR_MAX {
+    if host_time.distance(store) <= CLOCK_ERROR_MAX {
         return None;
     }
-    let side = if own > store { "ahead of" } else { "behind" };
+    let side = if host_time > store { "ahead of" } else { "behind" };
     let what = format!(
         "the clock of the host {} is {:.0} s {side} the store's time",
         nix::unistd::gethostname().unwrap_or_default().display(),
-        own.distance(store).as_secs_f64()
+        host_time.distance(store).as_secs_f64()
     );
     let cause = "Outrigger goes by the store's time: synchronise the host with NTP, or if its clock is right, check the store's";
     Some(

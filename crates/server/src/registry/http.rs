@@ -38,10 +38,10 @@ async fn get(
     let after = after.map(|after| (after, until));
     let (revision, nodes) = read(x.host, after).await?;
     let (id, namespace) = app.split_once('.').map_or((app, None), |(id, ns)| (id, Some(ns)));
-    let matches = |one: &App| {
+    let matches = |registered: &App| {
         app.is_empty()
-            || (one.id == id
-                && namespace.is_none_or(|ns| namespace_or_default(&one.namespace) == ns))
+            || (registered.id == id
+                && namespace.is_none_or(|ns| namespace_or_default(&registered.namespace) == ns))
     };
     let mut instances = Vec::new();
     for node in &nodes {
@@ -72,7 +72,7 @@ fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
         _ if !profile.unready.is_empty() => "partly-ready",
         _ => "ready",
     };
-    let given = |word: &String| (!word.is_empty()).then(|| word.clone());
+    let non_empty = |word: &String| (!word.is_empty()).then(|| word.clone());
     AppInstance {
         app_id: app.id.clone(),
         namespace: namespace_or_default(&app.namespace).to_owned(),
@@ -87,8 +87,8 @@ fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
         own: node.own,
         protocol: app.protocol.clone(),
         unready: profile.unready.iter().cloned().collect(),
-        zone: given(&profile.zone),
-        version: given(&profile.version),
+        zone: non_empty(&profile.zone),
+        version: non_empty(&profile.version),
         heartbeats: node.status.as_ref().map(|status| Heartbeats {
             silent_ms: whole_millis(status.silence),
             suspicions: status.suspicions,

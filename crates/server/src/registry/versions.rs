@@ -24,7 +24,7 @@ pub fn mark_behind(runtimes: &mut [ListedRuntime]) {
     let releases = runtimes.iter().filter_map(|runtime| Release::parse(&runtime.version));
     let Some(newest) = releases.max() else { return };
     for runtime in runtimes {
-        let is_behind = Release::parse(&runtime.version).is_some_and(|own| own < newest);
+        let is_behind = Release::parse(&runtime.version).is_some_and(|release| release < newest);
         runtime.upgrade_to = is_behind.then(|| newest.to_string());
     }
 }

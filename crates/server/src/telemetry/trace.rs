@@ -293,8 +293,8 @@ fn joined(headers: &HeaderMap, name: HeaderName) -> Option<HeaderValue> {
     if rest.is_empty() {
         return Some(first.clone());
     }
-    let all: Vec<&[u8]> = std::iter::once(first.as_bytes()).chain(rest).collect();
-    HeaderValue::from_bytes(&all.join(&b","[..])).ok()
+    let parts: Vec<&[u8]> = std::iter::once(first.as_bytes()).chain(rest).collect();
+    HeaderValue::from_bytes(&parts.join(&b","[..])).ok()
 }
 
 /// The start time of an operation, on the wall clock and the monotonic clock.

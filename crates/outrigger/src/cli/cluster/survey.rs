@@ -93,7 +93,7 @@ impl Survey {
         for member in members {
             let (_, mut response) =
                 match responses.iter().find(|(address, _)| *address == member.address) {
-                    Some(known) => known.clone(),
+                    Some(earlier) => earlier.clone(),
                     None => query(member.address.clone()).await,
                 };
             let mut is_elsewhere = false;

@@ -77,8 +77,9 @@ impl Report {
             None => return,
             Some(Ok(list)) => {
                 // While the store is unavailable, its runtimes may not know of each other.
-                let is_partial =
-                    |one: &ListedProblem| matches!(&*one.kind, "not-checked" | "store-away");
+                let is_partial = |problem: &ListedProblem| {
+                    matches!(&*problem.kind, "not-checked" | "store-away")
+                };
                 let is_complete = !list.problems.iter().any(is_partial);
                 self.add(list);
                 if is_complete {

@@ -78,9 +78,9 @@ fn merged(reports: impl Iterator<Item = ListedRuntime>) -> Vec<ListedRuntime> {
     let mut by_process = BTreeMap::new();
     for report in reports {
         let key = (report.pid, report.process.clone());
-        let known = by_process.entry(key).or_insert_with(|| report.clone());
+        let earlier = by_process.entry(key).or_insert_with(|| report.clone());
         // A runtime does not list its own address.
-        known.address = known.address.take().or(report.address);
+        earlier.address = earlier.address.take().or(report.address);
     }
     by_process.into_values().collect()
 }

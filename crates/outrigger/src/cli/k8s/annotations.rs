@@ -54,8 +54,8 @@ impl Annotations {
     /// 8080`.
     pub(super) fn of(pod: &mut Value) -> Result<Self, Failure> {
         let mut values = BTreeMap::new();
-        let all = pod.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
-        for (key, value) in all.into_iter().flatten() {
+        let annotations = pod.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
+        for (key, value) in annotations.into_iter().flatten() {
             let Some(name) = key.strip_prefix("dapr.io/") else { continue };
             let text = text(value).ok_or_else(|| invalid(format!("{key} must be text")))?;
             values.insert(name.to_owned(), text.trim().to_owned());

@@ -189,8 +189,8 @@ async fn check_name_of_pods(
     if !layers.switch("cluster.admit-pods") {
         return Ok(());
     }
-    let own = layers.text("namespace").unwrap_or_default();
-    let name = pods::choose_name(store, namespace, own).await.map_err(store_failed)?;
+    let own_namespace = layers.text("namespace").unwrap_or_default();
+    let name = pods::choose_name(store, namespace, own_namespace).await.map_err(store_failed)?;
     if name != namespace {
         output::note(&format!(
             "this does not concern the injected pods of {namespace}; name them as {name}"

@@ -81,8 +81,8 @@ pub(super) async fn update_mark(
     updated.map_err(|error| failed(name, "written", &error))
 }
 
-/// The write that replaces `found` with `entry`, unless an app has changed it; `None` if the entry has expired meanwhile.
-pub(super) fn rewrite(entry: &Listed, found: Option<&Item>, world: &dyn World) -> Option<Change> {
+/// The write that replaces `current` with `entry`, unless an app has changed it; `None` if the entry has expired meanwhile.
+pub(super) fn rewrite(entry: &Listed, current: Option<&Item>, world: &dyn World) -> Option<Change> {
     let Item { data, content_type, expires_at, .. } = &entry.item;
     let left = expires_at.map(|at| at.since(world.wall()));
     if left.is_some_and(|left| left.is_zero()) {
@@ -92,7 +92,7 @@ pub(super) fn rewrite(entry: &Listed, found: Option<&Item>, world: &dyn World) -
         key: entry.key.clone(),
         data: data.clone(),
         content_type: content_type.clone(),
-        etag: found.map(|found| found.etag.clone()),
+        etag: current.map(|current| current.etag.clone()),
         concurrency: Concurrency::IfAbsent,
         ttl: left.map_or(Ttl::Never, Ttl::After),
         ..Set::default()

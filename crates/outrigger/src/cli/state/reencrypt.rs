@@ -64,16 +64,16 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         }
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {
-            let found =
+            let pending =
                 has_pending_write(&space, &store.prefix, |write| is_outdated(&store, write));
-            if found.await.map_err(|error| failed(name, "read", &error))? {
+            if pending.await.map_err(|error| failed(name, "read", &error))? {
                 let why = "writes that wait in a cache still need the secondary key, or are not encrypted";
                 return Err(failed(name, "encrypted anew", &why)
                     .help("keep the keys, and run this again once they are flushed"));
             }
         }
-        if let AnyStore::External(own) = &store.store
-            && let Some(in_place) = own.reencrypt(&store.prefix, args.dry_run)
+        if let AnyStore::External(external) = &store.store
+            && let Some(in_place) = external.reencrypt(&store.prefix, args.dry_run)
         {
             let (read, written) =
                 in_place.await.map_err(|error| failed(name, "encrypted anew", &error))?;
@@ -83,18 +83,18 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             finish(&args, &store, read, Arc::clone(&world) as _).await?;
             return Ok((Counts { read, written, skipped: 0 }, store.prefix.clone(), None));
         }
-        let mut all = Counts::default();
+        let mut total = Counts::default();
         let mut twins = Twins { node, app, is_checked: false, obstacle: None };
-        all_pages(&args, &store, Keys::OfApp, &mut twins, &mut all, &*world).await?;
+        all_pages(&args, &store, Keys::OfApp, &mut twins, &mut total, &*world).await?;
         if store.has_actors && !store.actor_prefix.starts_with(&store.prefix) {
-            all_pages(&args, &store, Keys::OfActors, &mut twins, &mut all, &*world).await?;
+            all_pages(&args, &store, Keys::OfActors, &mut twins, &mut total, &*world).await?;
         }
         let counters = counters::encrypt_all(name, &store, args.dry_run).await?;
-        all.read += counters;
-        all.written += counters;
+        total.read += counters;
+        total.written += counters;
         check_outbox(node, app, name, &store).await?;
-        finish(&args, &store, all.read, Arc::clone(&world) as _).await?;
-        Ok((all, store.prefix, twins.obstacle))
+        finish(&args, &store, total.read, Arc::clone(&world) as _).await?;
+        Ok((total, store.prefix, twins.obstacle))
     });
     let (counts, prefix, obstacle) = counted.await?;
     report(&args, counts, &prefix)?;
@@ -191,25 +191,25 @@ fn is_of_app(store: &OpenStateStore, key: &str) -> bool {
         || store.actor_key(key).is_some()
 }
 
-/// Writes the entries with these `keys` again, and adds them to `all`.
+/// Writes the entries with these `keys` again, and adds them to `total`.
 async fn all_pages(
     args: &ReencryptArgs,
     store: &OpenStateStore,
     keys: Keys,
     twins: &mut Twins<'_>,
-    all: &mut Counts,
+    total: &mut Counts,
     world: &dyn World,
 ) -> Result<(), Failure> {
     let mut after = None;
     let mut last_report = world.mono();
     loop {
         let (counts, next) = page(args, store, (keys, after.as_deref()), twins, world).await?;
-        all.read += counts.read;
-        all.written += counts.written;
-        all.skipped += counts.skipped;
+        total.read += counts.read;
+        total.written += counts.written;
+        total.skipped += counts.skipped;
         if world.mono().since(last_report) >= PROGRESS_EVERY {
             last_report = world.mono();
-            output::note(&format!("{} entries read ...", all.read));
+            output::note(&format!("{} entries read ...", total.read));
         }
         after = next;
         if after.is_none() {

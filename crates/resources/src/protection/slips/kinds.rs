@@ -145,11 +145,11 @@ fn mappings(value: &Value, pointer: &str) -> Vec<String> {
 fn wrong_places(sample: &Sample) -> Vec<Slip> {
     let key = sample.setting.key();
     let (rest, value) = sample.without();
-    let own = if sample.is_entry { "/spec/metadata" } else { parent(&sample.pointer) };
-    let outer = parent(own.trim_end_matches("/0"));
+    let right_place = if sample.is_entry { "/spec/metadata" } else { parent(&sample.pointer) };
+    let outer = parent(right_place.trim_end_matches("/0"));
     let mut slips = Vec::new();
     for mapping in mappings(&rest, "") {
-        let is_near = mapping == outer || mapping.starts_with(&format!("{own}/"));
+        let is_near = mapping == outer || mapping.starts_with(&format!("{right_place}/"));
         let target = format!("{mapping}/{key}");
         // Where the key is a setting too, it is another valid file.
         let is_valid_there = rest.pointer(&target).is_some()
@@ -159,14 +159,14 @@ fn wrong_places(sample: &Sample) -> Vec<Slip> {
         }
     }
     // The conditions of a route stay valid when a dash makes alternatives of them.
-    if own.ends_with("/0") && !sample.pointer.contains("/matches") {
+    if right_place.ends_with("/0") && !sample.pointer.contains("/matches") {
         let mut document = rest.clone();
-        if let Value::Array(items) = slot(&mut document, parent(own)) {
+        if let Value::Array(items) = slot(&mut document, parent(right_place)) {
             items.push(json!({ key: value }));
         }
         slips.push(slip("a stray dash", document.to_string()));
     }
-    if own.is_empty() || sample.owner == RUN_FILE {
+    if right_place.is_empty() || sample.owner == RUN_FILE {
         slips.push(slip("a stray ---", format!("{rest}\n---\n{}", json!({ key: value }))));
     }
     slips

@@ -89,8 +89,8 @@ impl Blocks {
             .routes
             .all()
             .map(|(_, version, api)| (api, crate::http::route::short_version(version)));
-        let all: BTreeSet<_> = routes.chain(self.methods.apis()).collect();
-        all.into_iter().collect()
+        let versions: BTreeSet<_> = routes.chain(self.methods.apis()).collect();
+        versions.into_iter().collect()
     }
 
     /// The route table.
@@ -109,8 +109,10 @@ impl Blocks {
     /// The factory that has exactly this text among its types.
     #[must_use]
     pub fn factory_naming(&self, text: &str) -> Option<&'static dyn Factory> {
-        let mut all = self.component_types().flat_map(|block| block.factories()).copied();
-        all.find(|factory| factory.types().iter().any(|known| known.eq_ignore_ascii_case(text)))
+        let mut factories = self.component_types().flat_map(|block| block.factories()).copied();
+        factories.find(|factory| {
+            factory.types().iter().any(|type_name| type_name.eq_ignore_ascii_case(text))
+        })
     }
 }
 

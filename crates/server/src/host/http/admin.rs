@@ -91,13 +91,13 @@ fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
         }
         Access::Probe | Access::Read | Access::App | Access::Owner => return Ok(()),
     };
-    let found =
+    let request_has =
         match x.parts.headers.get(names::ADMIN_TOKEN).filter(|presented| !presented.is_empty()) {
             Some(_) if token.is_in(&x.parts.headers) => return Ok(()),
             Some(_) => "another one",
             None => "none",
         };
     let name = x.matched.route.name;
-    let message = format!("{name}{scope} needs the admin token, and the request has {found}");
+    let message = format!("{name}{scope} needs the admin token, and the request has {request_has}");
     Err(Fault::new(&catalogue::ADMIN_TOKEN, message))
 }

@@ -38,11 +38,11 @@ impl Responses<'_> {
     pub fn json<T: JsonSchema>(&mut self, status: u16) {
         let mut schema = self.generator.subschema_for::<T>().to_value();
         let error = (status >= 400).then(|| self.generator.subschema_for::<ErrorBody>().to_value());
-        let known = &mut self.response(status)["content"][names::JSON]["schema"];
-        if let Some(other) = Some(known.take()).filter(|known| !known.is_null()).or(error) {
+        let earlier = &mut self.response(status)["content"][names::JSON]["schema"];
+        if let Some(other) = Some(earlier.take()).filter(|earlier| !earlier.is_null()).or(error) {
             schema = json!({ "anyOf": [other, schema] });
         }
-        *known = schema;
+        *earlier = schema;
     }
 
     /// A response with other content.

@@ -107,19 +107,19 @@ pub fn object_schema(description: &str, fields: Vec<(&str, &str, Schema)>) -> Sc
     json_schema!({ "type": "object", "description": description.trim(), "properties": properties })
 }
 
-/// Checks that a field which is not in `known` may be ignored: it is in `ignored`, or there is no such list. The error
+/// Checks that a field which is not in `fields` may be ignored: it is in `ignored`, or there is no such list. The error
 /// suggests a known field.
-pub fn check_unknown_field(name: &str, known: &[&str], ignored: &[&[&str]]) -> Result<(), String> {
-    let is_ignored = |list: &&[&str]| list.iter().any(|one| one.eq_ignore_ascii_case(name));
+pub fn check_unknown_field(name: &str, fields: &[&str], ignored: &[&[&str]]) -> Result<(), String> {
+    let is_ignored = |list: &&[&str]| list.iter().any(|field| field.eq_ignore_ascii_case(name));
     if ignored.is_empty() || ignored.iter().any(is_ignored) {
         return Ok(());
     }
-    let hint = match nearest(name, known.iter().copied()) {
+    let hint = match nearest(name, fields.iter().copied()) {
         Some(suggestion) => format!("did you mean {suggestion:?}?"),
         None if name.eq_ignore_ascii_case(names::TTL_IN_SECONDS) => {
             format!("{name:?} goes into \"metadata\"")
         }
-        None => format!("there are {}", known.join(", ")),
+        None => format!("there are {}", fields.join(", ")),
     };
     Err(format!("unknown field {name:?}: {hint}"))
 }

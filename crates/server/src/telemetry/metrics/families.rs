@@ -74,8 +74,8 @@ where
     ) -> Self {
         let family = Family::new_with_constructor(Bounds(bounds.unwrap_or_default()));
         registrar.registry.register(name, help, family.clone());
-        let known = SeenLabels { values: vec![HashSet::new(); N], series: 0 };
-        Self { family, known: Arc::new(Mutex::new(known)), names }
+        let seen_labels = SeenLabels { values: vec![HashSet::new(); N], series: 0 };
+        Self { family, known: Arc::new(Mutex::new(seen_labels)), names }
     }
 
     /// A number that no other family has. It is an address, which is not used again: the node keeps its families for good.

@@ -64,12 +64,16 @@ impl HttpLabels {
     /// The pattern that the path of a call matches, unless it is `/`, which matches all.
     pub(super) fn pattern(&self, path: &str) -> Option<&str> {
         let path = format!("/{}", path.trim_start_matches('/'));
-        self.patterns.at(&path).ok().map(|found| &**found.value).filter(|pattern| *pattern != "/")
+        self.patterns
+            .at(&path)
+            .ok()
+            .map(|matched| &**matched.value)
+            .filter(|pattern| *pattern != "/")
     }
 
     /// The path as a label.
     pub(crate) fn path(&self, route: &'static str, path: &str) -> LabelValue {
-        let matching = |path: &str| self.patterns.at(path).ok().map(|found| found.value.into());
+        let matching = |path: &str| self.patterns.at(path).ok().map(|matched| matched.value.into());
         if let Some(pattern) = matching(path) {
             return pattern;
         }

@@ -289,11 +289,11 @@ impl Collector for Source<NodesReport> {
                     .encode(family.encode_family(&[("host", address)])?)?;
             }
         }
-        let own = "Times that this process was paused, had its clock set, or its heartbeats reached no other process.";
+        let pauses_help = "Times that this process was paused, had its clock set, or its heartbeats reached no other process.";
         let refused = "Stamps from other machines refused as too far in the future: one of the clocks is wrong.";
         let rows = [
             ("suspicions", "Times that another process fell silent.", number(report.suspicions)),
-            ("self_suspicions", own, number(report.doubts)),
+            ("self_suspicions", pauses_help, number(report.doubts)),
             ("stamps_refused", refused, number(report.stamps_refused)),
         ];
         counters(&mut encoder, PREFIX, &rows)

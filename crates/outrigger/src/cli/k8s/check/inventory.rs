@@ -80,7 +80,7 @@ impl Inventory {
 
     /// Whether a known workload makes `other`. For an owner of another kind, such as an Argo Rollout, one pod stands for all.
     fn stands_for(&self, other: &Workload) -> bool {
-        let has = |label: String| self.workloads.iter().any(|known| known.label == label);
+        let has = |label: String| self.workloads.iter().any(|workload| workload.label == label);
         items(&other.object["metadata"]["ownerReferences"]).iter().any(|owner| {
             let name = owner["name"].as_str().unwrap_or_default();
             // A Deployment calls its ReplicaSets NAME-HASH.
@@ -88,7 +88,7 @@ impl Inventory {
             has(label(&owner["kind"], name))
                 || owner["kind"] == "ReplicaSet" && has(format!("deployment/{deployment}"))
                 || other.object["kind"] == "Pod"
-                    && self.apps().any(|known| known.app_id() == other.app_id())
+                    && self.apps().any(|workload| workload.app_id() == other.app_id())
         })
     }
 

@@ -19,8 +19,8 @@ impl Copy<'_> {
             && other != source.actor_prefix
             && !args.overwrite
         {
-            let own = app_of(&source.actor_prefix);
-            let what = format!("the actors of {own} cannot be copied to {}", args.to);
+            let source_app = app_of(&source.actor_prefix);
+            let what = format!("the actors of {source_app} cannot be copied to {}", args.to);
             return Err(Failure::new("OUTR-0030", Exit::Failed, what)
                 .why(format!("it has those of {} under the same keys", app_of(&other)))
                 .help("give each namespace a database of its own, or the entries keyPrefix: namespace and namespaceScoped: \"true\"")

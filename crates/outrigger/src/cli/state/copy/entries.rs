@@ -23,12 +23,12 @@ const COUNTERS_AT_ONCE: usize = 16;
 const EXPIRY_TOLERANCE_MS: u64 = 20_000;
 
 impl Copy<'_> {
-    /// The fate of an entry that differs. The target has `found`, and had `noted` after the last copy.
-    fn fate(&self, found: Option<&Note>, noted: Option<&Bytes>) -> Fate {
+    /// The fate of an entry that differs. The target has `in_target`, and had `noted` after the last copy.
+    fn fate(&self, in_target: Option<&Note>, noted: Option<&Bytes>) -> Fate {
         let is_known = noted.is_some() || self.journal.is_complete;
-        let is_newer = is_known && found.map(|note| &note.hash) != noted;
+        let is_newer = is_known && in_target.map(|note| &note.hash) != noted;
         if self.args.keep_existing {
-            if found.is_some() { Fate::Kept } else { Fate::Written }
+            if in_target.is_some() { Fate::Kept } else { Fate::Written }
         } else if is_newer && !self.args.overwrite {
             Fate::Newer
         } else {
@@ -55,16 +55,16 @@ impl Copy<'_> {
         let keys = Vec::from_iter(entries.iter().map(|entry| entry.key.clone()));
         let noted = self.journal.read(&keys).await?;
         for _ in 0..ATTEMPTS_MAX {
-            let mut found = read(self.target, to, &keys).await?;
+            let mut in_target = read(self.target, to, &keys).await?;
             let mut fates = Vec::new();
             let mut changes = Vec::new();
-            for ((entry, found), noted) in entries.iter().zip(&found).zip(&noted) {
-                let fate = match found {
-                    Some(found) if self.is_copied(entry, found)? => Fate::Same,
-                    _ => self.fate(found.as_ref().map(note_of).as_ref(), noted.as_ref()),
+            for ((entry, in_target), noted) in entries.iter().zip(&in_target).zip(&noted) {
+                let fate = match in_target {
+                    Some(in_target) if self.is_copied(entry, in_target)? => Fate::Same,
+                    _ => self.fate(in_target.as_ref().map(note_of).as_ref(), noted.as_ref()),
                 };
                 if fate == Fate::Written {
-                    changes.extend(rewrite(entry, found.as_ref(), &*self.world));
+                    changes.extend(rewrite(entry, in_target.as_ref(), &*self.world));
                 }
                 self.guard_other_app(&entry.key, fate).await?;
                 fates.push(fate);
@@ -73,12 +73,12 @@ impl Copy<'_> {
                 if !self.write(changes).await? {
                     continue;
                 }
-                found = read(self.target, to, &keys).await?;
+                in_target = read(self.target, to, &keys).await?;
             }
             let mut notes = Vec::new();
-            for ((entry, found), mut fate) in entries.iter().zip(found).zip(fates) {
+            for ((entry, in_target), mut fate) in entries.iter().zip(in_target).zip(fates) {
                 let is_equal =
-                    found.as_ref().map(|stored| self.has_value(entry, stored)).transpose()?;
+                    in_target.as_ref().map(|stored| self.has_value(entry, stored)).transpose()?;
                 if fate == Fate::Written {
                     self.counts.bytes += entry.item.data.len() as u64;
                     // One with a lifetime may have expired since.
@@ -89,7 +89,7 @@ impl Copy<'_> {
                         fate = Fate::Newer;
                     }
                 }
-                let note = found.as_ref().map(note_of);
+                let note = in_target.as_ref().map(note_of);
                 if is_equal == Some(true) && matches!(fate, Fate::Same | Fate::Written) {
                     notes.push((&*entry.key, note));
                 }
@@ -102,18 +102,18 @@ impl Copy<'_> {
 
     /// Whether `stored`, an item of the target, has the value and the lifetime of `entry`, and needs no encrypting.
     fn is_copied(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
-        let found = self.decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
-        let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
-        Ok(is_same(&entry.item, &found) && !lacks_encryption)
+        let in_target = self.decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
+        let lacks_encryption = self.target.encryption.primary.is_some() && in_target == *stored;
+        Ok(is_same(&entry.item, &in_target) && !lacks_encryption)
     }
 
     /// Whether `stored` is what writing `entry` gives.
     fn has_value(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
-        let found = self.decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
+        let in_target = self.decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
         let json = |data| serde_json::from_slice::<Value>(data).ok();
-        Ok(Json::is_same(&entry.item.data, &found.data)
+        Ok(Json::is_same(&entry.item.data, &in_target.data)
             || json(&entry.item.data)
-                .zip(json(&found.data))
+                .zip(json(&in_target.data))
                 .is_some_and(|(one, other)| is_respelt(&one, &other)))
     }
 
@@ -147,21 +147,22 @@ impl Copy<'_> {
         let name = [name_of_counter(key)];
         let noted = self.journal.read(&name).await?.pop().flatten();
         for _ in 0..ATTEMPTS_MAX {
-            let found = read_counter(self.target, to, key).await;
-            let found = found.map_err(|failure| self.with_advice(failure, self.target, key))?;
-            let is_equal = found.value == wanted.value
-                && is_close(found.ends_at(), wanted.ends_at())
+            let in_target = read_counter(self.target, to, key).await;
+            let in_target =
+                in_target.map_err(|failure| self.with_advice(failure, self.target, key))?;
+            let is_equal = in_target.value == wanted.value
+                && is_close(in_target.ends_at(), wanted.ends_at())
                 && !self.lacks_encryption(key).await;
             let fate = if is_equal {
                 Fate::Same
             } else {
-                self.fate(note_of_counter(&found).as_ref(), noted.as_ref())
+                self.fate(note_of_counter(&in_target).as_ref(), noted.as_ref())
             };
             self.guard_other_app(key, fate).await?;
             if matches!(fate, Fate::Kept | Fate::Newer) || self.args.dry_run {
                 return Ok(fate);
             }
-            if is_equal || self.write(found.copy_from(&wanted, self.world.wall())).await? {
+            if is_equal || self.write(in_target.copy_from(&wanted, self.world.wall())).await? {
                 return self
                     .journal
                     .write(vec![(&name[0], note_of_counter(&wanted))])
@@ -179,8 +180,8 @@ impl Copy<'_> {
             return false;
         }
         let no_keys = Encryption { primary: None, secondary: None, is_external: true };
-        let found = Tally::read((store, &self.args.to), &no_keys, counter).await;
-        found.is_ok_and(|found| found.value.is_some())
+        let tally = Tally::read((store, &self.args.to), &no_keys, counter).await;
+        tally.is_ok_and(|tally| tally.value.is_some())
     }
 
     /// Counts an entry that only the target has, and returns whether to delete it now.
@@ -198,13 +199,13 @@ impl Copy<'_> {
         entries: BTreeMap<String, Listed>,
     ) -> Result<(), Failure> {
         let (in_source, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
-        let found = read(self.source, &self.args.from, &in_source).await?;
-        let missing = Vec::from_iter(
-            entries
-                .into_iter()
-                .zip(found)
-                .filter_map(|(entry, found)| found.is_none().then_some(entry)),
-        );
+        let still_in_source = read(self.source, &self.args.from, &in_source).await?;
+        let mut missing = Vec::new();
+        for (entry, item) in entries.into_iter().zip(still_in_source) {
+            if item.is_none() {
+                missing.push(entry);
+            }
+        }
         let mut changes = Vec::new();
         let mut notes = Vec::new();
         for Listed { key, item } in &missing {

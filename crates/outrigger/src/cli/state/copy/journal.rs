@@ -140,8 +140,8 @@ impl Journal {
         &self,
         in_target: &str,
     ) -> Result<Option<String>, Failure> {
-        let found = self.get(&[name_of_actors(in_target)]).await?.pop().flatten();
-        Ok(found.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+        let value = self.get(&[name_of_actors(in_target)]).await?.pop().flatten();
+        Ok(value.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     /// The hash that was noted for each of `keys`.
@@ -151,8 +151,8 @@ impl Journal {
 
     async fn get(&self, names: &[String]) -> Result<Vec<Option<Bytes>>, Failure> {
         let Some(store) = &self.store else { return Ok(vec![None; names.len()]) };
-        let found = store.get_many(names).await.map_err(|error| failed(NAME, "read", &error))?;
-        Ok(found.into_iter().map(|item| item.map(|item| item.data)).collect())
+        let items = store.get_many(names).await.map_err(|error| failed(NAME, "read", &error))?;
+        Ok(items.into_iter().map(|item| item.map(|item| item.data)).collect())
     }
 
     /// Stores the note of each key, or removes it.

@@ -116,17 +116,19 @@ struct Deletions {
 
 impl Deletions {
     fn of(rows: Vec<Row>, rules: &Rules<'_>) -> Self {
-        let mut all = Self::default();
+        let mut deletions = Self::default();
         for row in rows {
             match rules.for_row(&row) {
-                Treatment::Value(in_target) => all.values.push((row.key().to_owned(), in_target)),
-                Treatment::PartOf(counter) => all.counters.push(counter.to_owned()),
+                Treatment::Value(in_target) => {
+                    deletions.values.push((row.key().to_owned(), in_target))
+                }
+                Treatment::PartOf(counter) => deletions.counters.push(counter.to_owned()),
                 Treatment::LeftOut(_) | Treatment::OfOtherApp => continue,
                 Treatment::InboxId(_) | Treatment::Outbox | Treatment::Skipped => {}
             }
-            all.rows.push(row);
+            deletions.rows.push(row);
         }
-        all
+        deletions
     }
 }
 

@@ -21,9 +21,11 @@ pub(super) async fn encrypt_all(
     loop {
         let keys = store.counters(name, after.as_deref()).await;
         let mut keys = keys.map_err(|error| failed(name, "read", &error))?;
-        let own = keys.iter().filter(|key| StoredKey::parse_under(&open.prefix, key).is_some());
-        let all = Vec::from_iter(own.map(|key| encrypt(name, open, store, key, is_dry_run)));
-        count += try_join_all(all).await?.into_iter().filter(|was_plain| *was_plain).count();
+        let of_app = keys.iter().filter(|key| StoredKey::parse_under(&open.prefix, key).is_some());
+        let encryptions =
+            Vec::from_iter(of_app.map(|key| encrypt(name, open, store, key, is_dry_run)));
+        count +=
+            try_join_all(encryptions).await?.into_iter().filter(|was_plain| *was_plain).count();
         after = keys.pop();
         if after.is_none() {
             return Ok(count);

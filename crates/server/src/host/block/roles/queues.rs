@@ -48,6 +48,6 @@ impl Search<'_> {
     /// Whether one of the components passes on the work of `queue`.
     #[must_use]
     pub fn is_served(&self, queue: &Queue) -> bool {
-        self.open.iter().any(|own| own.serves(queue))
+        self.open.iter().any(|open| open.serves(queue))
     }
 }
