@@ -54,16 +54,33 @@ impl Kind {
         matches!(self, Self::Store | Self::Disk | Self::Component)
     }
 
-    /// Describes the one called `name`: while it is unavailable, and when it has returned.
-    pub(crate) fn sentences(self, name: &str) -> [String; 2] {
-        let (subject, states) = match self {
-            Self::Store => ("the store".to_owned(), ["is away", "is back"]),
-            Self::Disk => ("the store".to_owned(), ["is full", "has room again"]),
-            Self::Component => (format!("the component {name}"), ["is away", "is back"]),
-            Self::Callee => (format!("the callee {name}"), ["is away", "is back"]),
-            Self::Breaker => (format!("the circuit breaker of {name}"), ["is open", "has closed"]),
+    /// Says that the one called `name` is unavailable.
+    pub(crate) fn outage_sentence(self, name: &str) -> String {
+        let state = match self {
+            Self::Store | Self::Component | Self::Callee => "is away",
+            Self::Disk => "is full",
+            Self::Breaker => "is open",
         };
-        states.map(|state| format!("{subject} {state}"))
+        format!("{} {state}", self.subject(name))
+    }
+
+    /// Says that it has returned.
+    fn recovery_sentence(self, name: &str) -> String {
+        let state = match self {
+            Self::Store | Self::Component | Self::Callee => "is back",
+            Self::Disk => "has room again",
+            Self::Breaker => "has closed",
+        };
+        format!("{} {state}", self.subject(name))
+    }
+
+    fn subject(self, name: &str) -> String {
+        match self {
+            Self::Store | Self::Disk => "the store".to_owned(),
+            Self::Component => format!("the component {name}"),
+            Self::Callee => format!("the callee {name}"),
+            Self::Breaker => format!("the circuit breaker of {name}"),
+        }
     }
 }
 
@@ -88,11 +105,17 @@ pub(crate) struct Entry {
     pub(crate) kind: Kind,
     pub(crate) name: String,
     pub(crate) state: State,
-    /// When it began to fail.
-    pub(crate) since: (Wall, Mono),
+    pub(crate) since: Onset,
     /// The cause and the time of the latest failure.
     pub(crate) cause: String,
     pub(crate) failed_at: Mono,
+}
+
+/// When a dependency began to fail, by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Onset {
+    pub(crate) wall: Wall,
+    mono: Mono,
 }
 
 /// The dependencies of one process. Clones are the same table.
@@ -112,7 +135,8 @@ impl Outages {
     pub(crate) fn expect(&self, world: &dyn World, key: Dependency<'_>) {
         self.change(|entries| {
             if let Err(at) = find(entries, key) {
-                entries.insert(at, Entry::new(key, (world.wall(), world.mono())));
+                entries
+                    .insert(at, Entry::new(key, Onset { wall: world.wall(), mono: world.mono() }));
             }
         });
     }
@@ -122,13 +146,14 @@ impl Outages {
         &self,
         world: &dyn World,
         key: Dependency<'_>,
-        (began, threshold): (Mono, u32),
+        began: Mono,
+        threshold: u32,
         cause: String,
     ) {
         let now = world.mono();
         let (app_id, kind, name) = key;
         let ago_ms = whole_millis(now.since(began));
-        let since = (Wall(world.wall().0.saturating_sub(ago_ms)), began);
+        let since = Onset { wall: Wall(world.wall().0.saturating_sub(ago_ms)), mono: began };
         let begins = self.change(|entries| {
             let of_kind = |entry: &&Entry| entry.kind == kind && entry.app_id == app_id;
             let at = match find(entries, key) {
@@ -158,7 +183,7 @@ impl Outages {
             entry.state == State::Unavailable
         });
         if begins {
-            let [unavailable, _] = kind.sentences(name);
+            let unavailable = kind.outage_sentence(name);
             let app_id = Some(app_id).filter(|id| !id.is_empty());
             tracing::warn!(
                 scope = "health",
@@ -194,8 +219,7 @@ impl Outages {
                 Some(before)
             });
             if let Some(before) = before {
-                let [_, back] = before.kind.sentences(&before.name);
-                before.log_end(world, &back);
+                before.log_end(world, &before.kind.recovery_sentence(&before.name));
             }
         }
     }
@@ -211,7 +235,7 @@ impl Outages {
             entries.extract_if(.., |entry| entry.app_id == app_id && is_unused(entry)).collect()
         });
         for entry in removed {
-            let [unavailable, _] = entry.kind.sentences(&entry.name);
+            let unavailable = entry.kind.outage_sentence(&entry.name);
             entry.log_end(world, &format!("{unavailable}, but is no longer used,"));
         }
     }
@@ -252,11 +276,11 @@ fn find(entries: &[Entry], key: Dependency<'_>) -> Result<usize, usize> {
 }
 
 impl Entry {
-    fn new((app_id, kind, name): Dependency<'_>, since: (Wall, Mono)) -> Self {
+    fn new((app_id, kind, name): Dependency<'_>, since: Onset) -> Self {
         let app_id = app_id.into();
         let name = name.into();
         let cause = "it has not answered yet".into();
-        Self { app_id, kind, name, state: State::Unknown, since, cause, failed_at: since.1 }
+        Self { app_id, kind, name, state: State::Unknown, since, cause, failed_at: since.mono }
     }
 
     fn key(&self) -> Dependency<'_> {
@@ -265,7 +289,7 @@ impl Entry {
 
     /// How long it has been failing.
     pub(crate) fn duration(&self, world: &dyn World) -> Duration {
-        world.mono().since(self.since.1)
+        world.mono().since(self.since.mono)
     }
 
     fn log_end(&self, world: &dyn World, what: &str) {

@@ -42,31 +42,31 @@ async fn invoke(
     let mut message =
         invoke_request.message.ok_or_else(|| malformed("the request has no message"))?;
     split_query(&mut message);
-    let id = &*invoke_request.id;
-    if id.is_empty() {
+    let address = &*invoke_request.id;
+    if address.is_empty() {
         let message = "the request names no app";
         return Err(Fault::new(&catalogue::DIRECT_INVOKE_NO_APP, message).into());
     }
-    let path = path_of(&message.method).map_err(|bad| fault(id, &bad.into()))?;
+    let path = path_of(&message.method).map_err(|bad| fault(address, &bad.into()))?;
     let method = match message.http_extension.as_ref().map(common::HttpExtension::verb) {
         None | Some(Verb::None) => "POST",
         Some(verb) => verb.as_str_name(),
     };
-    let mut observed = ObservedCall::begin(&x.host, &x.trace, id, (method, path.as_str()));
-    let callee = resolve(&x.host, (id, metadata.as_ref()), x.named_deadline).await;
+    let mut observed = ObservedCall::begin(&x.host, &x.trace, address, method, path.as_str());
+    let callee = resolve(&x.host, address, metadata.as_ref(), x.named_deadline).await;
     let callee = callee.inspect_err(|error| observed.unresolved(error));
-    let callee = callee.map_err(|error| fault(id, &error))?;
+    let callee = callee.map_err(|error| fault(address, &error))?;
     observed.name_span(&callee, x.span_name.as_deref());
     let headers = app_grpc::forwardable_headers(metadata.as_ref());
     let (status, answer) = if callee.is_grpc_app() {
-        to_grpc(&x, id, &callee, &path, headers, message).await
+        to_grpc(&x, address, &callee, &path, headers, message).await
     } else {
-        let answer = to_http(&x, id, &callee, &path, headers, message).await;
+        let answer = to_http(&x, address, &callee, &path, headers, message).await;
         let status = answer.as_ref().map_or_else(Fault::http, |(head, _)| head.status);
         let answer = answer.map_err(Status::from);
         (status, answer.and_then(|(head, content)| convert_http_response(&head, &content)))
     };
-    observed.end(&callee, (&Method::POST, status), None);
+    observed.end(&callee, &Method::POST, status, None);
     answer
 }
 
@@ -96,7 +96,7 @@ fn split_query(message: &mut common::InvokeRequest) {
 /// Calls a gRPC app. Returns the HTTP status for metrics, and the result.
 async fn to_grpc(
     x: &Call,
-    id: &str,
+    address: &str,
     callee: &Callee,
     operation: &CanonicalPath,
     headers: HeaderMap,
@@ -115,7 +115,7 @@ async fn to_grpc(
         Err(status) => match app_grpc::call_error(&status) {
             None => (http_of(status.code()), Err(status)),
             Some(error) => {
-                let fault = fault(id, error);
+                let fault = fault(address, error);
                 (fault.http(), Err(fault.into()))
             }
         },
@@ -124,7 +124,7 @@ async fn to_grpc(
 
 async fn to_http(
     x: &Call,
-    id: &str,
+    address: &str,
     callee: &Callee,
     path: &CanonicalPath,
     mut headers: HeaderMap,
@@ -155,10 +155,10 @@ async fn to_http(
     let answer = answer.await;
     record_result(&x.host, &x.trace, callee, &answer);
     let (head, content) =
-        answer.map_err(|error| fault(id, &callee.reported_error(error)))?.into_parts();
+        answer.map_err(|error| fault(address, &callee.reported_error(error)))?.into_parts();
     let content = body::collect(content, x.host.settings.max_body_bytes).await;
     let content = content.map_err(|error| {
-        let message = format!("the answer of {id} could not be read: {error}");
+        let message = format!("the answer of {address} could not be read: {error}");
         Fault::new(&catalogue::MALFORMED_RESPONSE, message)
     })?;
     Ok((head, content))
@@ -216,11 +216,11 @@ fn http_error_status(status: StatusCode, content: &[u8], metadata: MetadataMap) 
 
 /// Copies the app's response headers into the response metadata.
 fn copy_headers(headers: &HeaderMap, metadata: &mut MetadataMap) {
-    let mut kept = app_grpc::forwardable_headers(headers);
-    kept.remove(header::DATE);
+    let mut forwarded = app_grpc::forwardable_headers(headers);
+    forwarded.remove(header::DATE);
     // The map is built whole, because its typed view refuses binary entries that are not base64.
     let mut merged = std::mem::take(metadata).into_headers();
-    merged.extend(kept);
+    merged.extend(forwarded);
     *metadata = MetadataMap::from_headers(merged);
     let broken: Vec<String> = metadata
         .keys()
@@ -253,9 +253,9 @@ pub(crate) async fn proxy(
         return Status::unimplemented("calls to other apps are not served here").into_http();
     }
     let (mut head, content) = request.into_parts();
-    let named = head.headers.remove(names::APP_ID);
-    let named = named.or_else(|| head.headers.get(names::CALLEE_APP_ID).cloned());
-    let Some(address) = named.as_ref().and_then(|value| value.to_str().ok()) else {
+    let target_header = head.headers.remove(names::APP_ID);
+    let target_header = target_header.or_else(|| head.headers.get(names::CALLEE_APP_ID).cloned());
+    let Some(address) = target_header.as_ref().and_then(|value| value.to_str().ok()) else {
         return Status::unimplemented(no_service(head.uri.path())).into_http();
     };
     let refuse = |error: &CallError| {
@@ -265,14 +265,14 @@ pub(crate) async fn proxy(
         Ok(path) => path,
         Err(bad) => return refuse(&bad.into()),
     };
-    let mut observed = ObservedCall::begin(&x.host, &x.trace, address, ("", path.as_str()));
-    let callee = resolve(host, (address, &head.headers), x.named_deadline).await;
+    let mut observed = ObservedCall::begin(&x.host, &x.trace, address, "", path.as_str());
+    let callee = resolve(host, address, &head.headers, x.named_deadline).await;
     let callee = match callee.inspect_err(|error| observed.unresolved(error)) {
         Ok(callee) => callee,
         Err(error) => return refuse(&error),
     };
     if callee.speaks_http1() {
-        observed.end(&callee, (&Method::POST, StatusCode::NOT_IMPLEMENTED), None);
+        observed.end(&callee, &Method::POST, StatusCode::NOT_IMPLEMENTED, None);
         let message =
             format!("the app {address} speaks HTTP; only apps that speak gRPC are called this way");
         return Status::unimplemented(message).into_http();
@@ -297,11 +297,7 @@ pub(crate) async fn proxy(
     let cause = if refused { grpc_cause(answer.headers()) } else { None };
     let status = cause.map_or(SpanStatus::Unset, SpanStatus::Error);
     let code = answer.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
-    observed.end(
-        &callee,
-        (&Method::POST, code.map_or(answer.status(), http_of)),
-        Some(&mut answer),
-    );
+    observed.end(&callee, &Method::POST, code.map_or(answer.status(), http_of), Some(&mut answer));
     let open = answer.extensions_mut().remove::<Arc<OpenSpans>>();
     log::proxied(&x, path.as_str(), address, took, status, open.as_deref());
     answer.map(tonic::body::Body::new)

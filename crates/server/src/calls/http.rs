@@ -98,8 +98,8 @@ fn basic_target(value: &header::HeaderValue) -> Option<String> {
     let encoded = value.to_str().ok()?.strip_prefix("Basic ")?;
     let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (user, password) = decoded.split_once(':')?;
-    let named = user.eq_ignore_ascii_case(names::APP_ID) && !password.is_empty();
-    named.then(|| password.to_owned())
+    let names_app = user.eq_ignore_ascii_case(names::APP_ID) && !password.is_empty();
+    names_app.then(|| password.to_owned())
 }
 
 /// A call of an app or an endpoint, with the access list, policy and telemetry of the app of `host`.
@@ -165,13 +165,15 @@ impl<'a> HttpCall<'a> {
         body: Body,
     ) -> Result<Reply, Fault> {
         let x = &self;
-        let mut observed = ObservedCall::begin(x.host, x.trace, address, (x.method.as_str(), path));
-        let callee = resolve(x.host, (address, &headers), x.named_deadline).await;
+        let mut observed = ObservedCall::begin(x.host, x.trace, address, x.method.as_str(), path);
+        let callee = resolve(x.host, address, &headers, x.named_deadline).await;
         let callee = callee.inspect_err(|error| observed.unresolved(error));
         let mut callee = callee.map_err(|error| fault(address, &error))?;
         observed.name_span(&callee, x.exchange.map(|exchange| &exchange.span_name));
         callee.is_sent_once = x.exchange.is_none();
-        callee.policy.take_if(|_| !x.has_policy);
+        if !x.has_policy {
+            callee.policy = None;
+        }
         let mut answer = match CanonicalPath::parse(path) {
             Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
             Ok(path) if callee.is_grpc_app() => {
@@ -195,7 +197,7 @@ impl<'a> HttpCall<'a> {
             }
         };
         let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
-        observed.end(&callee, (x.method, status), answer.as_mut().ok());
+        observed.end(&callee, x.method, status, answer.as_mut().ok());
         answer
     }
 }

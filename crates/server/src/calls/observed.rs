@@ -25,8 +25,9 @@ pub(super) struct ObservedCall<'a> {
     host: &'a Arc<Host>,
     trace: &'a Trace,
     address: &'a str,
-    /// The method, which a call of a gRPC service lacks, and the path.
-    operation: (&'a str, &'a str),
+    /// Empty for a call of a gRPC service.
+    method: &'a str,
+    path: &'a str,
     started: Started,
     has_ended: bool,
     listed: Option<Tracked<hanging::Call>>,
@@ -37,11 +38,12 @@ impl<'a> ObservedCall<'a> {
         host: &'a Arc<Host>,
         trace: &'a Trace,
         address: &'a str,
-        operation: (&'a str, &'a str),
+        method: &'a str,
+        path: &'a str,
     ) -> Self {
         let started = Started::now(&*host.world);
-        let listed = Some(hanging::track(host, address, operation.1, started.wall()));
-        Self { host, trace, address, operation, started, has_ended: false, listed }
+        let listed = Some(hanging::track(host, address, path, started.wall()));
+        Self { host, trace, address, method, path, started, has_ended: false, listed }
     }
 
     /// Gives the caller's span of a sampled call of an app its `name`.
@@ -50,7 +52,7 @@ impl<'a> ObservedCall<'a> {
             && let Target::App(app) = &callee.target
             && let Some(name) = name
         {
-            name.get_or_init(|| span_name(app.app_id(), self.operation.1));
+            name.get_or_init(|| span_name(app.app_id(), self.path));
         }
     }
 
@@ -63,7 +65,7 @@ impl<'a> ObservedCall<'a> {
     }
 
     fn unanswered(&self, status: StatusCode, call: &Observation<'_>) {
-        let method = self.operation.0.parse().unwrap_or(Method::POST);
+        let method = self.method.parse().unwrap_or(Method::POST);
         self.host.metrics.invoked(call.target.1, &method, status, call.took);
         self.host.metrics.observe(call);
     }
@@ -73,7 +75,8 @@ impl<'a> ObservedCall<'a> {
     pub(super) fn end(
         mut self,
         callee: &Callee,
-        (method, status): (&Method, StatusCode),
+        method: &Method,
+        status: StatusCode,
         response: Option<&mut Response<Body>>,
     ) {
         self.has_ended = true;
@@ -90,7 +93,7 @@ impl<'a> ObservedCall<'a> {
             None => Outcome::Ok,
         };
         let target = match &callee.target {
-            Target::App(app) => (named(app.namespace()), app.app_id()),
+            Target::App(app) => (namespace_label(app.namespace()), app.app_id()),
             Target::Endpoint(_) => ("", callee.target.id()),
             Target::Url(base) => ("", base.root()),
         };
@@ -100,10 +103,8 @@ impl<'a> ObservedCall<'a> {
         let location = is_outside.then_some(target.1);
         let observation =
             Observation { target, attempts, call, location, ..self.observation(outcome) };
-        let open = match response
-            .filter(|response| matches!(outcome, Outcome::Ok) && ObservedBody::decides(response))
-        {
-            Some(response) => {
+        let open = match response {
+            Some(response) if matches!(outcome, Outcome::Ok) && ObservedBody::decides(response) => {
                 ObservedBody::wrap(
                     response,
                     self.host,
@@ -114,7 +115,7 @@ impl<'a> ObservedCall<'a> {
                 );
                 response.extensions().get::<Arc<OpenSpans>>()
             }
-            None => {
+            _ => {
                 self.host.metrics.invoked(callee.label(), method, status, observation.took);
                 self.host.metrics.observe(&observation);
                 None
@@ -124,15 +125,15 @@ impl<'a> ObservedCall<'a> {
     }
 
     fn observation<'o>(&'o self, outcome: Outcome<'o>) -> Observation<'o> {
-        let Self { host, trace, address, operation: (method, operation), .. } = *self;
+        let Self { host, trace, address, method, path, .. } = *self;
         let target = match address.split_once('.') {
             _ if address.contains([':', '%']) => ("", "url"),
-            Some((id, namespace)) => (named(namespace), id),
-            None => (named(&host.namespace), address),
+            Some((id, namespace)) => (namespace_label(namespace), id),
+            None => (namespace_label(&host.namespace), address),
         };
         Observation {
             method,
-            operation,
+            operation: path,
             trace: Some(trace.context),
             continues_trace: trace.parent.is_some(),
             ..Observation::new(EdgeKind::Call, target, self.started.elapsed(&*host.world), outcome)
@@ -146,14 +147,17 @@ impl<'a> ObservedCall<'a> {
             || policy.is_some_and(|policy| {
                 policy.timeout.or(policy.overall).is_some() || policy.adaptive.is_some()
             });
-        let unchecked =
-            policy.filter(|policy| policy.restraint.is_none() && policy.budget.is_none());
-        let retries =
-            unchecked.and_then(|policy| policy.retry.as_ref()).map(|retry| retry.max_retries);
+        let unchecked_retry = match policy {
+            Some(policy) if policy.restraint.is_none() && policy.budget.is_none() => {
+                policy.retry.as_ref()
+            }
+            _ => None,
+        };
         CallFacts {
             decision: callee.log.decision(),
             has_no_timeout: !has_timeout,
-            unchecked_attempts: retries.map_or(0, |max| max.unwrap_or(u32::MAX).saturating_add(1)),
+            unchecked_attempts: unchecked_retry
+                .map_or(0, |retry| retry.max_retries.unwrap_or(u32::MAX).saturating_add(1)),
             was_resent_unsafely: callee.log.was_resent_unsafely(),
             is_namespace_guessed: false,
         }
@@ -210,6 +214,6 @@ fn span_name(app_id: &str, path: &str) -> String {
 }
 
 /// A namespace, unless it is the default one.
-fn named(namespace: &str) -> &str {
+fn namespace_label(namespace: &str) -> &str {
     non_default_namespace(namespace).unwrap_or_default()
 }

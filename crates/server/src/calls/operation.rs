@@ -59,14 +59,16 @@ pub(crate) struct Callee {
 /// Resolves `address` to a target and its policy. Looking up an app on another host is bounded by the call's deadline.
 pub(crate) async fn resolve(
     host: &Host,
-    (address, headers): (&str, &http::HeaderMap),
-    named: Option<Deadline>,
+    address: &str,
+    headers: &HeaderMap,
+    named_deadline: Option<Deadline>,
 ) -> Result<Callee, CallError> {
     let in_cell = host.directory.in_cell(address, headers)?;
     let address = in_cell.as_deref().unwrap_or(address);
     let Settings { call_timeout, request_timeout, .. } = host.settings;
     let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
-    let deadline = named.map_or(default_deadline, |named| named.earliest(default_deadline));
+    let deadline = named_deadline
+        .map_or(default_deadline, |named_deadline| named_deadline.earliest(default_deadline));
     let resolution = find(host, address, deadline).await;
     let components = host.components.load();
     let (target, is_absent) = match resolution {
@@ -93,7 +95,7 @@ pub(crate) async fn resolve(
         policy,
         reconnect: calls.reconnect(),
         is_absent,
-        has_deadline: named.is_some(),
+        has_deadline: named_deadline.is_some(),
         is_sent_once: false,
         log: AttemptLog::default(),
         ending: OnceLock::new(),
@@ -252,7 +254,9 @@ pub(crate) fn record_result(
             Ending::Degraded(format!("{}{cause}", String::from_utf8_lossy(how.as_bytes())))
         }),
     };
-    drop(ending.map(|ending| callee.ending.set(ending)));
+    if let Some(ending) = ending {
+        drop(callee.ending.set(ending));
+    }
     match &callee.target {
         Target::App(app) => health::called(host, (app.app_id(), app.namespace()), policy, result),
         Target::Endpoint(_) => health::called(host, (callee.target.id(), ""), policy, result),
@@ -283,7 +287,7 @@ impl Alternates for FallbackTargets<'_> {
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
         let headers = headers.clone();
         Box::pin(async move {
-            let callee = resolve(self.host, (name, &headers), Some(deadline)).await?;
+            let callee = resolve(self.host, name, &headers, Some(deadline)).await?;
             let reason = match self.is_grpc {
                 _ if self.host.directory.is_other_cell(name, &headers) => {
                     Some("it is not the cell of the tenant")

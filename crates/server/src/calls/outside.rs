@@ -8,7 +8,13 @@ use super::{
         Callee, FallbackTargets, RUNTIME_HEADERS, fault, invocation, record_result, resolve,
     },
 };
-use crate::{Host, errors::http_of, reply::Reply, request::VIA_GATEWAY, trace::Trace};
+use crate::{
+    Host,
+    errors::{Fault, http_of},
+    reply::Reply,
+    request::VIA_GATEWAY,
+    trace::Trace,
+};
 use http::{HeaderMap, Method};
 use outrigger_calls::{
     Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, Target,
@@ -54,7 +60,7 @@ async fn resolve_backend(
     name: &str,
     headers: &HeaderMap,
 ) -> Result<Callee, CallError> {
-    let callee = resolve(host, (name, headers), None).await?;
+    let callee = resolve(host, name, headers, None).await?;
     let is_elsewhere = matches!(&callee.target, Target::App(app) if !app.is_of(&host.namespace));
     if is_elsewhere && !name.contains('.') && host.directory.in_cell(name, headers)?.is_none() {
         return Err(CallError::NotFound {
@@ -63,6 +69,19 @@ async fn resolve_backend(
         });
     }
     Ok(callee)
+}
+
+/// The failure of a call of `OnInvoke`, as the error of any other call from outside.
+fn relayed(fault: Fault) -> CallError {
+    let code = grpc::Code::from_number(fault.grpc() as u8).unwrap_or(grpc::Code::Unknown);
+    let kind = if code == grpc::Code::DeadlineExceeded { Kind::Timeout } else { Kind::Internal };
+    CallError::Relayed {
+        kind,
+        code,
+        nothing_sent: false,
+        reason: fault.message().to_owned(),
+        advice: Vec::new(),
+    }
 }
 
 /// The targets of a fallback must know as well that the call is from outside.
@@ -114,24 +133,10 @@ impl<'a> OutsideCall<'a> {
             let deadline = self.timeouts.ends(&*host.world);
             let call =
                 HttpCall::new(host, trace, (&method, self.query.unwrap_or_default()), deadline);
-            return call.send(backend, path.as_str(), self.headers, self.body).await.map_err(
-                |fault| {
-                    let code =
-                        grpc::Code::from_number(fault.grpc() as u8).unwrap_or(grpc::Code::Unknown);
-                    let kind = if code == grpc::Code::DeadlineExceeded {
-                        Kind::Timeout
-                    } else {
-                        Kind::Internal
-                    };
-                    CallError::Relayed {
-                        kind,
-                        code,
-                        nothing_sent: false,
-                        reason: fault.message().to_owned(),
-                        advice: Vec::new(),
-                    }
-                },
-            );
+            return call
+                .send(backend, path.as_str(), self.headers, self.body)
+                .await
+                .map_err(relayed);
         }
         // The call path tells the app of a deadline that is in a header. That of gRPC is always told.
         if !is_grpc && let Some(deadline) = self.timeouts.deadline() {
@@ -139,7 +144,7 @@ impl<'a> OutsideCall<'a> {
             self.headers.entry(outrigger_resilience::header::TIMEOUT_MS).or_insert(left_ms.into());
         }
         let mut observed =
-            ObservedCall::begin(host, trace, backend, (method.as_str(), self.operation));
+            ObservedCall::begin(host, trace, backend, method.as_str(), self.operation);
         let mut callee = callee.inspect_err(|error| observed.unresolved(error))?;
         callee.has_deadline = self.timeouts.deadline().is_some();
         let target = host.invoker.outbound().backend(&callee.target);
@@ -170,7 +175,7 @@ impl<'a> OutsideCall<'a> {
                 .map_or(reply.status(), |code| http_of(tonic::Code::from_bytes(code.as_bytes()))),
             Err(error) => fault(backend, error).http(),
         };
-        observed.end(&callee, (&method, status), answer.as_mut().ok());
+        observed.end(&callee, &method, status, answer.as_mut().ok());
         answer
     }
 }

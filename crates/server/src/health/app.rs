@@ -19,7 +19,7 @@ const SHORT_RUN: Duration = Duration::from_secs(60);
 
 /// What the probes of the app have found.
 #[derive(Default)]
-struct Probed {
+struct ProbeHistory {
     last_success: Option<Wall>,
     /// Why a later one has failed. A probe that is cancelled for its timeout leaves no reason.
     failure: Option<String>,
@@ -37,35 +37,35 @@ struct Restarts {
 /// Notes that the app's process has ended, as `cause` says, and is started again.
 pub fn note_restart(host: &Host, cause: String) {
     let last = host.world.wall();
-    let restarts = &mut probed(host).restarts;
+    let restarts = &mut history_of(host).restarts;
     let earlier = restarts.take().filter(|restarts| last.since(restarts.last) < SHORT_RUN);
     let (count, first) =
         earlier.map_or((1, last), |earlier| (earlier.count.saturating_add(1), earlier.first));
     *restarts = Some(Restarts { count, first, last, cause });
 }
 
-fn probed(host: &Host) -> MutexGuard<'_, Probed> {
-    let probed: &Mutex<Probed> = host.part().get_or_init(Mutex::default);
-    probed.lock()
+fn history_of(host: &Host) -> MutexGuard<'_, ProbeHistory> {
+    let history: &Mutex<ProbeHistory> = host.part().get_or_init(Mutex::default);
+    history.lock()
 }
 
 /// The problem of an app that keeps ending, does not listen, fails its health check, or says that it is not ready.
 pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
     let app = host.typed_storage_name();
-    let probed = probed(host);
+    let history = history_of(host);
     let is_long_ago = |time: &Wall| host.world.wall().since(*time) >= START_WITHIN;
     let of = |severity, what: &str| {
         ListedProblem::new(severity, "app-unready", &app, format!("an instance of {app} {what}"))
     };
     let is_recent = |restarts: &&Restarts| host.world.wall().since(restarts.last) < SHORT_RUN;
-    let restarts = probed
+    let restarts = history
         .restarts
         .as_ref()
         .filter(is_recent)
         .filter(|restarts| restarts.count >= RESTARTS_LISTED_FROM);
     let problem = if let Some(Restarts { count, first, cause, .. }) = restarts {
         of(Severity::Error, &format!("has been restarted {count} times")).since(*first).cause(cause)
-    } else if probed.last_success.is_none() && !is_long_ago(&host.started) {
+    } else if history.last_success.is_none() && !is_long_ago(&host.started) {
         return None;
     } else if !host.health.has_been_ready() {
         let address = &host.settings.app.address;
@@ -81,8 +81,8 @@ pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
         return None;
     } else if host.metadata.profile().borrow().ready {
         of(Severity::Error, "fails its health check")
-            .since(probed.last_success.unwrap_or(host.started))
-            .cause(probed.failure.as_deref().unwrap_or("no answer in time"))
+            .since(history.last_success.unwrap_or(host.started))
+            .cause(history.failure.as_deref().unwrap_or("no answer in time"))
     } else {
         of(Severity::Warning, "takes no calls").cause("it has reported that it is not ready")
     };
@@ -120,10 +120,10 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
             let started = host.world.mono();
             let result = result.await;
             host.metrics.probed(result.is_ok(), host.world.mono().since(started));
-            let mut probed = probed(&host);
-            probed.failure = result.clone().err();
+            let mut history = history_of(&host);
+            history.failure = result.clone().err();
             if result.is_ok() {
-                probed.last_success = Some(host.world.wall());
+                history.last_success = Some(host.world.wall());
             }
             result
         }) as _

@@ -148,8 +148,8 @@ fn with_outages(
     let mut listed = Vec::new();
     let mut failing = Vec::new();
     for outage @ Outage { kind, name, cause, .. } in outages {
-        let [what, _] = kind.sentences(name);
-        let since = rfc3339(outage.since.0);
+        let what = kind.outage_sentence(name);
+        let since = rfc3339(outage.since.wall);
         let seconds = outage.duration(&*x.host.world).as_secs();
         let cause = is_trusted.then(|| cause.clone());
         let sentence = match &cause {

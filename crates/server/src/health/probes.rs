@@ -93,7 +93,7 @@ pub fn watch_store(
             while refusals.changed().await.is_ok() {
                 loop {
                     let why = refusals.borrow_and_update().clone();
-                    outages.failed(world, DISK, (world.mono(), 1), why);
+                    outages.failed(world, DISK, world.mono(), 1, why);
                     world.sleep(INTERVAL).await;
                     // Large writes may be refused while the probe's small one fits.
                     if refusals.has_changed().is_ok_and(|has| !has)
@@ -198,7 +198,7 @@ async fn probe<F: Future<Output = Result<(), E>>, E: fmt::Display>(
     on_failure: impl Fn(String) -> String,
 ) -> bool {
     let began = world.mono();
-    let fail = |why| outages.failed(world, key, (began, 1), on_failure(why));
+    let fail = |why| outages.failed(world, key, began, 1, on_failure(why));
     let mut twice = pin!(async {
         let first = ping().await;
         if first.is_ok() || world.mono().since(began) >= SILENCE_MAX {

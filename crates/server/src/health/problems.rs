@@ -14,7 +14,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         host.outages().troubles(id).into_iter().filter(|outage| outage.state == State::Unavailable);
     unavailable
         .map(|outage| {
-            let [what, _] = outage.kind.sentences(&outage.name);
+            let what = outage.kind.outage_sentence(&outage.name);
             let name = outrigger_command::output::shell_value(&outage.name);
             let (kind, app, next) = match outage.kind {
                 Kind::Store => ("store-away", "", "outrigger doctor".to_owned()),
@@ -29,7 +29,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             };
             let problem = ListedProblem::new(Severity::Error, kind, app, what);
             problem
-                .since(outage.since.0)
+                .since(outage.since.wall)
                 .cause(outage.cause)
                 .next(next)
                 .about("target", outage.name)

@@ -75,7 +75,7 @@ fn failed(host: &Host, callee: (&str, &str), threshold: u32, cause: String) {
     let name = name(host, callee);
     if name.len() <= NAME_BYTES_MAX {
         let key = (&*host.app_id, Kind::Callee, &*name);
-        host.outages().failed(world, key, (world.mono(), threshold), cause);
+        host.outages().failed(world, key, world.mono(), threshold, cause);
         host.metrics.troubled.notify_one();
     }
 }
@@ -111,7 +111,7 @@ pub(super) async fn follow(host: &Host) {
             let callee =
                 troubles.iter().find(|outage| outage.kind != Kind::Breaker && outage.name == name);
             let cause = callee.map_or(cause.clone(), |outage| format!("{cause}; {}", outage.cause));
-            outages.failed(world, (app_id, Kind::Breaker, &name), (now, 1), cause);
+            outages.failed(world, (app_id, Kind::Breaker, &name), now, 1, cause);
         }
         world.sleep(PAUSE).await;
         let troubled = host.metrics.troubled.notified();

@@ -57,10 +57,11 @@ impl Gate for KeyGate {
         let is_grpc = is_grpc(call.head());
         Box::pin(async move {
             let Some(host) = host else { return Ok(reply(is_grpc, stopping())) };
-            let handled = in_task(&host, handle(Arc::clone(&host), call)).await;
-            handled
-                .unwrap_or_else(|| Err(stopping()))
-                .unwrap_or_else(|fault| Ok(reply(is_grpc, fault)))
+            match in_task(&host, handle(Arc::clone(&host), call)).await {
+                Some(Ok(result)) => result,
+                Some(Err(refusal)) => Ok(reply(is_grpc, refusal)),
+                None => Ok(reply(is_grpc, stopping())),
+            }
         })
     }
 }
@@ -71,7 +72,7 @@ async fn handle(host: Arc<Host>, mut call: GatedCall) -> Result<Result<Reply, Ca
     call.headers_mut().insert(names::INBOX_ID_HEADER, keyed.inbox_id());
     // A call that has not reached the app when the runtime stops leaves its key free for another instance.
     let withdrawn = async {
-        host.part().get_or_init(Tasks::default).1.cancelled().await;
+        host.part().get_or_init(Tasks::default).closing.cancelled().await;
         CallError::Away { app: host.app_id.to_string() }
     };
     keyed.once(Box::pin(call.send(app, withdrawn)), CallError::nothing_sent).await

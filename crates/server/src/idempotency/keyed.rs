@@ -123,7 +123,7 @@ impl<'a> KeyedCall<'a> {
             )
         };
         let request =
-            request(host, &settings, (&head.headers, &scope), fingerprint)?.ok_or_else(missing)?;
+            request(host, &settings, &head.headers, &scope, fingerprint)?.ok_or_else(missing)?;
         let meaning = meaning::of_request(head, content);
         details.meaning = Some(meaning.clone());
         Ok(Self {

@@ -72,18 +72,22 @@ static REFUSALS: [(&str, &Entry); 7] = [
     ("store-failed", &catalogue::IDEMPOTENCY_STORE),
 ];
 
-/// The tasks of the requests with keys, and the token that is cancelled when their time is up.
+/// The tasks of the requests with keys.
 #[derive(Default)]
-struct Tasks(Drain, CancellationToken);
+struct Tasks {
+    running: Drain,
+    /// Cancelled when the runtime stops.
+    closing: CancellationToken,
+}
 
 pub(crate) fn open(host: &Host, space: &Space) {
     host.part().get_or_init(|| Keys::new(space.clone()));
 }
 
 pub(crate) async fn finish(host: &Host) {
-    if let Some(Tasks(tasks, closing)) = host.part().get() {
+    if let Some(Tasks { running, closing }) = host.part().get() {
         closing.cancel();
-        tasks.finish(&*host.world, FINISHED_WITHIN).await;
+        running.finish(&*host.world, FINISHED_WITHIN).await;
     }
 }
 
@@ -99,9 +103,9 @@ async fn in_task<T: Send + 'static>(
     host: &Host,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
-    let Tasks(tasks, _) = host.part().get_or_init(Tasks::default);
+    let Tasks { running, .. } = host.part().get_or_init(Tasks::default);
     let (sender, result) = oneshot::channel();
-    tasks.spawn(&*host.world, "request with a key", async { drop(sender.send(work.await)) });
+    running.spawn(&*host.world, "request with a key", async { drop(sender.send(work.await)) });
     result.await.ok()
 }
 
@@ -153,7 +157,8 @@ fn entry_key(app: &StorageName, hash: &[u8]) -> Bytes {
 fn request(
     host: &Host,
     settings: &Idempotency,
-    (headers, scope): (&HeaderMap, &[&[u8]]),
+    headers: &HeaderMap,
+    scope: &[&[u8]],
     fingerprint: Bytes,
 ) -> Result<Option<Request>, Fault> {
     let entry = |name| {
@@ -210,10 +215,10 @@ fn store_fault(host: &Host, fault: &StoreFault) -> Fault {
 fn refusal(host: &Host, entry: &'static Entry, message: String) -> Fault {
     let name = REFUSALS.iter().find(|(_, listed)| *listed == entry).map_or("", |(name, _)| name);
     host.metrics.keyed(name);
-    named(name, entry, message)
+    named_refusal(name, entry, message)
 }
 
-fn named(name: &'static str, entry: &'static Entry, message: String) -> Fault {
+fn named_refusal(name: &'static str, entry: &'static Entry, message: String) -> Fault {
     let mut headers = vec![(REFUSAL.clone(), HeaderValue::from_static(name))];
     if entry.http == 500 {
         headers.push((outrigger_calls::RETRY, HeaderValue::from_static("no")));
@@ -226,7 +231,7 @@ fn named(name: &'static str, entry: &'static Entry, message: String) -> Fault {
 pub(crate) fn relayed(headers: &HeaderMap, message: &str) -> Option<Fault> {
     let refusal_name = headers.get(&REFUSAL)?;
     let (name, entry) = REFUSALS.iter().find(|(name, _)| refusal_name == name)?;
-    let refusal = named(name, entry, String::new()).worded(message);
+    let refusal = named_refusal(name, entry, String::new()).worded(message);
     let asks_again = headers.contains_key(http::header::RETRY_AFTER);
     Some(if asks_again { refusal.retry_after(Duration::from_secs(1)) } else { refusal })
 }
@@ -242,7 +247,7 @@ pub fn refusal_text(refusal: &Fault) -> String {
 pub fn refusal_in(text: &str) -> Option<Fault> {
     let (code, message) = text.split_once(": ")?;
     let (name, entry) = REFUSALS.iter().find(|(_, entry)| entry.code == code)?;
-    Some(named(name, entry, String::new()).worded(message))
+    Some(named_refusal(name, entry, String::new()).worded(message))
 }
 
 #[cfg(test)]

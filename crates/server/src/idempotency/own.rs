@@ -76,7 +76,7 @@ impl RequestKey {
     pub fn of_http(x: &Exchange<'_>) -> Result<Option<Box<Self>>, Fault> {
         let texts = [x.parts.method.as_str(), x.path, x.query.0].map(str::as_bytes);
         let fingerprint = || digest(texts.into_iter().chain([&x.content()[..]]));
-        Self::new(x.host, (&x.parts.headers, &x.parts.extensions), &fingerprint, &|| {
+        Self::new(x.host, &x.parts.headers, &x.parts.extensions, &fingerprint, &|| {
             meaning::of_request(x.parts, &x.content()[..])
         })
     }
@@ -92,7 +92,8 @@ impl RequestKey {
         };
         Self::new(
             &x.host,
-            (request.metadata().as_ref(), request.extensions()),
+            request.metadata().as_ref(),
+            request.extensions(),
             &fingerprint,
             &meaning,
         )
@@ -100,13 +101,14 @@ impl RequestKey {
 
     fn new(
         host: &Arc<Host>,
-        (headers, extensions): (&HeaderMap, &Extensions),
+        headers: &HeaderMap,
+        extensions: &Extensions,
         fingerprint: &dyn Fn() -> Bytes,
         meaning: &dyn Fn() -> Bytes,
     ) -> Result<Option<Box<Self>>, Fault> {
         let Some(replayed) = extensions.get::<Replayed>().cloned() else { return Ok(None) };
         let keyed_request =
-            with_settings(host, |settings| request(host, settings, (headers, &[]), fingerprint()));
+            with_settings(host, |settings| request(host, settings, headers, &[], fingerprint()));
         let mut details = Details::default();
         details.meaning = Some(meaning());
         let keyed = |request| Box::new(Self { host: Arc::clone(host), request, details, replayed });
@@ -127,42 +129,42 @@ impl RequestKey {
         let keys = keys(host)?.with_details(self.details.clone());
         let response = Bytes::from(result.clone());
         let failed = |fault| store_fault(host, &fault);
-        let done = if let Some(receipt) =
+        let outcome = if let Some(receipt) =
             space.and_then(|space| keys.receipt(space, request, response.clone()))
         {
             if let Some(key_state) = keys.known(request).await.map_err(failed)? {
                 return self.replay(key_state);
             }
             let receipt = slot.get_or_init(|| receipt);
-            let done = change(deadline).await;
+            let outcome = change(deadline).await;
             // An equal request may have come first meanwhile, and be the reason why this one has failed.
             if receipt.is_taken() {
                 return self
                     .replay(keys.known(request).await.map_err(failed)?.unwrap_or(Known::UnderWay));
-            } else if done.is_err()
+            } else if outcome.is_err()
                 && let Ok(Some(key_state)) = keys.known(request).await
             {
                 return self.replay(key_state);
             }
-            done
+            outcome
         } else {
             let changing = async {
-                let done =
+                let outcome =
                     change(Deadline::after(&*host.world, host.settings.request_timeout)).await;
-                let ending = match &done {
+                let ending = match &outcome {
                     Ok(()) => Ending::Answered(response),
                     Err(fault) if fault.effect() == Some(Effect::Unknown) => Ending::Interrupted,
                     Err(_) => Ending::NotDone,
                 };
-                (ending, done)
+                (ending, outcome)
             };
             match keys.run(request, changing).await.map_err(failed)? {
-                Ok(done) => done,
+                Ok(outcome) => outcome,
                 Err(key_state) => return self.replay(key_state),
             }
         };
         host.metrics.keyed("handled");
-        done.map(|()| result)
+        outcome.map(|()| result)
     }
 
     fn replay(&self, key_state: Known) -> Result<String, Fault> {

@@ -19,7 +19,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 const UNPACKED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-struct Stored {
+struct StoredResponse {
     #[prost(uint32, tag = "1")]
     status: u32,
     /// Names and values, alternately.
@@ -82,45 +82,49 @@ pub(super) async fn keep(
         return (Ending::NotDone, reply);
     }
     let (head, mut rest) = reply.into_parts();
-    let kind = head.headers.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
-    let mut seen = BytesMut::new();
+    let content_type =
+        head.headers.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    let mut content = BytesMut::new();
     let mut trailers = HeaderMap::new();
     let mut error = None;
     let mut is_whole = false;
     while !is_whole
         && error.is_none()
-        && seen.len() <= BODY_BYTES_MAX
-        && !kind.starts_with(b"text/event-stream")
+        && content.len() <= BODY_BYTES_MAX
+        && !content_type.starts_with(b"text/event-stream")
     {
         match rest.frame().await.map(|frame| frame.map(Frame::into_data)) {
-            Some(Ok(Ok(data))) => seen.extend_from_slice(&data),
+            Some(Ok(Ok(data))) => content.extend_from_slice(&data),
             Some(Ok(Err(last))) => {
-                (trailers, is_whole) = (last.into_trailers().unwrap_or_default(), true)
+                trailers = last.into_trailers().unwrap_or_default();
+                is_whole = true;
             }
             Some(Err(cause)) => error = Some(cause),
             None => is_whole = true,
         }
     }
-    let seen = seen.freeze();
-    let is_grpc = kind.starts_with(b"application/grpc");
-    let stored = Stored {
+    let content = content.freeze();
+    let is_grpc = content_type.starts_with(b"application/grpc");
+    let stored = StoredResponse {
         status: head.status.as_u16().into(),
-        headers: listed(&head.headers),
-        body: is_whole.then(|| seen.clone()),
-        trailers: listed(&trailers),
+        headers: encode_headers(&head.headers),
+        body: is_whole.then(|| content.clone()),
+        trailers: encode_headers(&trailers),
         owner: Some(owner.hash.clone()),
         session: owner.session_hash.clone(),
     };
-    let ending = match is_final(status_in(&trailers, status), stores_server_errors) {
-        // The status of gRPC comes last.
-        _ if is_grpc && error.is_some() => Ending::Interrupted,
-        true => Ending::Answered(stored.encode_record()),
-        false => Ending::NotDone,
+    let ending = if is_grpc && error.is_some() {
+        // The status of gRPC comes last, so it is unknown.
+        Ending::Interrupted
+    } else if is_final(status_in(&trailers, status), stores_server_errors) {
+        Ending::Answered(stored.encode_record())
+    } else {
+        Ending::NotDone
     };
     let body = if is_whole {
-        whole(seen, trailers)
+        whole(content, trailers)
     } else {
-        let first = stream::iter([Ok(Frame::data(seen))].into_iter().chain(error.map(Err)));
+        let first = stream::iter([Ok(Frame::data(content))].into_iter().chain(error.map(Err)));
         body::streamed(StreamBody::new(first.chain(BodyStream::new(rest))))
     };
     (ending, Reply::from_parts(head, body))
@@ -132,20 +136,21 @@ pub(super) fn replay(
     owner: &Owner,
     accepted_encodings: Option<&HeaderValue>,
 ) -> Result<Reply, Withheld> {
-    let stored = Stored::decode_record(stored).unwrap_or_default();
+    let stored = StoredResponse::decode_record(stored).unwrap_or_default();
     if !owner.owns(stored.owner.as_ref()) && !owner.continues(stored.session.as_ref()) {
         // If the owner is not known, this may be its own retry. It must not be told that its key is another request's.
-        return Err(stored
-            .owner
-            .map_or(Withheld::UnknownOwner { status: stored.status }, |_| Withheld::OtherOwner));
+        return Err(match stored.owner {
+            Some(_) => Withheld::OtherOwner,
+            None => Withheld::UnknownOwner { status: stored.status },
+        });
     }
     let status = u16::try_from(stored.status).ok().and_then(|code| StatusCode::from_u16(code).ok());
     let (status, content) =
         status.zip(stored.body).ok_or(Withheld::NoBody { status: stored.status })?;
-    let mut headers = mapped(&stored.headers);
+    let mut headers = decode_headers(&stored.headers);
     let content = unpacked(&mut headers, &content, accepted_encodings).unwrap_or(content);
     let counted = if stored.trailers.is_empty() { Whole::of(&content) } else { None };
-    let mut reply = Reply::new(whole(content, mapped(&stored.trailers)));
+    let mut reply = Reply::new(whole(content, decode_headers(&stored.trailers)));
     *reply.status_mut() = status;
     *reply.headers_mut() = headers;
     reply.headers_mut().insert(&REPLAYED, HeaderValue::from_static("true"));
@@ -181,16 +186,16 @@ fn whole(content: Bytes, trailers: HeaderMap) -> outrigger_calls::Body {
     }
 }
 
-fn listed(headers: &HeaderMap) -> Vec<Bytes> {
+fn encode_headers(headers: &HeaderMap) -> Vec<Bytes> {
     let kept = headers.iter().filter(|(name, _)| **name != header::DATE);
     kept.flat_map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()])
         .map(Bytes::copy_from_slice)
         .collect()
 }
 
-fn mapped(listed: &[Bytes]) -> HeaderMap {
+fn decode_headers(encoded: &[Bytes]) -> HeaderMap {
     let header = |[name, value]: &[Bytes; 2]| {
         Some((HeaderName::from_bytes(name).ok()?, HeaderValue::from_bytes(value).ok()?))
     };
-    listed.as_chunks().0.iter().filter_map(header).collect()
+    encoded.as_chunks().0.iter().filter_map(header).collect()
 }

@@ -212,12 +212,12 @@ impl Server {
     ) {
         let permits = Arc::clone(&self.permits);
         let serve = |socket, permit| {
-            let made = Box::pin(connect(socket));
+            let connection = Box::pin(connect(socket));
             let shutdown = Arc::clone(&self.shutdown);
             let world = Arc::clone(&self.world);
             async move {
                 let _permit = permit;
-                serve_until_end(made, &*world, &shutdown).await;
+                serve_until_end(connection, &*world, &shutdown).await;
             }
         };
         self.accept(listener, stop, permits, name, serve).await;

@@ -36,6 +36,10 @@ use tonic::{Status, body::Body, codec::CompressionEncoding};
 use tonic_health::pb::health_server::HealthServer;
 use tower_service::Service;
 
+const HEALTH_SERVICE: &str = "grpc.health.v1.Health";
+/// The status of an oversized message, as the header `grpc-status` has it.
+const OUT_OF_RANGE: &str = "11";
+
 /// Every service of the port. Cheap to clone: one clone per connection.
 #[derive(Clone)]
 pub(crate) struct GrpcRouter {
@@ -77,8 +81,8 @@ impl GrpcRouter {
     fn call(&self, headers: &HeaderMap) -> Call {
         let host = Arc::clone(&self.host);
         let world = &*host.world;
-        let named = headers.get(&GRPC_TIMEOUT).and_then(parse_timeout);
-        let named_deadline = named.map(|budget| Deadline::after(world, budget));
+        let client_timeout = headers.get(&GRPC_TIMEOUT).and_then(parse_timeout);
+        let named_deadline = client_timeout.map(|timeout| Deadline::after(world, timeout));
         let default_deadline = || Deadline::after(world, host.settings.request_timeout);
         let trace = Trace::from_headers(world, headers, host.settings.sampling_rate.get());
         Call {
@@ -101,8 +105,9 @@ impl GrpcRouter {
 
     async fn route(&self, request: Request<Arriving>) -> Response<Body> {
         let path = request.uri().path();
-        let service = path.strip_prefix('/').and_then(|p| p.split_once('/')).unwrap_or_default().0;
-        let is_probe = service == "grpc.health.v1.Health";
+        let (service, _method) =
+            path.strip_prefix('/').and_then(|path| path.split_once('/')).unwrap_or_default();
+        let is_probe = service == HEALTH_SERVICE;
         if !is_probe && !self.host.settings.admits(request.headers()) {
             return Status::unauthenticated("invalid api token").into_http();
         }
@@ -111,7 +116,7 @@ impl GrpcRouter {
         }
         match service {
             _ if self.host.blocks.methods.services.contains(service) => self.api(request).await,
-            "grpc.health.v1.Health" => served(self.health.clone().call(request).await),
+            HEALTH_SERVICE => served(self.health.clone().call(request).await),
             // Any other service is proxied to the app that the call names.
             _ => Box::pin(calls::proxy(self.call(request.headers()), request)).await,
         }
@@ -119,51 +124,48 @@ impl GrpcRouter {
 
     async fn api(&self, request: Request<Arriving>) -> Response<Body> {
         let path = request.uri().path();
-        let fault = if let Some((path, rpc)) = self.host.blocks.methods.by_path.get_key_value(path)
-        {
-            let mut call = self.call(request.headers());
-            call.method = Some((path, rpc));
-            // gRPC has no methods that are known to be safe, so reads are told by their names.
-            if let Some(AdminAudit(record)) = AdminAudit::of(&self.host, request.headers())
-                && !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
-            {
-                record(&self.host, rpc.name, format!("gRPC {path}")).await;
-            }
-            let answer =
-                if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
-                    Box::pin(idempotency::detached(&self.host, request, |request| {
-                        (rpc.serve)(call, request)
-                    }))
-                    .await
-                    .unwrap_or_else(|fault| fault.into_status().into_http())
-                } else {
-                    (rpc.serve)(call, request).await
-                };
-            // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code.
-            if answer.headers().get("grpc-status").is_none_or(|status| status != "11") {
-                return with_metadata_first(answer);
-            }
-            let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);
-            let text =
-                Status::from_header_map(answer.headers()).map(|status| status.message().to_owned());
-            let size = text
-                .iter()
-                .flat_map(|text| text.split(' '))
-                .find_map(|word| word.parse::<u64>().ok());
-            // The words of grpc-go, which clients look for.
-            let sizes =
-                size.map_or_else(|| limit.to_string(), |size| format!("{size} vs. {limit}"));
-            let message = format!("grpc: received message larger than max ({sizes})");
-            Fault::new(&catalogue::BODY_TOO_LARGE, "")
-                .worded(message)
-                .with("setting", "--max-body-size")
-        } else {
+        let Some((path, rpc)) = self.host.blocks.methods.by_path.get_key_value(path) else {
             let operation = path.rsplit('/').next().unwrap_or_default();
-            unsupported::fault(operation, &self.host.components.load())
+            return self.refuse(unsupported::fault(operation, &self.host.components.load()));
         };
+        let mut call = self.call(request.headers());
+        call.method = Some((path, rpc));
+        // gRPC has no methods that are known to be safe, so reads are told by their names.
+        if let Some(AdminAudit(record)) = AdminAudit::of(&self.host, request.headers())
+            && !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
+        {
+            record(&self.host, rpc.name, format!("gRPC {path}")).await;
+        }
+        // The idempotency key of a call of another app is checked where that app runs.
+        let answer = if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
+            let serve = |request| (rpc.serve)(call, request);
+            let answer = Box::pin(idempotency::detached(&self.host, request, serve)).await;
+            answer.unwrap_or_else(|fault| fault.into_status().into_http())
+        } else {
+            (rpc.serve)(call, request).await
+        };
+        // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code.
+        if answer.headers().get("grpc-status").is_some_and(|status| status == OUT_OF_RANGE) {
+            let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);
+            return self.refuse(too_large(answer.headers(), limit));
+        }
+        with_metadata_first(answer)
+    }
+
+    fn refuse(&self, fault: Fault) -> Response<Body> {
         self.host.metrics.failed("grpc", fault.code());
         fault.into_status().into_http()
     }
+}
+
+/// The error for a message above `limit`, which the codec has refused with these headers.
+fn too_large(refusal: &HeaderMap, limit: usize) -> Fault {
+    let size = Status::from_header_map(refusal)
+        .and_then(|status| status.message().split(' ').find_map(|word| word.parse::<u64>().ok()));
+    // The words of grpc-go, which clients look for.
+    let sizes = size.map_or_else(|| limit.to_string(), |size| format!("{size} vs. {limit}"));
+    let message = format!("grpc: received message larger than max ({sizes})");
+    Fault::new(&catalogue::BODY_TOO_LARGE, "").worded(message).with("setting", "--max-body-size")
 }
 
 fn served(answer: Result<Response<Body>, Infallible>) -> Response<Body> {

@@ -73,7 +73,7 @@ async fn serve(
     let trace =
         Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
     let uri = std::mem::take(&mut parts.uri);
-    let named = header_timeout(&parts.headers);
+    let client_timeout = header_timeout(&parts.headers);
     let cleaned = clean(uri.path());
     let matched = route_for(&host, components, surface, &parts.method, &cleaned);
     let exchange = Exchange {
@@ -83,8 +83,11 @@ async fn serve(
         matched,
         query: Query(uri.query().unwrap_or_default()),
         trace: &trace,
-        deadline: Deadline::after(&*host.world, named.unwrap_or(host.settings.request_timeout)),
-        named_deadline: named.map(|named| Deadline::after(&*host.world, named)),
+        deadline: Deadline::after(
+            &*host.world,
+            client_timeout.unwrap_or(host.settings.request_timeout),
+        ),
+        named_deadline: client_timeout.map(|timeout| Deadline::after(&*host.world, timeout)),
         held: Held::empty(&host.settings.body_memory),
         content: OnceLock::new(),
         span_name: OnceLock::new(),
@@ -145,12 +148,12 @@ async fn run_pipeline(
     client: Option<IpAddr>,
     parts: &mut Parts,
 ) -> Result<(), Fault> {
-    let probe = host
+    let is_probe = host
         .blocks
         .routes
         .find(&parts.method, &clean(parts.uri.path()))
-        .is_some_and(|m| m.is_probe());
-    if probe || surface != Surface::Full || !host.settings.admits(&parts.headers) {
+        .is_some_and(|matched| matched.is_probe());
+    if is_probe || surface != Surface::Full || !host.settings.admits(&parts.headers) {
         return Ok(());
     }
     let client = client.map(|address| address.to_canonical().to_string());
@@ -176,13 +179,16 @@ fn route_for<'a>(
 fn permitted<'a>(lists: &ApiAccess, surface: Surface, matched: Option<Matched<'a>>) -> Matched<'a> {
     let matched = matched.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
     if surface == Surface::Public {
-        let public = matched.is_public();
-        return if public { matched } else { Matched::without_path(&calls::NOT_FOUND) };
+        return if matched.is_public() {
+            matched
+        } else {
+            Matched::without_path(&calls::NOT_FOUND)
+        };
     }
-    let served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
-    if matched.is_probe() || served(matched.api, matched.version) {
+    let is_served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
+    if matched.is_probe() || is_served(matched.api, matched.version) {
         matched
-    } else if served("invoke", "v1") {
+    } else if is_served("invoke", "v1") {
         Matched::without_path(&calls::BY_HEADER)
     } else {
         Matched::without_path(&calls::NOT_FOUND)
@@ -214,22 +220,22 @@ pub(crate) fn handle_from(
     surface: Surface,
     request: http::Request<Body>,
 ) -> impl Future<Output = Reply> + Send {
-    let is_own = || {
+    let is_for_runtime = || {
         let path = clean(request.uri().path());
         host.blocks
             .routes
             .find(request.method(), &path)
             .is_some_and(|matched| matched.api != "invoke")
     };
-    if !has_key(&host, request.headers()) || !is_own() {
+    if !has_key(&host, request.headers()) || !is_for_runtime() {
         return Either::Left(serve(client, host, surface, request));
     }
     let serving: BoxFuture<'static, Reply> = Box::pin(async move {
         let task_host = Arc::clone(&host);
-        let serve_it = |request| -> BoxFuture<'static, Reply> {
+        let serve_boxed = |request| -> BoxFuture<'static, Reply> {
             Box::pin(serve(client, task_host, surface, request))
         };
-        detached(&host, request, serve_it).await.unwrap_or_else(Fault::into_reply)
+        detached(&host, request, serve_boxed).await.unwrap_or_else(Fault::into_reply)
     });
     Either::Right(serving)
 }

@@ -7,7 +7,7 @@ use crate::{
     problem::{ListedProblem, Severity},
     registry::versions,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_millis};
 use outrigger_work::{Tracked, Tracker};
 use std::time::Duration;
 
@@ -63,9 +63,8 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     for node in other_processes(host).into_iter().filter(|node| node.is_silent()) {
         let apps = node.app_names().collect::<Vec<_>>().join(", ");
         let what = format!("process {} ({apps}) is silent", node.instance.pid);
-        let silent_ms = node.status.map_or(0, |status| status.silence.as_millis());
-        let since =
-            host.world.wall().0.saturating_sub(u64::try_from(silent_ms).unwrap_or(u64::MAX));
+        let silent_ms = node.status.map_or(0, |status| whole_millis(status.silence));
+        let since = host.world.wall().0.saturating_sub(silent_ms);
         let (severity, cause) = match host.is_store_unavailable() {
             true => (
                 Severity::Warning,

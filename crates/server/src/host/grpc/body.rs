@@ -50,13 +50,9 @@ impl Rest {
         Arriving { body: Some(body), rest: self.clone(), kept: None }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Option<Incoming>> {
-        self.0.lock()
-    }
-
     /// Reads and discards the rest of a short body.
     pub(crate) async fn drain(&self, world: &dyn World) {
-        let Some(mut body) = self.lock().take() else { return };
+        let Some(mut body) = self.0.lock().take() else { return };
         let rest = async {
             let mut taken = 0;
             while taken < REST_MAX
@@ -105,7 +101,7 @@ impl Body for Arriving {
 impl Drop for Arriving {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
-            *self.rest.lock() = Some(body);
+            *self.rest.0.lock() = Some(body);
         }
     }
 }

@@ -232,8 +232,10 @@ impl Call {
             Err(fault.into_status())
         } else {
             handling.await.and_then(|mut answer| {
-                let counted = Sending::new(&host.settings.body_memory, bytes(answer.get_ref()))?;
-                counted.map(|sending| answer.extensions_mut().insert(sending));
+                let size = bytes(answer.get_ref());
+                if let Some(sending) = Sending::new(&host.settings.body_memory, size)? {
+                    answer.extensions_mut().insert(sending);
+                }
                 Ok(answer)
             })
         };
