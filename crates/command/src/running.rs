@@ -100,9 +100,8 @@ impl RunningApp {
 
     /// Whether it is in `namespace`, or may be.
     pub(crate) fn is_in(&self, namespace: &str) -> bool {
-        let app_namespace = self.namespace.as_deref();
-        app_namespace
-            .is_none_or(|app_namespace| AppName::new(app_namespace, &self.app_id).is_in(namespace))
+        let Some(app_namespace) = &self.namespace else { return true };
+        AppName::new(app_namespace, &self.app_id).is_in(namespace)
     }
 
     /// Where its HTTP API is served.

@@ -12,9 +12,12 @@ const WIDTH_MIN: usize = 12;
 
 /// The maximum line width: the terminal's, else `COLUMNS`. `None` means that lines are not wrapped.
 pub(super) fn max_width() -> Option<usize> {
-    let terminal = || terminal_size::terminal_size().map(|(width, _)| usize::from(width.0));
-    let from_variable = || std::env::var("COLUMNS").ok()?.parse().ok();
-    stdout().is_terminal().then(terminal).flatten().or_else(from_variable)
+    if stdout().is_terminal()
+        && let Some((width, _)) = terminal_size::terminal_size()
+    {
+        return Some(usize::from(width.0));
+    }
+    std::env::var("COLUMNS").ok()?.parse().ok()
 }
 
 /// Lays out `rows`, which all have the same number of cells, as lines. The first row has the titles.
@@ -25,19 +28,22 @@ pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<Strin
     let longest = |column: usize, length: fn(&str) -> usize| {
         rows.iter().map(|row| length(&row[column])).max().unwrap_or_default()
     };
-    let whole = |text: &str| text.chars().count();
-    let word =
+    let cell_width = |text: &str| text.chars().count();
+    let word_width =
         |text: &str| text.split(' ').map(|word| word.chars().count()).max().unwrap_or_default();
     let widths = loop {
         let widths =
-            widths(beside.iter().map(|column| longest(*column, whole)).collect(), max_width);
+            widths(beside.iter().map(|column| longest(*column, cell_width)).collect(), max_width);
         let fits = widths.iter().map(|width| width + GAP.len()).sum::<usize>()
             <= max_width.saturating_add(GAP.len())
-            && beside.iter().zip(&widths).all(|(column, width)| longest(*column, word) <= *width);
+            && beside
+                .iter()
+                .zip(&widths)
+                .all(|(column, width)| longest(*column, word_width) <= *width);
         if fits {
             break widths;
         }
-        match (1..beside.len()).max_by_key(|at| longest(beside[*at], whole)) {
+        match (1..beside.len()).max_by_key(|at| longest(beside[*at], cell_width)) {
             Some(widest) => below.push(beside.remove(widest)),
             None => break widths,
         }

@@ -107,18 +107,18 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
     };
     let mut distinct: Vec<_> = apps.iter().map(|app| &app.settings).collect();
     distinct.dedup_by_key(|settings| &settings.resources);
-    let Some(beside) = distinct
+    let Some(with_routes) = distinct
         .into_iter()
         .find(|settings| resources::read(&settings.resources).resources.iter().any(is_route))
     else {
         return Ok(None);
     };
-    let resources = beside.resources.clone();
-    let configuration = beside.configuration.clone();
+    let resources = with_routes.resources.clone();
+    let configuration = with_routes.configuration.clone();
     let mut settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
     // The gateway has a sidecar's API too, which reaches the same components and apps. So it asks
     // for a token whenever an app's API does.
-    for app in std::iter::once(beside).chain(apps.iter().map(|launched| &launched.settings)) {
+    for app in std::iter::once(with_routes).chain(apps.iter().map(|launched| &launched.settings)) {
         let api = &mut settings.api;
         api.api_token = api.api_token.take().or_else(|| app.api.api_token.clone());
         api.admin_token = api.admin_token.take().or_else(|| app.api.admin_token.clone());
@@ -212,7 +212,8 @@ fn app_from_run_file(layers: &Layers, folder: &Path, app: &App) -> Result<AppLau
     }
     let mut settings = AppSettings::read(&layers, &app.app_id, !app.command.is_empty())?;
     find_resources(&mut settings, folder);
-    (settings.environment, settings.folder) = (environment, app.app_dir.clone());
+    settings.environment = environment;
+    settings.folder = app.app_dir.clone();
     let command = process(&app.command, app.app_dir.clone(), app.env.clone());
     Ok(AppLaunch { settings, command, output: app.app_log, logs_dir: logs_dir(&app.app_dir) })
 }

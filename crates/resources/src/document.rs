@@ -61,7 +61,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
 }
 
 fn read_kind(report: &mut Report, root: &Node, base: &Configuration) -> Option<Resource> {
-    let errors = report.errors();
+    let errors_before = report.errors();
     let Value::Map(_) = &root.value else {
         let message = format!("a resource is a mapping, not {}", root.describe());
         report.warn(codes::NOT_A_RESOURCE, root.position, message);
@@ -113,7 +113,7 @@ fn read_kind(report: &mut Report, root: &Node, base: &Configuration) -> Option<R
     };
     fields.get("status");
     fields.finish(report);
-    if report.errors() != errors {
+    if report.errors() != errors_before {
         return None;
     }
     Some(Resource { origin, body: body? })
@@ -142,13 +142,13 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
     // Without a document that was meant as a resource, the app would be open, or keep its data in a default store.
-    let is_meant = api_version
+    let is_meant_as_resource = api_version
         .is_some_and(|version| version.starts_with(GROUP) || version == saga::API_VERSION)
         || kind == Some("Saga")
         || kind.is_some_and(|kind| {
             nearest(kind, KINDS.iter().map(|(kind_name, _)| *kind_name)).is_some()
         });
-    let severity = if is_meant { Severity::Error } else { Severity::Warning };
+    let severity = if is_meant_as_resource { Severity::Error } else { Severity::Warning };
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
         let missing = if api_version.is_none() { "apiVersion" } else { "kind" };
         let message = format!("the document has no {missing}");
@@ -163,10 +163,11 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         return Some((Other::SLO, api_version));
     }
     if is_own || OWN_KINDS.contains(&kind) && api_version.starts_with(GROUP) {
-        return own(report, fields, api_version, kind);
+        return identify_own(report, fields, api_version, kind);
     }
     let Some(version) = api_version.strip_prefix(GROUP) else {
-        return foreign(report, fields, api_version, kind, severity);
+        report_foreign(report, fields, api_version, kind, severity);
+        return None;
     };
     let Some((kind_name, versions)) = KINDS.iter().find(|(kind_name, _)| *kind_name == kind) else {
         let message = format!("there is no kind {kind} in {api_version}");
@@ -188,7 +189,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
 }
 
 /// The same for a document that is meant as a saga or a workflow.
-fn own<'n>(
+fn identify_own<'n>(
     report: &mut Report,
     fields: &Fields<'_>,
     api_version: &'n str,
@@ -224,13 +225,14 @@ fn targets_gateway(spec: &Node) -> bool {
         .any(|kind| matches!(kind, "Gateway" | "HTTPRoute" | "GRPCRoute"))
 }
 
-fn foreign<T>(
+/// Reports a document of another API group than Dapr's and ours.
+fn report_foreign(
     report: &mut Report,
     fields: &mut Fields<'_>,
     api_version: &str,
     kind: &str,
     severity: Severity,
-) -> Option<T> {
+) {
     let group = api_version.split('/').next().unwrap_or_default();
     let position = fields.position_of("apiVersion");
     match nearest(group, ["dapr.io"]) {
@@ -253,5 +255,4 @@ fn foreign<T>(
             report.note(codes::FOREIGN, position, message);
         }
     }
-    None
 }

@@ -210,12 +210,14 @@ impl Tree {
         base: &Configuration,
         follows_resource: bool,
     ) -> Option<Resource> {
-        let errors = report.errors();
+        let errors_before = report.errors();
         let resource = document::read(report, &self.root, base);
-        if resource.is_none() && report.errors() == errors {
-            let cut_off =
-                || follows_resource.then(|| skipped::protection_in_fragment(&self.root)).flatten();
-            if let Some(protection) = skipped::protection_in(&self.root).or_else(cut_off) {
+        if resource.is_none() && report.errors() == errors_before {
+            let mut protection = skipped::protection_in(&self.root);
+            if protection.is_none() && follows_resource {
+                protection = skipped::protection_in_fragment(&self.root);
+            }
+            if let Some(protection) = protection {
                 let message = format!(
                     "this document would be skipped, and with it the protection {protection}"
                 );
@@ -258,14 +260,15 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
     let mut trees = Vec::new();
     let mut altered = BTreeMap::new();
     for document in yaml::documents(&text, &mut expand) {
-        let errors = report.errors();
+        let errors_before = report.errors();
         for syntax_error in document.syntax_errors {
-            let hidden = syntax_error.code == codes::HIDDEN_CHARACTER && document.root.is_some();
+            let is_hidden_character =
+                syntax_error.code == codes::HIDDEN_CHARACTER && document.root.is_some();
             if syntax_error.code == codes::TAG_IGNORED
                 && document.root.as_deref().is_some_and(is_of_sagas)
             {
                 report.error(codes::BAD_EXPRESSION, syntax_error.position, TAKEN_FOR_TAG);
-            } else if hidden
+            } else if is_hidden_character
                 || [codes::TAG_IGNORED, codes::CURLY_QUOTES].contains(&syntax_error.code)
             {
                 let how = if syntax_error.code == codes::TAG_IGNORED {
@@ -279,7 +282,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
                 report.error(syntax_error.code, syntax_error.position, syntax_error.message);
             }
         }
-        let is_valid = report.errors() == errors;
+        let is_valid = report.errors() == errors_before;
         trees.extend(document.root.map(|root| Tree { root, is_valid }));
     }
     for (position, name) in unset {
@@ -298,12 +301,12 @@ fn is_of_sagas(root: &yaml::Node) -> bool {
 
 /// Replaces `$NAME` and `${NAME}`; a dollar sign that no name follows stays.
 fn expanded(text: &str, lookup: &mut dyn FnMut(&str) -> String) -> String {
-    let mut done = String::new();
+    let mut output = String::new();
     let mut rest = text;
     while let Some(dollar) = rest.find('$') {
         let before = &rest[..dollar];
         let after = &rest[dollar + 1..];
-        done.push_str(before);
+        output.push_str(before);
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let braced = after.strip_prefix('{').and_then(|inside| inside.split_once('}'));
         let (name, left) = match braced {
@@ -311,15 +314,15 @@ fn expanded(text: &str, lookup: &mut dyn FnMut(&str) -> String) -> String {
             _ => after.split_at(after.find(|c| !is_name(c)).unwrap_or(after.len())),
         };
         if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
-            done.push('$');
+            output.push('$');
             rest = after;
         } else {
-            done.push_str(&lookup(name));
+            output.push_str(&lookup(name));
             rest = left;
         }
     }
-    done.push_str(rest);
-    done
+    output.push_str(rest);
+    output
 }
 
 /// Reads a file, up to one byte more than the limit, which is enough to detect that it is too large.

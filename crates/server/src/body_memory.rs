@@ -41,12 +41,12 @@ impl BodyMemory {
 
 /// The memory reserved for one body; released when dropped.
 #[derive(Debug)]
-pub(crate) struct Held<M: Deref<Target = BodyMemory>> {
+pub(crate) struct Reservation<M: Deref<Target = BodyMemory>> {
     memory: M,
     bytes: AtomicUsize,
 }
 
-impl<M: Deref<Target = BodyMemory>> Held<M> {
+impl<M: Deref<Target = BodyMemory>> Reservation<M> {
     /// An empty reservation.
     pub(crate) fn empty(memory: M) -> Self {
         Self { memory, bytes: AtomicUsize::new(0) }
@@ -70,7 +70,7 @@ impl<M: Deref<Target = BodyMemory>> Held<M> {
     }
 }
 
-impl<M: Deref<Target = BodyMemory>> Drop for Held<M> {
+impl<M: Deref<Target = BodyMemory>> Drop for Reservation<M> {
     fn drop(&mut self) {
         let bytes = *self.bytes.get_mut();
         if bytes > 0 {
@@ -81,7 +81,7 @@ impl<M: Deref<Target = BodyMemory>> Drop for Held<M> {
 
 /// Wraps the content so that it is counted until the last of it is sent.
 pub(crate) fn held(memory: &Arc<BodyMemory>, Whole(content): Whole) -> Result<Bytes, Fault> {
-    Ok(match Sending::new(memory, content.len())? {
+    Ok(match ResponseReservation::new(memory, content.len())? {
         Some(sending) => sending.part(content),
         None => content,
     })
@@ -89,17 +89,17 @@ pub(crate) fn held(memory: &Arc<BodyMemory>, Whole(content): Whole) -> Result<By
 
 /// The reservation for a response, held until the last of its parts is sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Sending {
-    _held: Arc<Held<Arc<BodyMemory>>>,
+pub(crate) struct ResponseReservation {
+    _held: Arc<Reservation<Arc<BodyMemory>>>,
 }
 
-impl Sending {
+impl ResponseReservation {
     /// Reserves `bytes` for a response; `None` if it is too small to be counted.
     pub(crate) fn new(memory: &Arc<BodyMemory>, bytes: usize) -> Result<Option<Self>, Fault> {
         if bytes < COUNTED_FROM {
             return Ok(None);
         }
-        let held = Held::empty(Arc::clone(memory));
+        let held = Reservation::empty(Arc::clone(memory));
         held.grow_to(bytes)?;
         Ok(Some(Self { _held: Arc::new(held) }))
     }
@@ -108,7 +108,7 @@ impl Sending {
     pub(crate) fn part(&self, content: Bytes) -> Bytes {
         struct Part {
             content: Bytes,
-            _sending: Sending,
+            _sending: ResponseReservation,
         }
 
         impl AsRef<[u8]> for Part {
@@ -123,7 +123,7 @@ impl Sending {
 
 #[cfg(test)]
 mod tests {
-    use super::{BodyMemory, Held, held};
+    use super::{BodyMemory, Reservation, held};
     use crate::reply::Whole;
     use std::{sync::Arc, sync::atomic::Ordering};
 
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn all_bodies_share_one_limit() {
         let memory = Arc::new(BodyMemory::new(100_000));
-        let upload = Held::empty(&*memory);
+        let upload = Reservation::empty(&*memory);
         for bytes in [100, 20_000, MANY] {
             upload.grow_to(bytes).unwrap();
         }
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn a_single_body_may_exceed_the_limit() {
         let memory = BodyMemory::new(1);
-        let alone = Held::empty(&memory);
+        let alone = Reservation::empty(&memory);
         alone.grow_to(10 * MANY).unwrap();
-        assert!(Held::empty(&memory).grow_to(MANY).is_err());
+        assert!(Reservation::empty(&memory).grow_to(MANY).is_err());
     }
 }

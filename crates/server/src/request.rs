@@ -1,7 +1,7 @@
 //! The parts of an HTTP request: decoding its path and query, and reading its body within limits.
 
 use crate::{
-    body_memory::{BodyMemory, Held},
+    body_memory::{BodyMemory, Reservation},
     errors::{Fault, catalogue, malformed},
 };
 use bytes::{Bytes, BytesMut};
@@ -95,7 +95,7 @@ pub(crate) async fn read(
     mut body: Body,
     limit: usize,
     deadline: Deadline,
-    held: &Held<&BodyMemory>,
+    held: &Reservation<&BodyMemory>,
 ) -> Result<Bytes, Fault> {
     let too_large = || {
         let message = format!("the request body is larger than the {limit} bytes allowed");

@@ -60,23 +60,23 @@ pub struct PortSettings {
 }
 
 impl AppSettings {
-    /// The typed view of `layers`. `id` is the default app id. With `called`, the app gets a channel even if it has no
+    /// The typed view of `layers`. With `is_called`, the app gets a channel even if it has no
     /// configured port.
     ///
     /// # Errors
     /// When a value is out of range, or the variable of a secret is misspelt; the failure names where it was set.
-    pub fn read(layers: &Layers, id: &str, called: bool) -> Result<Self, Failure> {
+    pub fn read(layers: &Layers, default_id: &str, is_called: bool) -> Result<Self, Failure> {
         layers.check_secrets()?;
         let paths = |key| layers.list(key).into_iter().map(PathBuf::from).collect();
         let (resources, configuration) = match FeedSettings::read(layers)? {
             Some(feed) => (vec![feed.folder.clone()], feed.configuration_files()),
             None => (paths("resources.paths"), paths("config.paths")),
         };
-        let channel = called || layers.port("app.port").is_some();
+        let has_channel = is_called || layers.port("app.port").is_some();
         Ok(Self {
-            id: app_id(layers, id)?,
+            id: app_id(layers, default_id)?,
             namespace: layers.text("namespace").unwrap_or_default().to_owned(),
-            channel: channel.then(|| connection(layers)),
+            channel: has_channel.then(|| connection(layers)),
             app_token: layers.owned("app.api-token"),
             profile: profile(layers)?,
             ports: ports(layers)?,
@@ -124,11 +124,11 @@ impl AppSettings {
         let mut settings =
             Self { channel: None, gateway: Some(gateway), ..Self::read(layers, "gateway", false)? };
         let PortSettings { http, grpc, metrics, .. } = &mut settings.ports;
-        [http, grpc]
-            .into_iter()
-            .chain(metrics)
-            .filter(|port| !port.explicit)
-            .for_each(|port| port.number = 0);
+        for port in [http, grpc].into_iter().chain(metrics) {
+            if !port.explicit {
+                port.number = 0;
+            }
+        }
         Ok(settings)
     }
 }

@@ -97,7 +97,8 @@ impl ClusterSettings {
         settings.read_secrets(layers)?;
         settings.admission = AdmissionSettings::read(layers);
         if let Some((nodes, secret)) = token_in(layers, "cluster.join", TOKEN_PREFIX, read_token)? {
-            (settings.join, settings.has_token) = (nodes, true);
+            settings.join = nodes;
+            settings.has_token = true;
             settings.secret.get_or_insert(secret);
         } else if let Some(text) = given("cluster.join") {
             let what = "--join takes a token, or addresses together with --cluster-secret";

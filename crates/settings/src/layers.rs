@@ -68,8 +68,10 @@ impl Layers {
 
     /// Refuses a secret that is not set because its variable is misspelt.
     pub(crate) fn check_secrets(&self) -> Result<(), Failure> {
-        let lost = self.typos.iter().find(|typo| !self.is_set(typo.setting.key));
-        lost.map_or(Ok(()), |typo| Err(typo.refusal()))
+        match self.typos.iter().find(|typo| !self.is_set(typo.setting.key)) {
+            Some(typo) => Err(typo.refusal()),
+            None => Ok(()),
+        }
     }
 
     /// Removes the value of `key`, whatever has set it.

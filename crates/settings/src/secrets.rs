@@ -10,8 +10,8 @@ use outrigger_command::Environment;
 /// Warnings about the variables of the process and of `app` that look as if they set a secret, and do not.
 pub fn warnings(process: &Environment, app: &AppSettings) -> Vec<String> {
     let warning = |(name, value): (String, String)| {
-        if let Some(NearMiss { meant, .. }) = near_miss(&name) {
-            return Some(format!("{name} has no effect on Outrigger: did you mean {meant}?"));
+        if let Some(NearMiss { intended, .. }) = near_miss(&name) {
+            return Some(format!("{name} has no effect on Outrigger: did you mean {intended}?"));
         }
         if !value.is_empty() {
             return None;
@@ -69,15 +69,15 @@ mod tests {
 
     #[test]
     fn a_plain_typo_is_refused_unless_the_secret_is_set() {
-        for (typo, meant) in [
+        for (typo, intended) in [
             ("OUTRIGGER_ADMIN_TOKN", "OUTRIGGER_ADMIN_TOKEN"),
             ("outrigger_admintoken", "OUTRIGGER_ADMIN_TOKEN"),
             ("DAPR_API_TOKN", "DAPR_API_TOKEN"),
             ("DARP_API_TOKEN", "DAPR_API_TOKEN"),
             ("APP_API_TOKENN", "APP_API_TOKEN"),
         ] {
-            assert!(start(&[(typo, "a")]).unwrap_err().to_string().contains(meant), "{typo}");
-            assert_eq!(start(&[(typo, "a"), (meant, "b")]).unwrap().len(), 1, "{typo}");
+            assert!(start(&[(typo, "a")]).unwrap_err().to_string().contains(intended), "{typo}");
+            assert_eq!(start(&[(typo, "a"), (intended, "b")]).unwrap().len(), 1, "{typo}");
         }
     }
 

@@ -99,22 +99,22 @@ fn unknown_key(key: &str, origin: &FileOrigin) -> Failure {
     let failure = Failure::new("OUTR-0002", Exit::Usage, format!("{key} names no setting"))
         .at(origin)
         .shown(origin);
-    let known = || CATALOGUE.iter().map(|setting| setting.key);
+    let keys = || CATALOGUE.iter().map(|setting| setting.key);
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
     // Each segment must resemble its counterpart: `server.port` is not a typo for `peer.port`.
-    let alike = |known: &&str| {
-        let mut words = key.split('.').zip(known.split('.'));
-        words.all(|(word, known)| nearest(word, [known]).is_some())
+    let is_alike = |candidate: &&str| {
+        let mut words = key.split('.').zip(candidate.split('.'));
+        words.all(|(word, candidate)| nearest(word, [candidate]).is_some())
     };
-    let near = nearest(key, known().filter(alike))
-        .or_else(|| known().find(|known| last(known) == last(key)))
+    let near = nearest(key, keys().filter(is_alike))
+        .or_else(|| keys().find(|candidate| last(candidate) == last(key)))
         .or_else(|| {
             // Users may write the flag's name as the key.
             let flag = last(key).replace('_', "-");
-            let named = |setting: &&Setting| {
+            let has_flag = |setting: &&Setting| {
                 setting.flag == flag || setting.aliases.contains(&flag.as_str())
             };
-            CATALOGUE.iter().find(named).map(|setting| setting.key)
+            CATALOGUE.iter().find(has_flag).map(|setting| setting.key)
         });
     let failure = match near {
         Some(near) => failure.help(format!("did you mean {near}?")),

@@ -20,8 +20,8 @@ const DISTINCT_LETTERS_MIN: usize = 5;
 #[derive(Clone, Debug)]
 pub(crate) struct NearMiss {
     pub(crate) setting: &'static Setting,
-    given: String,
-    pub(crate) meant: String,
+    written: String,
+    pub(crate) intended: String,
     likeness: Likeness,
 }
 
@@ -34,14 +34,14 @@ enum Likeness {
 
 impl NearMiss {
     pub(crate) fn refusal(&self) -> Failure {
-        let Self { given, meant, .. } = self;
+        let Self { written, intended, .. } = self;
         Failure::new(
             "OUTR-0002",
             Exit::Usage,
-            format!("{given} names no setting, and {meant} is not set"),
+            format!("{written} names no setting, and {intended} is not set"),
         )
-        .at(Origin::Variable(given.clone()))
-        .help(format!("rename it to {meant}, or remove it"))
+        .at(Origin::Variable(written.clone()))
+        .help(format!("rename it to {intended}, or remove it"))
     }
 }
 
@@ -63,43 +63,44 @@ pub(crate) fn secret_variables() -> impl Iterator<Item = (&'static Setting, Stri
     secrets.flat_map(|setting| variables(setting).map(move |name| (setting, name)))
 }
 
-pub(crate) fn near_miss(given: &str) -> Option<NearMiss> {
-    let misses = secret_variables().filter_map(|(setting, meant)| {
-        let likeness = likeness(given, &meant)?;
-        Some(NearMiss { setting, given: given.to_owned(), meant, likeness })
+pub(crate) fn near_miss(written: &str) -> Option<NearMiss> {
+    let misses = secret_variables().filter_map(|(setting, intended)| {
+        let likeness = likeness(written, &intended)?;
+        Some(NearMiss { setting, written: written.to_owned(), intended, likeness })
     });
     // Of equals the first, which is the variable's usual name.
     let best = misses.min_by_key(|miss| std::cmp::Reverse(miss.likeness))?;
-    let is_real = CATALOGUE.iter().flat_map(variables).any(|name| name == given);
+    let is_real = CATALOGUE.iter().flat_map(variables).any(|name| name == written);
     (!is_real).then_some(best)
 }
 
 /// Compares word by word, since most of the letters are the same in every `.._API_TOKEN`.
-fn likeness(given: &str, meant: &str) -> Option<Likeness> {
-    let given = given.to_ascii_uppercase();
-    let given = words(&given);
-    let meant = words(meant);
-    if given.concat() == meant.concat() {
+fn likeness(written: &str, intended: &str) -> Option<Likeness> {
+    let written = written.to_ascii_uppercase();
+    let written = words(&written);
+    let intended = words(intended);
+    if written.concat() == intended.concat() {
         // Frameworks spell their own settings so, as .NET does with `Dapr__ApiToken`.
-        let is_ours = meant.first() == Some(&"OUTRIGGER");
+        let is_ours = intended.first() == Some(&"OUTRIGGER");
         return Some(if is_ours { Likeness::Typo } else { Likeness::Similar });
     }
     // `DAPR_API_KEY`. Many apps have an `APP_API_KEY` of their own.
-    if let ([start @ .., "KEY" | "SECRET"], [known @ .., "TOKEN"]) = (&given[..], &meant[..])
+    if let ([start @ .., "KEY" | "SECRET"], [known @ .., "TOKEN"]) = (&written[..], &intended[..])
         && start == known
         && start.first() != Some(&"APP")
     {
         return Some(Likeness::Similar);
     }
-    if given.len() != meant.len() {
+    if written.len() != intended.len() {
         // `DAPR_TOKEN`. Many apps have an `APP_TOKEN` of their own.
         let lacks_middle =
-            matches!(meant[..], [first, _, last] if first != "APP" && given == [first, last]);
+            matches!(intended[..], [first, _, last] if first != "APP" && written == [first, last]);
         return lacks_middle.then_some(Likeness::Similar);
     }
-    let mut differing = given.into_iter().zip(meant).filter(|(given, meant)| given != meant);
-    differing.try_fold(Likeness::Typo, |least, (given, meant)| {
-        Some(least.min(word_likeness(given, meant)?))
+    let mut differing =
+        written.into_iter().zip(intended).filter(|(written, intended)| written != intended);
+    differing.try_fold(Likeness::Typo, |least, (written, intended)| {
+        Some(least.min(word_likeness(written, intended)?))
     })
 }
 
@@ -107,16 +108,16 @@ fn words(name: &str) -> Vec<&str> {
     name.split(['_', '-', '.', ' ']).filter(|word| !word.is_empty()).collect()
 }
 
-fn word_likeness(given: &str, meant: &str) -> Option<Likeness> {
-    if given.len().abs_diff(meant.len()) > 1 {
+fn word_likeness(written: &str, intended: &str) -> Option<Likeness> {
+    if written.len().abs_diff(intended.len()) > 1 {
         return None;
     }
-    nearest(meant, [given])?;
+    nearest(intended, [written])?;
     // `TOKENS` and `TOKEN2` are names that people choose.
     let is_variant =
-        given.strip_prefix(meant).is_some_and(|end| end == "S" || end.parse::<u8>().is_ok());
-    let is_swapped = sorted(given) == sorted(meant);
-    let is_typo = is_swapped || (meant.len() >= DISTINCT_LETTERS_MIN && !is_variant);
+        written.strip_prefix(intended).is_some_and(|end| end == "S" || end.parse::<u8>().is_ok());
+    let is_swapped = sorted(written) == sorted(intended);
+    let is_typo = is_swapped || (intended.len() >= DISTINCT_LETTERS_MIN && !is_variant);
     Some(if is_typo { Likeness::Typo } else { Likeness::Similar })
 }
 

@@ -13,17 +13,17 @@ pub(super) fn normalise(name: ProgramName, arguments: Vec<OsString>) -> Vec<OsSt
     if name == ProgramName::Daprd {
         line.push("sidecar".into());
     }
-    let mut runtime_flags = name == ProgramName::Daprd;
-    let mut ended = false;
+    let mut takes_runtime_flags = name == ProgramName::Daprd;
+    let mut has_separator = false;
     for word in words.by_ref() {
-        ended = word == "--";
-        if ended {
+        has_separator = word == "--";
+        if has_separator {
             break;
         }
         if line.len() == 1 {
-            runtime_flags |= word == "sidecar" || word == "daprd" || word == "run";
+            takes_runtime_flags |= word == "sidecar" || word == "daprd" || word == "run";
         }
-        line.push(if runtime_flags { double_dash(word) } else { word });
+        line.push(if takes_runtime_flags { double_dash(word) } else { word });
     }
     let mut command = Vec::new();
     if name == ProgramName::Dapr && line.get(1).is_some_and(|verb| verb == "run") {
@@ -31,7 +31,7 @@ pub(super) fn normalise(name: ProgramName, arguments: Vec<OsString>) -> Vec<OsSt
         (flags, command) = split_flags(line.split_off(2));
         line.extend(flags);
     }
-    if ended || !command.is_empty() {
+    if has_separator || !command.is_empty() {
         line.push("--".into());
     }
     line.extend(command.into_iter().chain(words));
@@ -57,29 +57,39 @@ fn split_flags(words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
     (flags, command)
 }
 
+/// A flag of `run` that is no setting.
+struct RunFlag {
+    long: &'static str,
+    short: Option<char>,
+    takes_value: bool,
+}
+
+const RUN_FLAGS: [RunFlag; 4] = [
+    RunFlag { long: "run-file", short: Some('f'), takes_value: true },
+    RunFlag { long: "settings", short: None, takes_value: true },
+    RunFlag { long: "restart", short: None, takes_value: false },
+    RunFlag { long: "help", short: Some('h'), takes_value: false },
+];
+
 /// Whether the flag `word` takes the next word as its value; `None` if `word` is not a flag of `run`.
 fn takes_value(word: &str) -> Option<bool> {
-    /// The flags of `run` that are not settings: long name, short name, and whether the flag takes a value.
-    const OWN: [(&str, &str, bool); 4] = [
-        ("run-file", "f", true),
-        ("settings", "", true),
-        ("restart", "", false),
-        ("help", "h", false),
-    ];
     let has_value = |setting: &Setting| setting.value_type != ValueType::Switch;
     if let Some(long) = word.strip_prefix("--") {
-        let (flag, value) = long.split_once('=').map_or((long, None), |(f, v)| (f, Some(v)));
-        let own_flag = OWN.iter().find(|own_flag| own_flag.0 == flag).map(|own_flag| own_flag.2);
-        let takes = own_flag.or_else(|| setting(flag).map(has_value))?;
-        return Some(takes && value.is_none());
+        let name = long.split_once('=').map_or(long, |(name, _)| name);
+        let takes = match RUN_FLAGS.iter().find(|flag| flag.long == name) {
+            Some(flag) => flag.takes_value,
+            None => has_value(setting(name)?),
+        };
+        return Some(takes && !long.contains('='));
     }
     let letters = word.strip_prefix('-')?;
     let letter = letters.chars().next()?;
-    let own_flag =
-        OWN.iter().find(|own_flag| own_flag.1.starts_with(letter)).map(|own_flag| own_flag.2);
-    let settings = || CATALOGUE.iter().find(|setting| setting.short == Some(letter)).map(has_value);
+    let takes = match RUN_FLAGS.iter().find(|flag| flag.short == Some(letter)) {
+        Some(flag) => flag.takes_value,
+        None => has_value(CATALOGUE.iter().find(|setting| setting.short == Some(letter))?),
+    };
     // In `-p3000` the value is attached.
-    own_flag.or_else(settings).map(|takes| takes && letters.len() == 1)
+    Some(takes && letters.len() == 1)
 }
 
 fn setting(flag: &str) -> Option<&'static Setting> {

@@ -59,7 +59,8 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
         if setting.key == "data.dir" && entry.is_none() {
             // The only computed default; users look for it here.
             if let Ok(folder) = data_dir::choose(None, &context.environment) {
-                (value, origin) = (folder.display().to_string().into(), "default".to_owned());
+                value = folder.display().to_string().into();
+                origin = "default".to_owned();
             }
         }
         rows.push(json!({

@@ -116,9 +116,8 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
 
 /// Whether `runtime` keeps its data in a folder, and that is not the canonical `folder`.
 fn has_another_folder(runtime: &Running, folder: Option<&Path>) -> bool {
-    let its_folder =
-        runtime.data_dir.as_ref().and_then(|its_folder| its_folder.canonicalize().ok());
-    its_folder.is_some_and(|its_folder| Some(&*its_folder) != folder)
+    let data_dir = runtime.data_dir.as_ref().and_then(|path| path.canonicalize().ok());
+    data_dir.is_some_and(|data_dir| Some(&*data_dir) != folder)
 }
 
 /// If the data folder is a cluster node: checks that the cluster survives the loss of a node, and the health of each.
@@ -169,25 +168,25 @@ async fn runtimes(running: &[Running], context: &Context, findings: &mut Vec<Fin
                     .to_owned(),
             )),
         }
-        let ahead = reported
+        let ahead_ms = reported
             .and_then(|reported| reported.heartbeats.as_ref()?.clock_skew_ms)
             .unwrap_or_default();
-        if ahead.abs() >= SKEW_MAX_MS {
-            let check = format!("its clock agrees with the others ({ahead} ms ahead)");
+        if ahead_ms.abs() >= SKEW_MAX_MS {
+            let check = format!("its clock agrees with the others ({ahead_ms} ms ahead)");
             findings.push(warn_if_hint(group, check, "synchronise the clock with NTP".to_owned()));
         }
     }
     for (address, host) in hosts {
-        let ahead = host.clock_skew_ms.unwrap_or_default();
+        let ahead_ms = host.clock_skew_ms.unwrap_or_default();
         let hint = if host.silent_ms > HOST_SILENT_MAX_MS {
             "its runtime does not answer; is it running, and reachable over the network?"
-        } else if ahead.abs() >= SKEW_MAX_MS {
+        } else if ahead_ms.abs() >= SKEW_MAX_MS {
             "synchronise the clocks of both hosts with NTP"
         } else {
             ""
         };
         let check =
-            format!("host {address} sends heartbeats, and its clock agrees ({ahead} ms ahead)");
+            format!("host {address} sends heartbeats, and its clock agrees ({ahead_ms} ms ahead)");
         findings.push(warn_if_hint(group, check, hint));
     }
 }
@@ -221,12 +220,12 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
             ),
         )),
     }
-    let used = context.running();
+    let running = context.running();
     let is_folder = |other: &Path| {
         other.canonicalize().is_ok_and(|path| Some(path) == folder.canonicalize().ok())
     };
-    let used = used.iter().find(|runtime| runtime.data_dir.as_deref().is_some_and(is_folder));
-    match used {
+    let holder = running.iter().find(|runtime| runtime.data_dir.as_deref().is_some_and(is_folder));
+    match holder {
         // The holder of a database keeps only its keys and sockets there.
         None if StoreDatabase::of(layers, &context.environment).is_some() => {}
         None => findings.push(passed(group, "no runtime has it open".to_owned())),
@@ -288,21 +287,23 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
             return findings.push(failed(group, "the app's settings are valid", failure));
         }
     };
-    let ours: Vec<i32> = context.running().iter().map(|r| r.pid).collect();
-    let wanted = [
+    let runtime_pids: Vec<i32> = context.running().iter().map(|runtime| runtime.pid).collect();
+    let listeners = [
         ("HTTP API", Some(&app.ports.http)),
         ("gRPC API", Some(&app.ports.grpc)),
         ("metrics", app.ports.metrics.as_ref()),
     ];
-    for (what, port) in wanted.into_iter().filter_map(|(what, port)| Some((what, port?))) {
+    for (what, port) in listeners.into_iter().filter_map(|(what, port)| Some((what, port?))) {
         let check = format!("port {} is free ({what})", port.number);
         let taken = format!("port {} is taken ({what})", port.number);
         match bind(&app.ports.addresses, port, WhenTaken::Fail, &ReservedPorts::default()) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
                 let holder = platform::holder(port.number);
-                if let Some(pid) =
-                    holder.as_ref().map(|holder| holder.pid).filter(|pid| ours.contains(pid))
+                if let Some(pid) = holder
+                    .as_ref()
+                    .map(|holder| holder.pid)
+                    .filter(|pid| runtime_pids.contains(pid))
                 {
                     let check = format!(
                         "your runtime runs (process {pid}); another `run` takes the next free ports"
@@ -343,7 +344,7 @@ fn resources(
 ) {
     let group = "resources";
     let (mut subject, issues) = match system.subject(layers, Vec::new()) {
-        Ok(found) => found,
+        Ok(subject) => subject,
         Err(failure) => {
             return findings.push(failed(group, "the apps' settings are valid", failure));
         }
@@ -353,8 +354,8 @@ fn resources(
     let checked = check::checked(&subject, issues, layers, context);
     let paths: BTreeSet<_> = subject.apps.iter().flat_map(|app| app.resources.clone()).collect();
     let shown: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-    let (found, _) = outrigger_resources::load(&Vec::from_iter(paths));
-    findings.extend(found.iter().filter_map(|resource| without_connector(group, resource)));
+    let (resources, _) = outrigger_resources::load(&Vec::from_iter(paths));
+    findings.extend(resources.iter().filter_map(|resource| without_connector(group, resource)));
     if shown.is_empty() {
         findings.push(passed(group, "no resource folder; the defaults are used"));
     } else if checked.findings.is_empty() {
@@ -464,9 +465,9 @@ fn show(format: OutputFormat, findings: &[Finding]) {
             output::line(&format!("    {}", finding.hint.replace('\n', "\n    ")));
         }
     }
-    let worst = findings.iter().any(|finding| finding.grade == Grade::Error);
+    let has_error = findings.iter().any(|finding| finding.grade == Grade::Error);
     output::line(&format!(
         "\nStatus check results are {}",
-        if worst { "\u{d7}" } else { "\u{221a}" }
+        if has_error { "\u{d7}" } else { "\u{221a}" }
     ));
 }

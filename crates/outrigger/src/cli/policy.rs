@@ -131,8 +131,8 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
 
 fn settings(args: &SettingsArgs) -> Outcome {
     let mut rows = Vec::new();
-    let groups =
-        PolicyKind::all().filter(|kind| args.group.as_deref().is_none_or(|of| of == kind.group()));
+    let groups = PolicyKind::all()
+        .filter(|kind| args.group.as_deref().is_none_or(|group| group == kind.group()));
     for kind in groups {
         for SettingRow { key, kind: values, default, means, .. } in policy_settings(kind) {
             rows.push(json!({
@@ -170,7 +170,9 @@ fn status_rows(reply: &PolicyStatus, instance: Option<usize>) -> Vec<Value> {
     let mut add = |part: &str, operation: &str, state: &str, detail: String| {
         let mut row =
             json!({ "part": part, "operation": operation, "stands": state, "detail": detail });
-        instance.into_iter().for_each(|number| row["instance"] = number.into());
+        if let Some(number) = instance {
+            row["instance"] = number.into();
+        }
         rows.push(row);
     };
     if let Some(breakers) = &reply.breakers {
@@ -207,7 +209,10 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     if app.resources.is_empty() {
         // The resources of the running app, else the ones that `run` would read here.
         match running_app(&app.id, &layers, context) {
-            Some(running) => (app.id, app.resources) = (running.app_id, running.resources),
+            Some(running) => {
+                app.id = running.app_id;
+                app.resources = running.resources;
+            }
             None => app.resources = resource_paths(&[], Path::new("")),
         }
     }
@@ -232,17 +237,17 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     });
     let policies = Policies::new(resiliencies.collect());
     let component = bodies.iter().find_map(|body| match body {
-        Body::Component(found) if found.head.name == args.target => Some(found),
+        Body::Component(component) if component.head.name == args.target => Some(component),
         _ => None,
     });
     let rows = match component {
         Some(component) => component_rows(&policies, &args.target, component.block())?,
         None => {
-            let named = |body: &&Body| match body {
+            let is_target = |body: &&Body| match body {
                 Body::HttpEndpoint(endpoint) => endpoint.head.name == args.target,
                 _ => false,
             };
-            let is_external = args.target.contains("://") || bodies.iter().any(named);
+            let is_external = args.target.contains("://") || bodies.iter().any(is_target);
             let end = end(&layers, &app);
             call_rows(&policies, &args.target, end, is_external)?
         }
@@ -259,7 +264,8 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
 /// Prints the policies of the calls that `app` makes to `target`.
 pub(super) fn print_for_calls(
     loaded: &resources::Loaded,
-    (layers, app): (&Layers, &AppSettings),
+    layers: &Layers,
+    app: &AppSettings,
     target: &str,
 ) -> Result<(), Failure> {
     let bodies = || loaded.applying(&app.id, &app.namespace);

@@ -63,7 +63,7 @@ struct Files {
 pub(super) async fn serve(args: GatewayArgs, context: Context) -> Outcome {
     let (layers, _) = args.flags.layers_in(&context)?;
     let launch = launch::gateway(&layers, &context.environment)?;
-    let log = log_settings(&layers, &context, &launch, ("auto", LineFormat::Logfmt, Sink::Stdout));
+    let log = log_settings(&layers, &context, &launch, "auto", LineFormat::Logfmt, Sink::Stdout);
     let options = RunOptions {
         line: context.line,
         environment: context.environment,
@@ -152,7 +152,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
     }
     for backend in &explained.backends {
         output::line(&format!("\nThe policies of {backend}:"));
-        super::policy::print_for_calls(&loaded, (&layers, &app), backend)?;
+        super::policy::print_for_calls(&loaded, &layers, &app, backend)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -55,8 +55,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
             launch::one_app(&layers, &context.environment, &args.command)?
         }
     };
-    let mut log =
-        log_settings(&layers, &context, &launch, ("text", LineFormat::Short, Sink::Stderr));
+    let mut log = log_settings(&layers, &context, &launch, "text", LineFormat::Short, Sink::Stderr);
     if !layers.is_set("log.level") && log.line_format == LineFormat::Short {
         // Leave the terminal to the apps' output; important messages are printed as notices.
         "warn".clone_into(&mut log.level);

@@ -55,7 +55,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context, commit: Option<&str
     launch.node.paths_as_labels = as_daprd;
     launch.apps.iter_mut().for_each(|app| app.settings.api.ask_without_broker = !as_daprd);
     let format = if as_daprd { "text" } else { "auto" };
-    let log = log_settings(&layers, &context, &launch, (format, LineFormat::Logfmt, Sink::Stdout));
+    let log = log_settings(&layers, &context, &launch, format, LineFormat::Logfmt, Sink::Stdout);
     let options = RunOptions {
         line: context.line,
         environment: context.environment,
@@ -88,7 +88,9 @@ pub(super) fn log_settings(
     layers: &Layers,
     context: &Context,
     launch: &Launch,
-    (format, text, sink): (&str, LineFormat, Sink),
+    format: &str,
+    text: LineFormat,
+    sink: Sink,
 ) -> LogSettings {
     let app_id = match &launch.apps[..] {
         [only] => only.settings.id.clone(),

@@ -62,14 +62,14 @@ impl StopTarget<'_> {
 
 pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let names: Vec<&String> = args.words.iter().chain(&args.apps).collect();
-    let mut chosen = Vec::new();
+    let mut named_apps = Vec::new();
     for name in &names {
         match find(&context, name) {
             // Scripts for Dapr's CLI clean up with this command, whether the app still runs or not.
             Err(failure) if context.name == ProgramName::Dapr => {
                 output::note(failure.what());
             }
-            result => chosen.push(result?),
+            result => named_apps.push(result?),
         }
     }
     let running = context.running();
@@ -79,10 +79,10 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     });
     let mut targets = Vec::new();
     for runtime in &running {
-        let whole = args.all || (file.is_some() && runtime.run_file == file);
-        let named =
-            |app: &&RunningApp| whole || chosen.iter().any(|choice| app.is_same_app(choice));
-        let apps: Vec<&RunningApp> = runtime.apps.iter().filter(named).collect();
+        let is_whole = args.all || (file.is_some() && runtime.run_file == file);
+        let is_selected =
+            |app: &&RunningApp| is_whole || named_apps.iter().any(|choice| app.is_same_app(choice));
+        let apps: Vec<&RunningApp> = runtime.apps.iter().filter(is_selected).collect();
         if !apps.is_empty() {
             targets.push(StopTarget { runtime, apps });
         }

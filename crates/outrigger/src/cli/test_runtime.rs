@@ -98,7 +98,7 @@ fn layers(args: &TestRuntimeArgs, context: &Context) -> Result<Layers, Failure> 
 }
 
 fn start_logging(layers: &Layers, context: &Context, launch: &Launch) -> Result<(), Failure> {
-    let mut log = log_settings(layers, context, launch, ("text", LineFormat::Short, Sink::Stderr));
+    let mut log = log_settings(layers, context, launch, "text", LineFormat::Short, Sink::Stderr);
     if !layers.is_set("log.level") {
         "warn".clone_into(&mut log.level);
     }

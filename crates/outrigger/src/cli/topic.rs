@@ -51,7 +51,7 @@ pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
     match args.subcommand {
         TopicCommand::Admin(command) => command.run(context).await,
         TopicCommand::Tail { pubsub, topic, count, target, output } => {
-            tail((pubsub, topic), count, target, output, context).await
+            tail(pubsub, topic, count, target, output, context).await
         }
     }
 }
@@ -82,7 +82,8 @@ fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp
 }
 
 async fn tail(
-    (pubsub, topic): (String, String),
+    pubsub: String,
+    topic: String,
     count: Option<u64>,
     target: TargetArgs,
     output: OutputArgs,

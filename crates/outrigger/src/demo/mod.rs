@@ -186,7 +186,8 @@ async fn settle(load: &Load, screen: &mut Screen, world: &dyn World) {
     while world.mono() < limit && !load.settled() {
         let stats = load.stats();
         if stats.shipped + stats.cancelled > ended {
-            (ended, limit) = (stats.shipped + stats.cancelled, world.mono().plus(SETTLE_MAX));
+            ended = stats.shipped + stats.cancelled;
+            limit = world.mono().plus(SETTLE_MAX);
         }
         screen.show(&stats, Duration::ZERO);
         world.sleep(Duration::from_millis(200)).await;

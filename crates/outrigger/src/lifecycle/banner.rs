@@ -20,7 +20,8 @@ use std::{
 pub(super) fn head(
     launch: &Launch,
     sidecars: &[Arc<Sidecar>],
-    (node, console): (&Node, Option<String>),
+    node: &Node,
+    console: Option<String>,
     options: &RunOptions,
 ) -> String {
     let data = match &launch.node.data {
@@ -51,8 +52,8 @@ pub(super) fn head(
     };
     let mut out = format!("\n  Outrigger {}  data {data}\n\n", env!("CARGO_PKG_VERSION"));
     match sidecars {
-        [sidecar] => sidecar(&mut out, sidecar),
-        sidecars => many(&mut out, sidecars),
+        [sidecar] => one_app(&mut out, sidecar),
+        sidecars => several_apps(&mut out, sidecars),
     }
     if let Some(console) = console {
         line(&mut out, "Console", &console);
@@ -88,7 +89,7 @@ pub(super) fn console(url: &str, console: &Console, world: &dyn World) -> String
     }
 }
 
-fn sidecar(out: &mut String, sidecar: &Sidecar) {
+fn one_app(out: &mut String, sidecar: &Sidecar) {
     let ports = sidecar.ports();
     let http = format!("http://127.0.0.1:{:<6} (DAPR_HTTP_PORT set for your app)", ports.http);
     line(out, "Dapr HTTP API", &http);
@@ -96,7 +97,7 @@ fn sidecar(out: &mut String, sidecar: &Sidecar) {
     metrics(out, sidecar);
 }
 
-fn many(out: &mut String, sidecars: &[Arc<Sidecar>]) {
+fn several_apps(out: &mut String, sidecars: &[Arc<Sidecar>]) {
     let width = sidecars.iter().map(|sidecar| sidecar.app_id().len()).max().unwrap_or_default();
     for (index, sidecar) in sidecars.iter().enumerate() {
         let id = sidecar.app_id();

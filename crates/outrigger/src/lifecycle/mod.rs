@@ -137,10 +137,10 @@ pub(crate) async fn start(
     let began = world.mono();
     // Room for a simultaneous shutdown request from every app.
     let (shutdown_sender, shutdowns) = mpsc::channel(launch.apps.len() + 4);
-    let on_shutdown = Arc::new(move |app, how| {
+    let on_shutdown = Arc::new(move |app_index, how| {
         tracing::info!(scope = "dapr.runtime", "Shutdown requested via API");
         // A second request while the first is under way changes nothing.
-        let _ = shutdown_sender.try_send((app, how));
+        let _ = shutdown_sender.try_send((app_index, how));
     });
     let environment = options.environment.clone();
     let namespaces = Vec::from_iter(launch.apps.iter().map(|app| &*app.settings.namespace));
@@ -165,7 +165,7 @@ pub(crate) async fn start(
     if options.banner {
         let console =
             console.as_ref().map(|(url, console)| banner::console(url, console, &**world));
-        banner::show(&banner::head(launch, &sidecars, (&node, console), &options));
+        banner::show(&banner::head(launch, &sidecars, &node, console, &options));
     }
     node.notice(launch.notices.clone());
     node.print_notices();
@@ -173,19 +173,21 @@ pub(crate) async fn start(
         banner::as_dapr(launch, &sidecars);
     }
     let processes = Processes::start(launch, &sidecars, &options, world)?;
-    let mut up = if options.as_dapr { banner::dapr_ready_line(launch) } else { None };
+    let mut ready_line = if options.as_dapr { banner::dapr_ready_line(launch) } else { None };
     if sidecars.iter().all(|sidecar| sidecar.finds_port()) {
         // Print it before the app's first line. If an app has a configured port, the line waits until it listens.
-        up.take().into_iter().for_each(|line| dapr_output::print(Mark::Success, line));
+        if let Some(line) = ready_line.take() {
+            dapr_output::print(Mark::Success, line);
+        }
     }
     let announcement =
-        announce(launch, &sidecars, &options, (&node, console.map(|(url, _)| url)), world);
+        announce(launch, &sidecars, &options, &node, console.map(|(url, _)| url), world);
     node.watch_resources();
     sidecars.iter().for_each(|sidecar| sidecar.started());
     // With a run file, Dapr's CLI writes the runtime's log to files.
-    let as_dapr = options.as_dapr && launch.run_file.is_none();
-    let ready =
-        report_when_ready(sidecars.clone(), options.banner, as_dapr, up, Arc::clone(world), began);
+    let prints_dapr_log = options.as_dapr && launch.run_file.is_none();
+    let output = ReadyOutput { has_banner: options.banner, prints_dapr_log, ready_line };
+    let ready = report_when_ready(sidecars.clone(), output, Arc::clone(world), began);
     drop(world.spawn("readiness", Box::pin(ready)));
     let world = Arc::clone(world);
     Ok(StartedRuntime { node, sidecars, processes, options, world, shutdowns, announcement })
@@ -209,12 +211,19 @@ async fn start_sidecars(
     Ok(sidecars)
 }
 
+/// What is printed when the apps are ready.
+struct ReadyOutput {
+    has_banner: bool,
+    /// Whether lines of Dapr's log go to standard output too.
+    prints_dapr_log: bool,
+    /// The last line of Dapr's CLI, unless it has been printed.
+    ready_line: Option<&'static str>,
+}
+
 /// Reports readiness. Waits only for apps with a configured port, since the others may never listen.
 async fn report_when_ready(
     sidecars: Vec<Arc<Sidecar>>,
-    banner: bool,
-    as_dapr: bool,
-    up: Option<&'static str>,
+    output: ReadyOutput,
     world: Arc<TokioWorld>,
     began: Mono,
 ) {
@@ -224,15 +233,17 @@ async fn report_when_ready(
         let running = format!("dapr initialized. Status: Running. Init Elapsed {millis}ms");
         tracing::info!(scope = "dapr.runtime", app_id = sidecar.app_id(), "{running}");
         // Scripts wait for these two lines of Dapr's log on standard output.
-        if as_dapr {
+        if output.prints_dapr_log {
             if let Some(port) = sidecar.app_port() {
                 dapr_output::print(Mark::Info, &format!("application discovered on port {port}"));
             }
             dapr_output::print(Mark::Info, &running);
         }
     }
-    up.into_iter().for_each(|line| dapr_output::print(Mark::Success, line));
-    if banner {
+    if let Some(line) = output.ready_line {
+        dapr_output::print(Mark::Success, line);
+    }
+    if output.has_banner {
         banner::show(&banner::ready(world.mono().since(began)));
     }
 }
@@ -272,8 +283,8 @@ impl StartedRuntime {
                     tracing::error!(target: NOTICE, "{}", store_failed(&self.node, &reason));
                     return ShutdownReason::StoreFailed;
                 }
-                Some((app, how)) = self.shutdowns.recv() => {
-                    if how == Shutdown::Force || !self.processes.end_one(app, &self.node, &self.world) {
+                Some((app_index, how)) = self.shutdowns.recv() => {
+                    if how == Shutdown::Force || !self.processes.end_one(app_index, &self.node, &self.world) {
                         return ShutdownReason::Request(how);
                     }
                 }
@@ -321,39 +332,43 @@ impl StartedRuntime {
                 scope = "dapr.runtime",
                 "Blocking graceful shutdown for {block:?} or until app reports unhealthy..."
             );
-            let why = match self.node.block(block).await {
-                true => "Block shutdown period expired",
-                false => "App reported unhealthy",
+            let why = if self.node.block(block).await {
+                "Block shutdown period expired"
+            } else {
+                "App reported unhealthy"
             };
             tracing::info!(scope = "dapr.runtime", "{why}, entering shutdown...");
         }
         self.node.leave();
         // After a store failure, exit quickly: the other processes that share the store take over the work.
-        let failed = reason == ShutdownReason::StoreFailed;
-        let grace = if failed { Duration::from_secs(1) } else { settings.grace };
+        let has_store_failed = reason == ShutdownReason::StoreFailed;
+        let grace = if has_store_failed { Duration::from_secs(1) } else { settings.grace };
         let world = Arc::clone(&self.world);
         let deadline = Deadline::after(&*world, grace);
-        let left = |least| deadline.remaining(world.mono()).max(Duration::from_millis(least));
+        let left_or_ms =
+            |ms_min| deadline.remaining(world.mono()).max(Duration::from_millis(ms_min));
         let step_max = if app_exit.is_some() { DRAIN_AFTER_APP_EXIT } else { Duration::MAX };
         if let Some(signals) = app_exit {
             drain_until_app_exits(&self.node, &*world, deadline, signals).await;
-        } else if !failed {
+        } else if !has_store_failed {
             // Apps that have exited finish nothing, so their work moves to other instances at once.
             let has_exited = matches!(reason, ShutdownReason::Apps(_));
             let soon = Deadline::after(&*world, Duration::from_secs(1)).earliest(deadline);
             self.node.stop_intake(if has_exited { soon } else { deadline }).await;
             // Calls finish first, since an app that exits at once on SIGTERM would drop them. They get only half of the
             // remaining time, so that a stuck call does not prevent a graceful shutdown.
-            self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;
+            self.node.finish_calls(Deadline::after(&*world, left_or_ms(0) / 2)).await;
         }
-        self.processes.stop(left(500)).await;
-        self.node.stop_serving(Deadline::after(&*world, left(3_000).min(step_max))).await;
-        self.node.finish_publishing(Deadline::after(&*world, left(1_000).min(step_max))).await;
-        self.node.flush_spans(left(1_000).min(step_max)).await;
+        self.processes.stop(left_or_ms(500)).await;
+        self.node.stop_serving(Deadline::after(&*world, left_or_ms(3_000).min(step_max))).await;
+        self.node
+            .finish_publishing(Deadline::after(&*world, left_or_ms(1_000).min(step_max)))
+            .await;
+        self.node.flush_spans(left_or_ms(1_000).min(step_max)).await;
         // Not shortened: its brokers may have events in flight at other instances that are draining too.
-        self.node.close_store(left(1_000)).await;
+        self.node.close_store(left_or_ms(1_000)).await;
         drop(self.announcement.take());
-        if failed {
+        if has_store_failed {
             return code.into();
         }
         if self.options.as_dapr {
@@ -420,7 +435,8 @@ fn announce(
     launch: &Launch,
     sidecars: &[Arc<Sidecar>],
     options: &RunOptions,
-    (node, console): (&Arc<Node>, Option<String>),
+    node: &Arc<Node>,
+    console: Option<String>,
     world: &Arc<TokioWorld>,
 ) -> Option<(Announcement, Option<command_socket::Socket>)> {
     let pid = i32::try_from(std::process::id()).ok()?;

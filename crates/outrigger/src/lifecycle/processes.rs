@@ -80,7 +80,15 @@ struct AppSlot {
 #[derive(Clone, Copy)]
 struct FinalExit {
     code: u8,
-    requested: bool,
+    cause: ExitCause,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExitCause {
+    /// The runtime has stopped the app.
+    Requested,
+    /// The app has ended by itself.
+    Spontaneous,
 }
 
 impl AppSlot {
@@ -94,7 +102,7 @@ impl AppSlot {
     }
 
     fn print_exited(&self) {
-        let requested = self.end.borrow().is_some_and(|end| end.requested);
+        let requested = self.end.borrow().is_some_and(|end| end.cause == ExitCause::Requested);
         dapr_output::exited(!requested);
     }
 }
@@ -165,8 +173,8 @@ impl Processes {
                         self.code = ending.map_or(0, ExitInfo::exit_code);
                     }
                     // After a requested stop, keep serving the apps that are started elsewhere.
-                    let all_ours = self.slots.iter().all(|slot| slot.has_process);
-                    if self.ended == self.started && (ending.is_some() || all_ours) {
+                    let runs_all_apps = self.slots.iter().all(|slot| slot.has_process);
+                    if self.ended == self.started && (ending.is_some() || runs_all_apps) {
                         return ProcessEvent::AllEnded(self.code);
                     }
                     return ProcessEvent::Changed;
@@ -246,20 +254,20 @@ impl Supervisor {
             let began = self.world.mono();
             let ending = match self.run_once(&mut process).await {
                 RunEnd::Ended(ending) => ending,
-                RunEnd::Stopped(ending) => return self.end(ending, true).await,
+                RunEnd::Stopped(ending) => return self.end(ending, ExitCause::Requested).await,
             };
             self.slot.sidecar.detach();
             self.slot.pid.store(0, Ordering::Release);
             if !self.restart {
                 self.report_exit(ending);
-                return self.end(ending, false).await;
+                return self.end(ending, ExitCause::Spontaneous).await;
             }
             if self.world.mono().since(began) > RECOVERED {
                 backoff.reset();
             }
             process = match self.restart_process(ending, &mut backoff).await {
                 Some(process) => process,
-                None => return self.end(ending, true).await,
+                None => return self.end(ending, ExitCause::Requested).await,
             };
             self.slot.pid.store(process.pid(), Ordering::Release);
         }
@@ -336,10 +344,14 @@ impl Supervisor {
         drop(self.sender.send(SupervisorEvent::Changed).await);
     }
 
-    async fn end(self, ending: ExitInfo, requested: bool) {
+    async fn end(self, ending: ExitInfo, cause: ExitCause) {
         self.slot.pid.store(0, Ordering::Release);
-        self.slot.end.send_replace(Some(FinalExit { code: ending.exit_code(), requested }));
-        drop(self.sender.send(SupervisorEvent::Ended((!requested).then_some(ending))).await);
+        self.slot.end.send_replace(Some(FinalExit { code: ending.exit_code(), cause }));
+        let ending = match cause {
+            ExitCause::Requested => None,
+            ExitCause::Spontaneous => Some(ending),
+        };
+        drop(self.sender.send(SupervisorEvent::Ended(ending)).await);
     }
 }
 

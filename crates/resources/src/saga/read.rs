@@ -3,6 +3,7 @@
 use super::{
     Definition, TopicName, Trigger, WorkflowResource,
     reader::{OF_STEP, Reader},
+    steps::Order,
 };
 use crate::{
     codes,
@@ -86,7 +87,7 @@ impl WorkflowResource {
 
 impl Reader<'_> {
     fn definition(&mut self, spec: &mut Fields<'_>) -> Definition {
-        let steps = self.steps(spec, "steps", false);
+        let steps = self.steps(spec, "steps", Order::Sequential);
         let deadline = self.duration(spec, "deadline");
         let choice =
             spec.choice(self.report, "onDeadline", &[("report", false), ("compensate", true)]);

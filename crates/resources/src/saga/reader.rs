@@ -142,7 +142,8 @@ impl Reader<'_> {
             let opening = [".", "[\"", "['"]
                 .into_iter()
                 .find(|opening| is_variable && after.starts_with(opening));
-            (rewritten, rest) = (rewritten + "steps", after);
+            rewritten += "steps";
+            rest = after;
             let Some(opening) = opening else { continue };
             let named = &after[opening.len()..];
             let (name, after) = named.split_at(named.find(|c| !is_name(c)).unwrap_or(named.len()));
@@ -164,7 +165,8 @@ impl Reader<'_> {
                 ));
             }
             if opening == "." && name.contains('-') {
-                (rewritten, rest) = (format!("{rewritten}[\"{name}\"]"), after);
+                rewritten = format!("{rewritten}[\"{name}\"]");
+                rest = after;
             }
         }
         Expression::new(&(rewritten + rest), variables)

@@ -22,13 +22,21 @@ const NAME_BYTES_MAX: usize = 40;
 const METHODS: [(&str, &str); 5] =
     [("POST", "POST"), ("PUT", "PUT"), ("PATCH", "PATCH"), ("DELETE", "DELETE"), ("GET", "GET")];
 
+/// How the steps of a list run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    Sequential,
+    /// None of them sees the output of another.
+    Parallel,
+}
+
 impl Reader<'_> {
     /// Reads the list `name`. Steps that run in parallel do not see each other's outputs.
     pub(super) fn steps(
         &mut self,
         fields: &mut Fields<'_>,
         name: &'static str,
-        is_parallel: bool,
+        order: Order,
     ) -> Vec<Step> {
         let errors = self.report.errors();
         let items = fields.objects(self.report, name).unwrap_or_default();
@@ -40,7 +48,7 @@ impl Reader<'_> {
         let mut steps = Vec::new();
         for fields in items {
             steps.extend(self.step(fields));
-            if is_parallel {
+            if order == Order::Parallel {
                 hidden.extend(self.visible.drain(before..));
             }
         }
@@ -67,8 +75,12 @@ impl Reader<'_> {
                 definition: Box::default(),
                 origin: Some(self.report.origin(fields.position_of("saga"))),
             }),
-            "parallel" => Some(StepKind::Parallel(self.steps(&mut fields, "parallel", true))),
-            "steps" => Some(StepKind::Sequence(self.steps(&mut fields, "steps", false))),
+            "parallel" => {
+                Some(StepKind::Parallel(self.steps(&mut fields, "parallel", Order::Parallel)))
+            }
+            "steps" => {
+                Some(StepKind::Sequence(self.steps(&mut fields, "steps", Order::Sequential)))
+            }
             _ => self.action(&mut fields, timeout).map(Box::new).map(StepKind::Act),
         };
         let mut is_pivot = false;

@@ -127,7 +127,8 @@ fn iso_nanoseconds(rest: &str) -> Result<u128, &'static str> {
                     "the units are not W, D, T, H, M, S, in that order"
                 })?;
             total = total.checked_add(number.times(units[index].1)?).ok_or(TOO_LONG)?;
-            (next, rest) = (index + 1, &after[1..]);
+            next = index + 1;
+            rest = &after[1..];
         }
     }
     Ok(total)

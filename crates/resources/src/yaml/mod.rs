@@ -105,8 +105,8 @@ impl Node {
 
     /// The value of a mapping's `key`, whatever its case.
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
-        let found = self.entries().iter().find(|entry| entry.key.eq_ignore_ascii_case(key));
-        found.map(|entry| &*entry.node)
+        let matching = self.entries().iter().find(|entry| entry.key.eq_ignore_ascii_case(key));
+        matching.map(|entry| &*entry.node)
     }
 
     /// The first result of `test` for the entries at any depth.

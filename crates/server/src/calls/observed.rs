@@ -109,7 +109,8 @@ impl<'a> ObservedCall<'a> {
                     response,
                     self.host,
                     &observation,
-                    (callee.label(), method),
+                    callee.label(),
+                    method,
                     self.started,
                     listed,
                 );

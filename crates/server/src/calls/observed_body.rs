@@ -63,7 +63,8 @@ impl ObservedBody {
         response: &mut Response<Body>,
         host: &Arc<Host>,
         head: &Observation<'_>,
-        (callee, method): (&str, &Method),
+        callee: &str,
+        method: &Method,
         started: Started,
         listed: Option<Tracked<hanging::Call>>,
     ) {
@@ -146,7 +147,8 @@ impl Drop for ObservedBody {
         // A caller that leaves at once has wanted only the head.
         let has_waited = took.saturating_sub(self.head_took) >= ABANDONED_AFTER;
         if self.failure.is_none() && has_waited && self.bytes_left.is_some_and(|left| left > 0) {
-            (self.status, self.failure) = (abandoned(), Some(CALLER_LEFT.to_owned()));
+            self.status = abandoned();
+            self.failure = Some(CALLER_LEFT.to_owned());
         }
         if let Some((spans, cause)) = self.spans.as_ref().zip(self.failure.as_ref()) {
             spans.fail(cause);

@@ -111,11 +111,11 @@ async fn healthz(
         return Err(Fault::new(&catalogue::HEALTH_APP_ID_MISMATCH, message));
     }
     let ready = x.host.health.is_ready();
-    let plain = respond(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready");
+    let readiness = respond(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready");
     if query.components.get() == Some("true") {
-        return with_outages(x, plain, &outages(x.host).await);
+        return with_outages(x, readiness, &outages(x.host).await);
     }
-    plain.map(|Empty| None)
+    readiness.map(|Empty| None)
 }
 
 /// The outages of `host`, and the dependencies that have not answered yet.
@@ -137,11 +137,11 @@ async fn outages(host: &Host) -> Vec<Outage> {
 /// that they work again, and each outage would spread to the callers' callers.
 fn with_outages(
     x: &Exchange<'_>,
-    plain: Result<Empty, Fault>,
+    readiness: Result<Empty, Fault>,
     outages: &[Outage],
 ) -> Result<Option<Troubled>, Fault> {
     if outages.is_empty() {
-        return plain.map(|Empty| None);
+        return readiness.map(|Empty| None);
     }
     // Causes name addresses and files.
     let is_trusted = x.host.settings.admits(&x.parts.headers);
@@ -168,8 +168,8 @@ fn with_outages(
             failing.push(sentence);
         }
     }
-    let unreachable = &catalogue::HEALTH_COMPONENT_UNREACHABLE;
-    let fault = plain.and(respond(failing.is_empty(), unreachable, &failing.join("; "))).err();
+    let entry = &catalogue::HEALTH_COMPONENT_UNREACHABLE;
+    let fault = readiness.and(respond(failing.is_empty(), entry, &failing.join("; "))).err();
     let status = fault.as_ref().map_or(StatusCode::OK, Fault::http);
     Ok(Some(Troubled {
         error: fault.as_ref().map(Fault::body),

@@ -32,12 +32,21 @@ pub(super) fn is_enabled(host: &Host) -> bool {
     logs_at_info(host) || tracing::enabled!(target: "outrigger::api", tracing::Level::DEBUG)
 }
 
+/// When the span of a request begins and ends.
+pub(super) struct Timing<'a> {
+    pub(super) started: Started,
+    /// The time until the head of the response.
+    pub(super) duration: Duration,
+    /// If there are any, the span lasts as long as these.
+    pub(super) open: Option<&'a OpenSpans>,
+}
+
 /// Sends the span of a request to the sink, if the request is sampled.
 pub(super) fn span(
     host: &Host,
     trace: &Trace,
     name: Cow<'static, str>,
-    (started, duration, open): (Started, Duration, Option<&OpenSpans>),
+    Timing { started, duration, open }: Timing<'_>,
     status: SpanStatus,
     attributes: impl FnOnce() -> Vec<(&'static str, AttributeValue)>,
 ) {

@@ -3,7 +3,7 @@
 use super::{KeyedCall, Tasks, in_task, selection::is_checked, with_settings};
 use crate::{
     Host,
-    body_memory::{Held, held},
+    body_memory::{Reservation, held},
     errors::{Fault, catalogue},
     names,
     reply::{Reply, Whole},
@@ -46,7 +46,8 @@ impl Gate for KeyGate {
             let memory = &settings.body_memory;
             let deadline = Deadline::after(world, settings.request_timeout);
             let content =
-                read(world, body, settings.max_body_bytes, deadline, &Held::empty(memory)).await?;
+                read(world, body, settings.max_body_bytes, deadline, &Reservation::empty(memory))
+                    .await?;
             held(memory, Whole(content))
         };
         Box::pin(async { reading.await.map_err(|fault| reply(is_grpc(head), fault)) })

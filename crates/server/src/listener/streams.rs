@@ -21,11 +21,11 @@ const TASK: &str = "http2 stream";
 
 tokio::task_local! {
     /// Set while a connection is polled.
-    static ACCEPTED: RefCell<Accepted>;
+    static NEW_STREAMS: RefCell<NewStreams>;
 }
 
 #[derive(Default)]
-struct Accepted {
+struct NewStreams {
     /// The light streams that the connection has accepted in this poll.
     light: Vec<Stream>,
     is_next_light: bool,
@@ -33,7 +33,7 @@ struct Accepted {
 
 /// Marks the request that is being accepted as light. hyper calls the service with a request, and then the executor with its stream.
 pub(super) fn mark_light() {
-    let _is_inside = ACCEPTED.try_with(|accepted| accepted.borrow_mut().is_next_light = true);
+    let _is_inside = NEW_STREAMS.try_with(|accepted| accepted.borrow_mut().is_next_light = true);
 }
 
 /// Runs the future that hyper makes for each stream.
@@ -51,11 +51,15 @@ where
     fn execute(&self, stream: F) {
         let stream = with_unread_timeout(Arc::clone(&self.world), self.unread, Box::pin(stream));
         let mut stream: Option<Stream> = Some(Box::pin(stream));
-        let _is_inside = ACCEPTED.try_with(|accepted| {
-            let Accepted { light, is_next_light } = &mut *accepted.borrow_mut();
-            light.extend(stream.take_if(|_| std::mem::take(is_next_light)));
+        let _is_inside = NEW_STREAMS.try_with(|accepted| {
+            let NewStreams { light, is_next_light } = &mut *accepted.borrow_mut();
+            if std::mem::take(is_next_light) {
+                light.extend(stream.take());
+            }
         });
-        drop(stream.map(|stream| self.world.spawn(TASK, stream)));
+        if let Some(stream) = stream {
+            drop(self.world.spawn(TASK, stream));
+        }
     }
 }
 
@@ -82,8 +86,8 @@ impl<'a> Streams<'a> {
         if !self.running.is_empty() {
             multiplexed(|| while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(cx) {});
         }
-        let (polled, mut accepted) = ACCEPTED.sync_scope(RefCell::default(), || {
-            (connection(cx), ACCEPTED.with(RefCell::take).light)
+        let (polled, mut accepted) = NEW_STREAMS.sync_scope(RefCell::default(), || {
+            (connection(cx), NEW_STREAMS.with(RefCell::take).light)
         });
         if accepted.len() > 1 {
             self.running

@@ -102,8 +102,10 @@ pub(super) struct TimeoutStream<S> {
     socket: S,
     requests: Arc<RequestCount>,
     world: Arc<dyn World>,
-    /// The counts of begun and ended requests at the last check.
-    seen: (u64, u64),
+    /// How many requests had begun at the last check.
+    begun: u64,
+    /// How many had ended.
+    ended: u64,
     /// Whether the connection is HTTP/2; `None` until the first bytes arrive.
     http2: Option<bool>,
     /// When data last arrived, or a request began or ended.
@@ -133,7 +135,8 @@ impl<S> TimeoutStream<S> {
             socket,
             requests,
             world,
-            seen: (0, 0),
+            begun: 0,
+            ended: 0,
             http2: None,
             active: now,
             idle_timer: LazyTimer::default(),
@@ -169,13 +172,14 @@ impl<S> TimeoutStream<S> {
         // In this order a request that ends in between is seen as under way, not as never begun.
         let ended = self.requests.ended.load(Ordering::Acquire);
         let begun = self.requests.begun.load(Ordering::Acquire);
-        if (begun, ended) != self.seen {
+        if begun != self.begun || ended != self.ended {
             // The pending head has become a request, and the idle time starts when a request ends.
-            if begun != self.seen.0 {
+            if begun != self.begun {
                 self.head_since = None;
             }
             self.active = now;
-            self.seen = (begun, ended);
+            self.begun = begun;
+            self.ended = ended;
         }
         begun != ended
     }
@@ -190,8 +194,8 @@ impl<S> TimeoutStream<S> {
         let now = self.world.mono();
         let active = self.active;
         let gone_at = *self.gone_at.get_or_insert_with(|| {
-            let done = now.since(active) <= DONE_WITHIN;
-            if done { now.plus(HALF_CLOSED_MAX) } else { now }
+            let is_half_closed = now.since(active) <= DONE_WITHIN;
+            if is_half_closed { now.plus(HALF_CLOSED_MAX) } else { now }
         });
         self.is_http2()
             || self.requests.is_upgraded.load(Ordering::Relaxed)
@@ -207,7 +211,7 @@ impl<S> TimeoutStream<S> {
         }
         let (timer, due, what) = match self.head_since {
             Some(since) => (&mut self.head_timer, since.plus(HEAD_MAX), "the head of a request"),
-            None if self.seen.0 == 0 => {
+            None if self.begun == 0 => {
                 (&mut self.idle_timer, self.active.plus(FIRST_MAX), "the first request")
             }
             None => (&mut self.idle_timer, self.active.plus(IDLE_MAX), "the next request"),
@@ -221,9 +225,9 @@ impl<S> TimeoutStream<S> {
         cx: &mut Context<'_>,
         outcome: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        let waits = self.stall_timer.is_running();
+        let was_stalled = self.stall_timer.is_running();
         // Without a timer nothing has stalled, and a clock need not be read.
-        if waits == outcome.is_ready() {
+        if was_stalled == outcome.is_ready() {
             self.stalled_since = self.world.mono();
         }
         let due = self.stalled_since.plus(STALL_MAX);

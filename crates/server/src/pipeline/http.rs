@@ -9,7 +9,7 @@
 
 use super::cross_origin::{allow_origin, preflight};
 use crate::{
-    body_memory::{Held, held},
+    body_memory::{Reservation, held},
     calls,
     errors::{Fault, malformed},
     host::Host,
@@ -88,7 +88,7 @@ async fn serve(
             client_timeout.unwrap_or(host.settings.request_timeout),
         ),
         named_deadline: client_timeout.map(|timeout| Deadline::after(&*host.world, timeout)),
-        held: Held::empty(&host.settings.body_memory),
+        held: Reservation::empty(&host.settings.body_memory),
         content: OnceLock::new(),
         span_name: OnceLock::new(),
     };

@@ -68,8 +68,8 @@ impl Report {
     async fn add_store(&mut self, runtimes: &[Running], context: &Context) {
         let mut answer = None;
         for runtime in runtimes {
-            let Some(asked) = ask(runtime, true, context).await else { continue };
-            if answer.insert(asked).is_ok() {
+            let Some(response) = ask(runtime, Reach::Store, context).await else { continue };
+            if answer.insert(response).is_ok() {
                 break;
             }
         }
@@ -98,7 +98,7 @@ impl Report {
             }
         }
         for runtime in runtimes {
-            match ask(runtime, false, context).await {
+            match ask(runtime, Reach::Process, context).await {
                 Some(Ok(list)) => self.add(list),
                 _ => outages(runtime, context, &mut self.findings).await,
             }
@@ -127,14 +127,23 @@ impl Report {
     }
 }
 
-/// The problems of the runtime's whole store, or only its own; `None` if it serves no app.
+/// Whose problems a runtime is asked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    /// Those of all that share its store.
+    Store,
+    /// Only its own.
+    Process,
+}
+
+/// The problems that `runtime` reports; `None` if it serves no app.
 async fn ask(
     runtime: &Running,
-    of_store: bool,
+    reach: Reach,
     context: &Context,
 ) -> Option<Result<ProblemList, Failure>> {
     let address = runtime.apps.iter().find(|app| !app.stopped)?.address();
-    Some(if of_store {
+    Some(if reach == Reach::Store {
         ListProblems::call(&client_at(address, STORE_TIMEOUT, context), []).send(GROUP).await
     } else {
         ListOwnProblems::call(&client_at(address, OWN_TIMEOUT, context), []).send(GROUP).await

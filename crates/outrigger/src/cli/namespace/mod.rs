@@ -87,8 +87,8 @@ pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
         List(common) => show::list(store, common.output.format()).await,
         Show(named) => show::one(named, store).await,
         Quota(args) => rules::quota(args, store, context).await,
-        Grant(args) => rules::grant(args, true, store, context).await,
-        Revoke(args) => rules::grant(args, false, store, context).await,
+        Grant(args) => rules::grant(args, rules::GrantChange::Add, store, context).await,
+        Revoke(args) => rules::grant(args, rules::GrantChange::Revoke, store, context).await,
         Restore(args) => Box::pin(restore::run(args, store, context)).await,
         Delete(args) => delete::run(args, store, context).await,
     };

@@ -127,12 +127,20 @@ pub(super) fn topic_name(text: &str) -> Result<String, &'static str> {
         .ok_or("name one topic with its component, such as pubsub/orders")
 }
 
+/// What happens to the grants that the arguments describe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GrantChange {
+    Add,
+    Revoke,
+}
+
 pub(super) async fn grant(
     args: &GrantArgs,
-    is_granted: bool,
+    change: GrantChange,
     store: &Space,
     context: &Context,
 ) -> Outcome {
+    let is_granted = change == GrantChange::Add;
     let GrantArgs { named, to, calls, topic, allow_duplicates, forgets_missed, without_pods } =
         args;
     let grant = |granted: &Granted| Grant {

@@ -203,7 +203,7 @@ async fn all_pages(
     let mut after = None;
     let mut last_report = world.mono();
     loop {
-        let (counts, next) = page(args, store, (keys, after.as_deref()), twins, world).await?;
+        let (counts, next) = page(args, store, keys, after.as_deref(), twins, world).await?;
         total.read += counts.read;
         total.written += counts.written;
         total.skipped += counts.skipped;
@@ -222,7 +222,8 @@ async fn all_pages(
 async fn page(
     args: &ReencryptArgs,
     store: &OpenStateStore,
-    (keys, after): (Keys, Option<&str>),
+    keys: Keys,
+    after: Option<&str>,
     twins: &mut Twins<'_>,
     world: &dyn World,
 ) -> Result<(Counts, Option<String>), Failure> {

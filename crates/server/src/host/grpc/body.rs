@@ -4,7 +4,7 @@
 //! clients then fail or hang (curl 7.88 does both). So a short message is read before its call is refused. Clients that
 //! send their whole message with the call, as gRPC libraries do, are not delayed by that.
 
-use crate::body_memory::{BodyMemory, Held};
+use crate::body_memory::{BodyMemory, Reservation};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -29,13 +29,13 @@ pub struct Arriving {
     body: Option<Incoming>,
     rest: Rest,
     /// The memory reservation and the bytes received, if the reader buffers the whole body.
-    kept: Option<(Held<Arc<BodyMemory>>, usize)>,
+    kept: Option<(Reservation<Arc<BodyMemory>>, usize)>,
 }
 
 impl Arriving {
     /// Counts the body against `memory`, for a reader that buffers all of it.
     pub(super) fn counted_in(mut self, memory: &Arc<BodyMemory>) -> Self {
-        self.kept = Some((Held::empty(Arc::clone(memory)), 0));
+        self.kept = Some((Reservation::empty(Arc::clone(memory)), 0));
         self
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Call;
 use crate::{
-    host::access_log::{event, is_enabled, open_spans::OpenSpans, span},
+    host::access_log::{Timing, event, is_enabled, open_spans::OpenSpans, span},
     metrics::code_label,
     trace::SpanStatus,
 };
@@ -65,7 +65,12 @@ fn rpc_span(
 ) {
     let chosen_name = x.span_name.as_ref().and_then(|name| name.get().cloned());
     let name = chosen_name.map_or_else(|| method.clone(), Cow::Owned);
-    span(&x.host, &x.trace, name, (x.started, took, open), status, || {
-        vec![("rpc.system.name", "grpc".into()), ("rpc.method", method.as_ref().into())]
-    });
+    span(
+        &x.host,
+        &x.trace,
+        name,
+        Timing { started: x.started, duration: took, open },
+        status,
+        || vec![("rpc.system.name", "grpc".into()), ("rpc.method", method.as_ref().into())],
+    );
 }

@@ -9,7 +9,7 @@ pub(crate) mod log;
 pub use body::Arriving;
 
 use crate::{
-    body_memory::Sending,
+    body_memory::ResponseReservation,
     errors::Fault,
     host::Host,
     trace::{Started, Trace},
@@ -153,7 +153,7 @@ impl Call {
         Box::pin(async move {
             let handler = Handler { handle, bytes: A::encoded_len, call: self };
             let mut answer = handler.call.codec().unary(handler, request).await;
-            match answer.extensions_mut().remove::<Sending>() {
+            match answer.extensions_mut().remove::<ResponseReservation>() {
                 None => answer,
                 Some(sending) => answer.map(|body| {
                     let part = move |frame: Frame<Bytes>| frame.map_data(|data| sending.part(data));
@@ -233,7 +233,7 @@ impl Call {
         } else {
             handling.await.and_then(|mut answer| {
                 let size = bytes(answer.get_ref());
-                if let Some(sending) = Sending::new(&host.settings.body_memory, size)? {
+                if let Some(sending) = ResponseReservation::new(&host.settings.body_memory, size)? {
                     answer.extensions_mut().insert(sending);
                 }
                 Ok(answer)

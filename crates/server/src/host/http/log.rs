@@ -2,7 +2,7 @@
 
 use super::Exchange;
 use crate::{
-    host::access_log::{event, is_enabled, open_spans::OpenSpans, span},
+    host::access_log::{Timing, event, is_enabled, open_spans::OpenSpans, span},
     reply::Reply,
     request::shown_path,
     trace::{AttributeValue, SpanStatus, Started},
@@ -49,7 +49,7 @@ pub(crate) fn served(
     let failed = status.is_server_error();
     let ended = if failed { SpanStatus::Error(reason()) } else { SpanStatus::Unset };
     let name = x.span_name.get().cloned().map_or(Cow::Borrowed(matched.route.name), Cow::Owned);
-    span(host, x.trace, name, (started, took, open), ended, || {
+    span(host, x.trace, name, Timing { started, duration: took, open }, ended, || {
         vec![
             ("http.request.method", method.as_str().into()),
             ("http.route", matched.template.into()),

@@ -22,7 +22,7 @@ pub use call::{Call, Operation};
 pub use typed::Request;
 
 use crate::{
-    body_memory::{BodyMemory, Held, held},
+    body_memory::{BodyMemory, Reservation, held},
     errors::{Fault, catalogue},
     host::Host,
     names,
@@ -72,7 +72,7 @@ pub struct Exchange<'a> {
     /// The deadline that the client set, if any.
     pub named_deadline: Option<Deadline>,
     /// The memory reservation for the request body.
-    pub(crate) held: Held<&'a BodyMemory>,
+    pub(crate) held: Reservation<&'a BodyMemory>,
     /// The request body, once it has been read.
     pub(crate) content: OnceLock<Bytes>,
     /// The name of the request's span, if the handler has given it another than the route's.
@@ -149,7 +149,7 @@ impl<'a> Exchange<'a> {
 pub async fn read_body(host: &Host, body: Body, deadline: Deadline) -> Result<Bytes, Fault> {
     let memory = &host.settings.body_memory;
     let limit = host.settings.max_body_bytes;
-    let content = read(&*host.world, body, limit, deadline, &Held::empty(&**memory)).await?;
+    let content = read(&*host.world, body, limit, deadline, &Reservation::empty(&**memory)).await?;
     Whole::of(&content).map_or(Ok(content), |whole| held(memory, whole))
 }
 
@@ -180,7 +180,7 @@ pub(crate) async fn handle_for_operator(host: &Arc<Host>, request: http::Request
         trace: &Trace::root(&*host.world, 0.0),
         deadline: Deadline::after(&*host.world, host.settings.request_timeout),
         named_deadline: None,
-        held: Held::empty(&host.settings.body_memory),
+        held: Reservation::empty(&host.settings.body_memory),
         content: OnceLock::new(),
         span_name: OnceLock::new(),
     };
