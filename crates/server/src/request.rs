@@ -26,15 +26,15 @@ pub(crate) fn clean(path: &str) -> Cow<'_, str> {
     if segments.is_some_and(|path| path.is_empty() || is_clean(path)) {
         return Cow::Borrowed(path);
     }
-    let mut kept: Vec<&str> = Vec::new();
+    let mut resolved: Vec<&str> = Vec::new();
     for segment in path.split('/') {
         match segment {
             "" | "." => {}
-            ".." => drop(kept.pop()),
-            other => kept.push(other),
+            ".." => drop(resolved.pop()),
+            other => resolved.push(other),
         }
     }
-    Cow::Owned(format!("/{}", kept.join("/")))
+    Cow::Owned(format!("/{}", resolved.join("/")))
 }
 
 /// Percent-decodes a part of a path or query.

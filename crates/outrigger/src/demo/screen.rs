@@ -51,7 +51,8 @@ impl Screen {
             if args.chaos { ", under chaos" } else { "" },
             folder.display()
         );
-        let saved = (terminal && std::io::stdin().is_terminal()).then(unbuffered_keys).flatten();
+        let saved =
+            if terminal && std::io::stdin().is_terminal() { unbuffered_keys() } else { None };
         let input = saved.is_some().then(tokio::io::stdin);
         if !terminal {
             eprintln!("{title}\n{HEADINGS}");

@@ -83,7 +83,8 @@ pub(super) fn head(
 
 /// How to open the console. A link with a token goes only to a terminal, since logs are kept and shared.
 pub(super) fn console(url: &str, console: &Console, world: &dyn World) -> String {
-    match stderr().is_terminal().then(|| console.terminal_token(world)).flatten() {
+    let token = if stderr().is_terminal() { console.terminal_token(world) } else { None };
+    match token {
         Some(token) => format!("{url}/#token={token}"),
         None => format!("{url}  (`outrigger console` signs you in)"),
     }

@@ -161,8 +161,8 @@ pub(crate) fn refusal(report: &Report, unknown: &UnknownKey<'_>) -> Option<Issue
 /// Refuses a protection that is outdented among names, where it would be one more name. The sign is that it has left its own
 /// name without a value. `path` is that of the names, and ends in `*`.
 pub(super) fn refuse_among_names(report: &mut Report, names: &Node, entry: &Entry, path: &str) {
-    let is_it = |setting: &&Setting| setting.parent() == path && setting.key() == entry.key;
-    if let Some(setting) = report.protections.settings.iter().copied().find(is_it)
+    let is_outdented = |setting: &&Setting| setting.parent() == path && setting.key() == entry.key;
+    if let Some(setting) = report.protections.settings.iter().copied().find(is_outdented)
         && names.entries().iter().any(|other| other.node.is_empty())
     {
         let message = format!("{} is taken for a name here, and would restrict nothing", entry.key);

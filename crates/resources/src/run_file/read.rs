@@ -69,7 +69,7 @@ const DESTINATIONS: [(&str, LogDestination); 3] = [
 
 /// The shared fields of `common` or of one app.
 #[derive(Default)]
-struct Shared {
+struct SharedSettings {
     settings: SettingValues,
     env: BTreeMap<String, String>,
     app_log: Option<LogDestination>,
@@ -124,7 +124,7 @@ fn read_app(
     report: &mut Report,
     mut fields: Fields<'_>,
     paths: &Paths<'_>,
-    common: &Shared,
+    common: &SharedSettings,
 ) -> App {
     let dir = fields.required(report, "appDirPath");
     let app_dir = paths.resolve(&paths.base, &dir);
@@ -218,7 +218,7 @@ fn read_shared(
     fields: &mut Fields<'_>,
     paths: &Paths<'_>,
     base: &Path,
-) -> Shared {
+) -> SharedSettings {
     fields.get("runtimePath");
     let mut settings = read_settings(report, fields, &SHARED);
     for (name, key) in [
@@ -250,7 +250,7 @@ fn read_shared(
     }
     // Validated and ignored: the runtime's log goes where its settings say.
     fields.choice(report, "daprdLogDestination", &DESTINATIONS);
-    Shared {
+    SharedSettings {
         settings,
         env: read_env(report, fields),
         app_log: fields.choice(report, "appLogDestination", &DESTINATIONS),

@@ -28,7 +28,7 @@ const LIST_KEYS: [&str; 6] = [
 ];
 
 pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
-    let shared = Shared::of(system);
+    let shared = SharedNames::of(system);
     let mut issues = Vec::new();
     for group in &system.groups {
         let lookup = Lookup::new(system, &shared, group);
@@ -39,9 +39,9 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
         {
             let is_used = system.extent == Extent::Whole || group.uses(resource);
             // A typo in its scopes or namespace may be the very reason why no app uses a document.
-            let wanted = mentions(resource.head())
+            let relevant = mentions(resource.head())
                 .filter(|mention| is_used || matches!(mention.key, "scopes" | "namespace"));
-            issues.extend(wanted.filter_map(|mention| lookup.in_resource(resource, mention)));
+            issues.extend(relevant.filter_map(|mention| lookup.in_resource(resource, mention)));
         }
         for configuration in group.configurations() {
             issues.extend(
@@ -67,7 +67,7 @@ fn mentions(head: &Head) -> impl Iterator<Item = &Mention> {
 }
 
 /// The names that all apps of a system share.
-struct Shared<'a> {
+struct SharedNames<'a> {
     apps: Names<'a>,
     /// The apps and the HTTP endpoints.
     callees: Names<'a>,
@@ -78,7 +78,7 @@ struct Shared<'a> {
     confirmed_topics: BTreeSet<&'a str>,
 }
 
-impl<'a> Shared<'a> {
+impl<'a> SharedNames<'a> {
     fn of(system: &'a System<'_>) -> Self {
         let mut apps: Vec<&str> = system
             .apps()
@@ -129,7 +129,7 @@ impl<'a> Shared<'a> {
 /// The names as the apps of one group see them.
 struct Lookup<'a> {
     system: &'a System<'a>,
-    shared: &'a Shared<'a>,
+    shared: &'a SharedNames<'a>,
     group: &'a AppGroup<'a>,
     /// There can be one of a name in each namespace.
     components: BTreeMap<&'a str, Vec<&'a Component>>,
@@ -142,7 +142,7 @@ struct Lookup<'a> {
 }
 
 impl<'a> Lookup<'a> {
-    fn new(system: &'a System<'a>, shared: &'a Shared<'a>, group: &'a AppGroup<'a>) -> Self {
+    fn new(system: &'a System<'a>, shared: &'a SharedNames<'a>, group: &'a AppGroup<'a>) -> Self {
         let mut components = BTreeMap::<_, Vec<_>>::new();
         let mut by_block: BTreeMap<_, Vec<_>> =
             Block::ALL.map(|block| (Some(block), Vec::new())).into();
@@ -344,15 +344,17 @@ impl<'a> Lookup<'a> {
             ));
         }
         let is_consumed = mention.key == "replyTopic" || resource.consumes(topic);
-        let (setting, permits): (_, fn(&TopicScopes, &str, &str) -> bool) = match is_consumed {
-            true => ("subscriptionScopes", TopicScopes::can_subscribe),
-            false => ("publishingScopes", TopicScopes::can_publish),
+        let (setting, permits): (_, fn(&TopicScopes, &str, &str) -> bool) = if is_consumed {
+            ("subscriptionScopes", TopicScopes::can_subscribe)
+        } else {
+            ("publishingScopes", TopicScopes::can_publish)
         };
-        let app = resource.head().scopes.iter().find(|app| !permits(scopes, app, topic))?;
+        let app_id =
+            resource.head().scopes.iter().find(|app_id| !permits(scopes, app_id, topic))?;
         let issue = finding(
             Severity::Warning,
             mention,
-            format!("{broker} does not let the app {app} use the topic {topic}"),
+            format!("{broker} does not let the app {app_id} use the topic {topic}"),
             None,
         );
         Some(issue.remedy(format!("Grant it in the {setting} of {broker}.")))
@@ -416,11 +418,11 @@ impl<'a> Lookup<'a> {
     /// The issue of a protection in a configuration file that is not read as a resource file too.
     fn left_out(&self, mention: &Mention) -> Option<Issue> {
         let origin = &mention.origin;
-        let is_it = |resource: &Resource| {
+        let is_same_document = |resource: &Resource| {
             resource.origin.line == origin.line
                 && resource.origin.file.file_name() == origin.file.file_name()
         };
-        if self.group.resources.iter().any(is_it) {
+        if self.group.resources.iter().any(is_same_document) {
             return None;
         }
         let message =

@@ -12,7 +12,7 @@ use std::{
 };
 
 pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
-    let used = Used::by(system);
+    let used = Usage::by(system);
     // An app that is not known may be the one that uses a configuration, and with it the middleware.
     let knows_configurations = system.extent > Extent::Partial && system.other_apps.is_empty();
     // A sidecar without any configuration, beside one that restricts, has most likely lost its --config.
@@ -168,7 +168,7 @@ fn unreached_limits(group: &AppGroup<'_>) -> Vec<Issue> {
 }
 
 #[derive(Default)]
-struct Used<'a> {
+struct Usage<'a> {
     route_policies: BTreeSet<String>,
     /// Whether a route has mistakes, so that its policies are not known.
     has_invalid_route: bool,
@@ -178,7 +178,7 @@ struct Used<'a> {
     configuration_files: BTreeSet<PathBuf>,
 }
 
-impl<'a> Used<'a> {
+impl<'a> Usage<'a> {
     fn by(system: &'a System<'_>) -> Self {
         let mut used = Self::default();
         for resource in system.resources() {

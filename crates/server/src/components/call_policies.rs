@@ -31,9 +31,9 @@ pub struct CallPolicies {
 struct DerivedPolicy {
     policy: Arc<CallPolicy>,
     /// The target whose policy it is derived from; `None` for the default.
-    after: Option<String>,
+    source: Option<String>,
     /// The value of `DerivedPolicies::uses` at its last use.
-    used: u64,
+    last_use: u64,
 }
 
 /// The derived policies, by target.
@@ -47,21 +47,22 @@ impl DerivedPolicies {
     fn find(&mut self, target: &str) -> Option<Arc<CallPolicy>> {
         self.uses += 1;
         let derived = self.by_target.get_mut(target)?;
-        derived.used = self.uses;
+        derived.last_use = self.uses;
         Some(Arc::clone(&derived.policy))
     }
 
-    fn keep(&mut self, target: &str, policy: Arc<CallPolicy>, after: Option<String>) {
+    fn keep(&mut self, target: &str, policy: Arc<CallPolicy>, source: Option<String>) {
         if self.by_target.len() >= DERIVED_MAX {
             // Policies with a forced breaker are evicted last.
             let eviction_order =
-                |derived: &DerivedPolicy| (derived.policy.forced().is_some(), derived.used);
+                |derived: &DerivedPolicy| (derived.policy.forced().is_some(), derived.last_use);
             let oldest = self.by_target.iter().min_by_key(|(_, derived)| eviction_order(derived));
             if let Some(oldest) = oldest.map(|(target, _)| target.clone()) {
                 self.by_target.remove(&oldest);
             }
         }
-        self.by_target.insert(target.to_owned(), DerivedPolicy { policy, after, used: self.uses });
+        self.by_target
+            .insert(target.to_owned(), DerivedPolicy { policy, source, last_use: self.uses });
     }
 }
 
@@ -89,9 +90,9 @@ impl CallPolicies {
         let before = old.derived.lock();
         let kept = before.by_target.iter().filter(|(target, _)| !self.named.contains_key(*target));
         let kept = kept.filter_map(|(target, earlier)| {
-            let (origin, after) = self.origin(earlier.after.as_deref())?;
+            let (origin, source) = self.origin(earlier.source.as_deref())?;
             let policy = Arc::new(origin.with_fresh_state().with_state_of(&earlier.policy));
-            Some((target.clone(), DerivedPolicy { policy, after, used: earlier.used }))
+            Some((target.clone(), DerivedPolicy { policy, source, last_use: earlier.last_use }))
         });
         let derived = DerivedPolicies { by_target: kept.collect(), uses: before.uses };
         self.derived = Arc::new(Mutex::new(derived));
@@ -190,22 +191,22 @@ impl CallPolicies {
         self.named_in_full(app_id, namespace).or_else(derived)
     }
 
-    fn derived_for(&self, target: &str, after: Option<&str>) -> Option<Arc<CallPolicy>> {
-        let (origin, after) = self.origin(after)?;
+    fn derived_for(&self, target: &str, source: Option<&str>) -> Option<Arc<CallPolicy>> {
+        let (origin, source) = self.origin(source)?;
         let mut derived = self.derived.lock();
         if let Some(policy) = derived.find(target) {
             return Some(policy);
         }
         let policy = Arc::new(origin.with_fresh_state());
-        derived.keep(target, Arc::clone(&policy), after);
+        derived.keep(target, Arc::clone(&policy), source);
         Some(policy)
     }
 
-    /// The policy to derive from: that of the target `after`, or the default.
-    fn origin(&self, after: Option<&str>) -> Option<(&Arc<CallPolicy>, Option<String>)> {
-        let named = after.and_then(|after| self.named.get_key_value(after));
-        let named = named.map(|(name, policy)| (policy, Some(name.clone())));
-        named.or_else(|| Some((self.default.as_ref()?, after.map(str::to_owned))))
+    /// The policy to derive from: that of the target `source`, or the default.
+    fn origin(&self, source: Option<&str>) -> Option<(&Arc<CallPolicy>, Option<String>)> {
+        let named = source.and_then(|source| self.named.get(source));
+        let policy = named.or(self.default.as_ref())?;
+        Some((policy, source.map(str::to_owned)))
     }
 }
 

@@ -144,13 +144,17 @@ fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
     let of_app = inbound.as_ref().map(|inbound| (&*host.app_id, inbound.policy()));
     for (target, policy) in of_calls.iter().map(|(name, policy)| (&**name, &**policy)).chain(of_app)
     {
-        policy.target_breaker().into_iter().for_each(|breaker| look(target, "calls", breaker));
+        if let Some(breaker) = policy.target_breaker() {
+            look(target, "calls", breaker);
+        }
         for (_, breaker) in policy.breakers().iter().flat_map(|breakers| breakers.all()) {
             look(target, "calls of one operation", &breaker);
         }
     }
     for (name, policy) in components.outbound_policies() {
-        policy.breaker().into_iter().for_each(|breaker| look(name, "operations", breaker));
+        if let Some(breaker) = policy.breaker() {
+            look(name, "operations", breaker);
+        }
     }
     open
 }

@@ -18,7 +18,7 @@ const PARSED_BYTES_MAX: usize = 1 << 20;
 /// How deep JSON is looked for in a Protobuf message.
 const MESSAGE_DEPTH_MAX: usize = 6;
 /// A gRPC message follows a byte that says whether it is compressed, and four with its length.
-const GRPC_PREFIX_BYTES: usize = 5;
+pub(super) const GRPC_PREFIX_BYTES: usize = 5;
 
 /// The meaning of an HTTP request.
 pub(super) fn of_request(head: &Parts, content: &[u8]) -> Bytes {
@@ -137,7 +137,7 @@ fn of_fields(mut rest: &[u8], depth_left: usize) -> Option<Bytes> {
     if rest.len() > PARSED_BYTES_MAX {
         return None;
     }
-    let mut written = Vec::new();
+    let mut canonical = Vec::new();
     while !rest.is_empty() {
         let field = rest;
         match decode_key(&mut rest).ok()?.1 {
@@ -145,16 +145,16 @@ fn of_fields(mut rest: &[u8], depth_left: usize) -> Option<Bytes> {
             WireType::ThirtyTwoBit => rest = rest.get(size_of::<u32>()..)?,
             WireType::SixtyFourBit => rest = rest.get(size_of::<u64>()..)?,
             WireType::LengthDelimited => {
-                written.extend(&field[..field.len() - rest.len()]);
+                canonical.extend(&field[..field.len() - rest.len()]);
                 let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
-                written.extend(of_field(rest.split_off(..length)?, depth_left));
+                canonical.extend(of_field(rest.split_off(..length)?, depth_left));
                 continue;
             }
             WireType::StartGroup | WireType::EndGroup => return None,
         }
-        written.extend(&field[..field.len() - rest.len()]);
+        canonical.extend(&field[..field.len() - rest.len()]);
     }
-    Some(labelled("message", [written]))
+    Some(labelled("message", [canonical]))
 }
 
 /// Only an object or an array is taken for JSON: the texts `1.1` and `1.10` may be different things.
@@ -163,9 +163,9 @@ fn of_json(content: &[u8]) -> Option<Bytes> {
     if content.len() > PARSED_BYTES_MAX || !matches!(content.first(), Some(b'{' | b'[')) {
         return None;
     }
-    let mut written = String::new();
-    write_json(&serde_json::from_slice(content).ok()?, &mut written)?;
-    Some(labelled("json", [written]))
+    let mut canonical = String::new();
+    write_json(&serde_json::from_slice(content).ok()?, &mut canonical)?;
+    Some(labelled("json", [canonical]))
 }
 
 fn write_json(value: &Json, out: &mut String) -> Option<()> {

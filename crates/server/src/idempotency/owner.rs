@@ -105,7 +105,7 @@ fn hash_of_credentials(head: &Parts, login: Option<&Login>) -> Bytes {
             // Another cookie may select among the user's accounts, so those still count.
             Some(Login::Session { user, cookie }) if name == header::COOKIE => {
                 let mut values = lasting_cookies(&head.headers);
-                values.retain(|given| !is_part_of(given, cookie));
+                values.retain(|pair| !is_part_of(pair, cookie));
                 values.push(user.as_bytes());
                 values
             }

@@ -1,5 +1,6 @@
 //! Which calls of an app have their idempotency keys checked.
 
+use super::meaning::GRPC_PREFIX_BYTES;
 use crate::names;
 use bytes::Bytes;
 use http::{Method, request::Parts};
@@ -31,8 +32,8 @@ pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<
     let mut path = head.uri.path().to_owned();
     if path == ON_INVOKE {
         let Some(content) = content else { return true };
-        let message =
-            InvokeRequest::decode(content.slice(content.len().min(5)..)).unwrap_or_default();
+        let message = InvokeRequest::decode(content.slice(content.len().min(GRPC_PREFIX_BYTES)..))
+            .unwrap_or_default();
         let verb = message
             .http_extension
             .map(|extension| extension.verb())
@@ -40,15 +41,15 @@ pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<
         method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
         path = message.method;
     }
-    let is_below = |path: String| {
+    let is_below_listed_path = |path: String| {
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
         parents
             .chain([&*path])
             .any(|path| settings.paths.iter().any(|pattern| pattern.matches(path)))
     };
     let is_listed = settings.paths.is_empty()
-        || is_below(format!("/{}", path.trim_matches('/')).to_ascii_lowercase())
-        || is_below(as_routed(&path));
+        || is_below_listed_path(format!("/{}", path.trim_matches('/')).to_ascii_lowercase())
+        || is_below_listed_path(as_routed(&path));
     is_listed && if has_key { !method.is_safe() } else { !method.is_idempotent() }
 }
 
@@ -63,15 +64,15 @@ pub(super) fn is_from_saga(head: &Parts) -> bool {
 /// `path` as lenient routers read it: decoded, in lower case, and without parameters, dot segments and empty segments.
 pub(super) fn as_routed(path: &str) -> String {
     let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
-    let mut kept = Vec::new();
+    let mut segments = Vec::new();
     for segment in decoded.split('/') {
         match segment.split(';').next().unwrap_or_default() {
             "" | "." => {}
-            ".." => drop(kept.pop()),
-            name => kept.push(name),
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
         }
     }
-    format!("/{}", kept.join("/")).to_ascii_lowercase()
+    format!("/{}", segments.join("/")).to_ascii_lowercase()
 }
 
 #[cfg(test)]

@@ -72,14 +72,14 @@ impl Keys {
             "{}/.well-known/openid-configuration",
             issuer.trim_end_matches('/').replace(TENANT, "common")
         );
-        let named =
+        let jwks_url =
             settings.text("jwksURL").map(ServiceUrl::parse).transpose().map_err(SetupError::Url)?;
         // With `jwksURL`, the issuer need not be a URL.
-        let discovery = match &named {
-            Some(named) => named.clone(),
+        let discovery = match &jwks_url {
+            Some(jwks_url) => jwks_url.clone(),
             None => ServiceUrl::parse(&discovery).map_err(SetupError::Url)?,
         };
-        if named.is_some()
+        if jwks_url.is_some()
             && issuer.starts_with("https://login.microsoftonline.")
             && has_tenants(issuer)
         {
@@ -87,7 +87,7 @@ impl Keys {
         }
         Ok(Self {
             issuer: issuer.to_owned(),
-            url: named,
+            url: jwks_url,
             discovery,
             cached: ArcSwap::default(),
             fetching: Mutex::default(),
@@ -100,26 +100,29 @@ impl Keys {
         context: &MiddlewareContext,
         header: &Header,
     ) -> Result<Arc<CachedKeys>, Fault> {
-        let due = |cached: &CachedKeys| {
+        let is_due = |cached: &CachedKeys| {
             let is_over = |since: Option<Mono>, time| {
                 since.is_none_or(|since| context.world.mono().since(since) >= time)
             };
-            match cached.failed {
-                true => is_over(cached.fetched_at, REFETCH_AFTER),
-                false if cached.has_key_for(header) => is_over(cached.fetched_at, REFRESH_AFTER),
-                false => is_over(cached.unknown_key_at, REFETCH_AFTER),
+            if cached.failed {
+                is_over(cached.fetched_at, REFETCH_AFTER)
+            } else if cached.has_key_for(header) {
+                is_over(cached.fetched_at, REFRESH_AFTER)
+            } else {
+                is_over(cached.unknown_key_at, REFETCH_AFTER)
             }
         };
         let mut cached = self.cached.load_full();
-        if due(&cached) {
+        if is_due(&cached) {
             // One request fetches. The others continue with a matching cached key, or wait if there is none.
             let fetching = match self.fetching.try_lock() {
                 Err(_) if cached.has_key_for(header) => return Ok(cached),
                 Err(_) => self.fetching.lock().await,
                 Ok(fetching) => fetching,
             };
+            // Another request may have fetched them while this one waited for the lock.
             cached = self.cached.load_full();
-            if due(&cached) {
+            if is_due(&cached) {
                 let is_for_unknown_key = cached.fetched_at.is_some() && !cached.has_key_for(header);
                 let fetched = self.fetch(context, &cached).await;
                 let unknown_key_at = match fetched.fetched_at {
@@ -139,7 +142,7 @@ impl Keys {
     }
 
     async fn fetch(&self, context: &MiddlewareContext, before: &CachedKeys) -> CachedKeys {
-        let fetched = self.fetched(context).await;
+        let fetched = self.download(context).await;
         let fetched_at = Some(context.world.mono());
         match fetched {
             Ok(keys) => CachedKeys { fetched_at, ..keys },
@@ -151,11 +154,11 @@ impl Keys {
         }
     }
 
-    async fn fetched(&self, context: &MiddlewareContext) -> Result<CachedKeys, ProviderError> {
+    async fn download(&self, context: &MiddlewareContext) -> Result<CachedKeys, ProviderError> {
         let mut issuer = self.issuer.clone();
 
-        let keys = match &self.url {
-            Some(named) => named.clone(),
+        let keys_url = match &self.url {
+            Some(url) => url.clone(),
             None => {
                 let configuration: OpenIdConfiguration = document(context, &self.discovery).await?;
                 if !self.may_be_called(&configuration.issuer) {
@@ -165,7 +168,7 @@ impl Keys {
                 ServiceUrl::parse(&configuration.jwks_uri).map_err(ProviderError::KeysUrl)?
             }
         };
-        let set: JwkSetBody = document(context, &keys).await?;
+        let set: JwkSetBody = document(context, &keys_url).await?;
         let keys = set.keys.iter().take(KEYS_MAX).filter_map(SigningKey::read).collect();
         Ok(CachedKeys { issuer, keys, ..CachedKeys::default() })
     }

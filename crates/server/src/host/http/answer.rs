@@ -172,7 +172,10 @@ impl<A: Decode> Decode for Option<A> {
     type Value = Option<A::Value>;
 
     fn decode(response: ApiResponse, what: &str) -> Result<Self::Value, Failure> {
-        (response.status != StatusCode::NO_CONTENT).then(|| A::decode(response, what)).transpose()
+        if response.status == StatusCode::NO_CONTENT {
+            return Ok(None);
+        }
+        A::decode(response, what).map(Some)
     }
 }
 
