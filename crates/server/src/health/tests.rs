@@ -254,7 +254,7 @@ async fn a_call_of_an_unknown_app_waits_for_the_start_of_the_runtime() {
     host.directory.set_starting(true);
     let headers = http::HeaderMap::new();
     let began = host.world.mono();
-    let resolve = || crate::calls::resolve(&host, ("till", &headers), None);
+    let resolve = || crate::calls::resolve(&host, "till", &headers, None);
     assert!(resolve().await.is_err());
     assert_eq!(host.world.mono().since(began), Duration::from_secs(3));
     let starting = async {
