@@ -2,7 +2,8 @@
 //! each a part of the events.
 
 use crate::ConnectorContext;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 
 /// The readers of this process.
 static READERS: Mutex<Vec<Weak<Membership>>> = Mutex::new(Vec::new());
@@ -47,7 +48,7 @@ impl Membership {
 
     /// Returns another subscriber of the app that has the same source.
     fn register(self: &Arc<Self>) -> Option<Arc<Self>> {
-        let mut all = READERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = READERS.lock();
         all.retain(|reader| reader.strong_count() > 0);
         all.push(Arc::downgrade(self));
         all.iter().filter_map(Weak::upgrade).find(|other| {

@@ -6,11 +6,8 @@
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// A review has the old and the new object, and the API server accepts 3 MiB for each.
 const PEER_BYTES_MAX: usize = 8 << 20;
@@ -49,7 +46,7 @@ impl Counted<'_> {
     }
 
     fn append(&mut self, data: &[u8]) -> Result<(), StatusCode> {
-        let mut peers = self.budget.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.budget.0.lock();
         let total: usize = peers.values().sum();
         let own = peers.entry(self.peer).or_default();
         if *own + data.len() > PEER_BYTES_MAX || total + data.len() > BYTES_MAX {
@@ -63,7 +60,7 @@ impl Counted<'_> {
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        let mut peers = self.budget.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.budget.0.lock();
         peers.entry(self.peer).and_modify(|own| *own -= self.bytes.len());
         peers.retain(|_, bytes| *bytes > 0);
     }

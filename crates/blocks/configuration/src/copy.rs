@@ -2,10 +2,8 @@
 
 use crate::{Version, limits::ANSWER_BYTES_MAX};
 use outrigger_kernel::TaskHandle;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The copy of a store, and the task that keeps it current.
 #[derive(Debug)]
@@ -63,8 +61,4 @@ pub(crate) fn bytes(key: &str, version: &Version) -> usize {
     let Version { value, metadata, author, note, .. } = version;
     let texts = value.iter().chain([author, note]).chain(metadata.keys()).chain(metadata.values());
     key.len() + texts.map(String::len).sum::<usize>()
-}
-
-pub(crate) fn lock(values: &SharedValues) -> MutexGuard<'_, Option<Values>> {
-    values.lock().unwrap_or_else(PoisonError::into_inner)
 }

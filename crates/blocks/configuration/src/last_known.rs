@@ -4,7 +4,7 @@
 
 use crate::{
     Follower, GetError, Store, Version,
-    copy::{LastKnown, SharedValues, Values, lock},
+    copy::{LastKnown, SharedValues, Values},
     limits::{ANSWER_BYTES_MAX, KEYS_MAX},
 };
 use outrigger_keyspace::{ReadError, StoreFault};
@@ -69,13 +69,13 @@ impl Store {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
         keys.iter().try_for_each(|key| self.current_key(key).map(drop))?;
-        let timeout = if lock(values).is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
+        let timeout = if values.lock().is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
         let why = match self.space().unless_unavailable(timeout, read).await {
             Ok(Err(GetError::Store(StoreFault::Unavailable(why)))) => ReadError::Unavailable(why),
             Ok(read) => return read,
             Err(why) => why,
         };
-        lock(values).as_ref().map(from_copy).ok_or_else(|| why.into())
+        values.lock().as_ref().map(from_copy).ok_or_else(|| why.into())
     }
 }
 
@@ -93,15 +93,15 @@ async fn copy(store: Store, shared: SharedValues) {
     };
     let world = &**store.space().world();
     if let Some((mut follower, values)) = until_done(world, "configuration", read_all).await {
-        *lock(&shared) = Some(values);
+        *shared.lock() = Some(values);
         loop {
             let changed = follower.changed().await;
-            if !lock(&shared).as_mut().is_some_and(|values| values.apply(changed, &follower.seen)) {
+            if !shared.lock().as_mut().is_some_and(|values| values.apply(changed, &follower.seen)) {
                 break;
             }
         }
     }
-    *lock(&shared) = None;
+    *shared.lock() = None;
     tracing::warn!(
         store = store.name(),
         "the configuration is larger than {ANSWER_BYTES_MAX} bytes, so it cannot be read while the store is away"

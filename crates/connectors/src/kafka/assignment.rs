@@ -6,7 +6,6 @@ use super::{
     client::Link,
     fault::RECREATED,
     inbox::{Inbox, State},
-    lock,
     offsets::PartitionId,
     origin::Origin,
     start::{self, Offsets},
@@ -18,13 +17,8 @@ use rdkafka::{
     consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
-use std::{
-    sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 /// How long a revocation waits for the app. The member fetches nothing meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,7 +53,7 @@ impl Assignment {
     /// Commits the offsets that have advanced. After a failure they are still to be committed.
     pub(super) fn commit(&self, consumer: &BaseConsumer<Self>) {
         let Some(origin) = self.origin.get().filter(|_| !self.is_outdated()) else { return };
-        let _committing = lock(&self.committing);
+        let _committing = self.committing.lock();
         let uncommitted = self.inbox.state().offsets.uncommitted();
         let offsets = uncommitted.iter().map(|(partition, offset, _)| (*partition, *offset));
         match start::commit(consumer, &self.topic, origin, offsets) {
@@ -126,7 +120,7 @@ impl Assignment {
         assigned: &TopicPartitionList,
     ) -> Result<(), Code> {
         let topic = &*self.topic;
-        let mut ends = lock(&self.ends);
+        let mut ends = self.ends.lock();
         let highest = numbers(assigned).into_iter().chain(ends.keys().copied()).max();
         let count = highest.map_or(0, |highest| highest + 1);
         let (mut committed, disowned) = start::stored(consumer, topic, count, origin)?;
@@ -171,7 +165,7 @@ impl Assignment {
             }
             self.commit(consumer);
         }
-        let _committing = lock(&self.committing);
+        let _committing = self.committing.lock();
         self.inbox.update(|state| partitions.iter().for_each(|one| state.offsets.revoke(*one)));
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     fault::{KafkaFault, Trouble},
-    lock, native,
+    native,
     options::Options,
     token::{Token, Tokens},
 };
@@ -14,11 +14,8 @@ use rdkafka::{
     config::RDKafkaLogLevel,
     error::{KafkaError, RDKafkaErrorCode},
 };
-use std::{
-    sync::{Arc, Mutex},
-    thread,
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, thread, time::Duration};
 use tokio::sync::oneshot;
 
 /// How long a thread waits for events of its client before it looks at its other duties.
@@ -51,11 +48,11 @@ impl Link {
     /// Hands the client a newer token, if it logs in with tokens. To be called every [`TICK`].
     pub(super) fn renew_token(&self, client: &Client<impl ClientContext>) {
         let Some(latest) = self.tokens.as_ref().and_then(Tokens::latest) else { return };
-        let previous = lock(&self.token).replace(Arc::clone(&latest));
+        let previous = self.token.lock().replace(Arc::clone(&latest));
         if previous.is_none_or(|previous| !Arc::ptr_eq(&previous, &latest))
             && !native::set_token(client, &latest)
         {
-            *lock(&self.trouble) = Some((self.world.mono(), Trouble::malformed_token()));
+            *self.trouble.lock() = Some((self.world.mono(), Trouble::malformed_token()));
         }
     }
 
@@ -83,7 +80,7 @@ impl Link {
         if facility == "FAIL" {
             let now = self.world.mono();
             let new = Trouble::of(line);
-            let mut last = lock(&self.trouble);
+            let mut last = self.trouble.lock();
             let hides = |(at, old): &(Mono, Trouble)| {
                 old.is_telling && !new.is_telling && now.since(*at) < TROUBLE_LASTS
             };
@@ -95,13 +92,13 @@ impl Link {
 
     /// A broker has answered, so earlier failures explain nothing any more.
     pub(super) fn has_answered(&self) {
-        *lock(&self.trouble) = None;
+        *self.trouble.lock() = None;
     }
 
     /// The fault for a failed call.
     pub(super) fn fault(&self, code: RDKafkaErrorCode) -> KafkaFault {
         let of_token = self.tokens.as_ref().and_then(|tokens| tokens.failure());
-        let of_connection = || lock(&self.trouble).as_ref().map(|(_, trouble)| trouble.clone());
+        let of_connection = || self.trouble.lock().as_ref().map(|(_, trouble)| trouble.clone());
         KafkaFault::of(code, of_token.map(|why| Trouble::no_token(&why)).or_else(of_connection))
     }
 }

@@ -3,7 +3,6 @@
 use super::{
     client::Link,
     fault::KafkaFault,
-    lock,
     options::Options,
     producer::{Producer, Record},
     registry::{Registry, SCHEMA_TYPE},
@@ -15,11 +14,8 @@ use outrigger_kernel::Mono;
 use outrigger_resources::{Issue, Settings};
 use quick_cache::sync::Cache;
 use rdkafka::ClientConfig;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long a ping waits for a broker.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -152,7 +148,7 @@ impl Cluster {
         slot: &Mutex<Option<Arc<Producer>>>,
         config: fn(&Options) -> ClientConfig,
     ) -> Result<Arc<Producer>, KafkaFault> {
-        let mut slot = lock(slot);
+        let mut slot = slot.lock();
         if let Some(client) = slot.as_ref().filter(|client| !client.is_spent()) {
             return Ok(Arc::clone(client));
         }

@@ -4,15 +4,12 @@ use super::{
     backlog::Backlog,
     client::TICK,
     fault::KafkaFault,
-    lock,
     offsets::{Epoch, OffsetTracker, PartitionId},
     record::Fetched,
 };
 use outrigger_events::{Receipt, Streak};
-use std::{
-    sync::{Condvar, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// A reader that takes this many bytes of a partition within a [`TICK`] is worth waiting for.
@@ -53,7 +50,7 @@ impl State {
 
 impl Inbox {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Changes the state, and wakes all who wait for that.
@@ -79,8 +76,9 @@ impl Inbox {
 
     /// Blocks while `holds`, but for one [`TICK`] at most. Returns whether it still holds.
     pub(super) fn wait_while(&self, holds: impl Fn(&State) -> bool) -> bool {
-        let waited = self.progress.wait_timeout_while(self.state(), TICK, |state| holds(state));
-        waited.is_ok_and(|(_, result)| result.timed_out())
+        let mut state = self.state();
+        self.progress.wait_while_for(&mut state, |state| holds(state), TICK);
+        holds(&state)
     }
 
     /// If a partition has become full, blocks until the reader has taken a [`STEP`] of it. Returns `false` if it is too slow.
@@ -94,8 +92,9 @@ impl Inbox {
 
     /// Blocks for `time`. Returns `false`, at once, if the member is over.
     pub(super) fn sleep(&self, time: Duration) -> bool {
-        let slept = self.ending.wait_timeout_while(self.state(), time, |state| !state.is_over());
-        slept.is_ok_and(|(_, result)| result.timed_out())
+        let mut state = self.state();
+        self.ending.wait_while_for(&mut state, |state| !state.is_over(), time);
+        !state.is_over()
     }
 
     /// Adds records, and wakes the reader.

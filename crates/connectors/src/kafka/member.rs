@@ -13,7 +13,6 @@ use super::{
     cluster::{Cluster, History},
     fault::{KafkaFault, RECREATED},
     inbox::Inbox,
-    lock,
     origin::Origin,
     record::Fetched,
     start,
@@ -156,7 +155,7 @@ impl Member<'_> {
             let first = |(partition, end): (_, i64)| {
                 Some((partition, end.min(*history.ends.get(&partition)?)))
             };
-            *lock(&self.assignment.ends) = ends.into_iter().filter_map(first).collect();
+            *self.assignment.ends.lock() = ends.into_iter().filter_map(first).collect();
         });
         if !self.assignment.inbox.state().is_over() {
             self.consumer.subscribe(&[topic]).map_err(|error| code_of(&error))?;
@@ -185,7 +184,7 @@ impl Member<'_> {
             let is_over = state.is_over();
             let is_ready = state.is_ready;
             drop(state);
-            if is_ready && !has_begun && lock(&self.assignment.ends).is_empty() {
+            if is_ready && !has_begun && self.assignment.ends.lock().is_empty() {
                 has_begun = true;
                 self.remember(|history| history.has_begun = true);
             }

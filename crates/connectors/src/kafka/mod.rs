@@ -43,11 +43,5 @@ mod registry;
 mod start;
 mod token;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub(crate) use binding::open as open_binding;
 pub use broker::KafkaBroker;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -3,7 +3,7 @@
 use super::{
     client::{Link, TICK, code_of, find_topic, on_thread},
     fault::{KafkaFault, of_record},
-    lock, native,
+    native,
     offsets::PartitionId,
     origin::leader_of,
     original::Nullable,
@@ -19,15 +19,8 @@ use rdkafka::{
     message::{DeliveryResult, Header, OwnedHeaders},
     producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext},
 };
-use std::{
-    collections::BTreeMap,
-    ffi::CStr,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, ffi::CStr, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::Duration};
 use tokio::sync::oneshot;
 
 /// A producer is replaced after this many failed lookups of topics: the client never forgets a name.
@@ -108,7 +101,7 @@ impl Producer {
         match self.try_enqueue(topic, record) {
             // The client judges these by what it knew, and the topic may have changed since.
             Err(Code::UnknownPartition | Code::UnknownTopic | Code::TopicAuthorizationFailed) => {
-                lock(&self.topics).remove(topic);
+                self.topics.lock().remove(topic);
                 self.find(topic, timeout)?.await?;
                 self.try_enqueue(topic, record)
             }
@@ -155,7 +148,7 @@ impl Producer {
 
     /// Looks a topic up, unless it is known. Without that, the messages for a missing topic would only time out.
     fn find(self: &Arc<Self>, topic: &str, timeout: Duration) -> Result<Lookup, KafkaFault> {
-        let mut topics = lock(&self.topics);
+        let mut topics = self.topics.lock();
         if let Some(lookup) = topics.get(topic) {
             return Ok(lookup.clone());
         }
@@ -166,7 +159,7 @@ impl Producer {
             let found =
                 find_topic(this.client.client(), world, &name, Deadline::after(world, timeout));
             found.map(|_| this.link().has_answered()).map_err(|code| {
-                lock(&this.topics).remove(&name);
+                this.topics.lock().remove(&name);
                 this.failed_lookups.fetch_add(1, Ordering::Relaxed);
                 this.fault(code)
             })

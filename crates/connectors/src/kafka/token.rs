@@ -2,7 +2,6 @@
 
 use super::{
     certificates::{SYSTEM_AUTHORITIES, authorities},
-    lock,
     msk::Msk,
 };
 use crate::{CONNECT_WITHIN, ConnectorContext, json_service::JsonService};
@@ -11,11 +10,8 @@ use outrigger_calls::ClientTls;
 use outrigger_kernel::{Deadline, Mono, Wall, World, within};
 use outrigger_resources::{Issue, Settings};
 use outrigger_server::oauth::{TokenClient, TokenError};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The shortest time between two renewals. After a failure, the [`TokenClient`] may pause for longer.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -97,7 +93,7 @@ impl Tokens {
 
     /// The newest token, unless it has expired. Starts a renewal in the background if one is due.
     pub(super) fn latest(self: &Arc<Self>) -> Option<Arc<Token>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.renew_at.take_if(|at| *at <= self.world.mono()).is_some() {
             drop(self.world.spawn("kafka token", Box::pin(Arc::clone(self).renew())));
         }
@@ -106,7 +102,7 @@ impl Tokens {
 
     /// Why there is no valid token.
     pub(super) fn failure(&self) -> Option<String> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_valid = state.token.as_ref().is_some_and(|one| one.expires_at > self.world.wall());
         let pending = || "the provider has not answered: check oidcTokenEndpoint".to_owned();
         (!is_valid).then(|| state.failure.clone().unwrap_or_else(pending))
@@ -116,7 +112,7 @@ impl Tokens {
         let world = &*self.world;
         let asked_at = self.world.wall();
         let fetched = within(world, Deadline::after(world, CONNECT_WITHIN * 2), self.fetch()).await;
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut delay = RETRY_DELAY;
         state.failure = match fetched {
             Ok(Ok((value, lifetime))) => {

@@ -30,12 +30,8 @@ use async_nats::{
 use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_resources::{Issue, Settings, spellings};
-use std::{
-    collections::BTreeMap,
-    num::NonZeroU64,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
 /// The size up to which a message is taken to fit every server.
 const SMALL_BYTES: usize = 512;
@@ -145,14 +141,6 @@ impl JetStream {
         })
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn wanted_since(&self) -> MutexGuard<'_, BTreeMap<String, DateTime>> {
-        self.wanted_since.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that an attempt to read `topic`, which began at `began`, has failed.
     fn note_failure(
         &self,
@@ -164,7 +152,7 @@ impl JetStream {
         // `last` asks for an earlier event too, unless there is no stream that could have one.
         let applies = policy == DeliverPolicy::New || skips_backlog(policy) && lacks_stream;
         if let (true, Ok(began)) = (applies, from_nanos(i128::from(began.0) * 1_000_000)) {
-            self.wanted_since().entry(self.name(topic, group)).or_insert(began);
+            self.wanted_since.lock().entry(self.name(topic, group)).or_insert(began);
         }
         SubscribeError::External(why)
     }
@@ -261,7 +249,7 @@ impl JetStream {
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
-        let known = self.known().get(name).cloned();
+        let known = self.known.lock().get(name).cloned();
         if let Some(known) = known {
             config.deliver_policy = known.resumption(handle, config.deliver_policy).await?;
             tracing::warn!(
@@ -269,7 +257,7 @@ impl JetStream {
                 "the consumer {name} is missing in the stream {stream}, and is created again; events may be repeated {}",
                 self.server.origin
             );
-        } else if let Some(&start_time) = self.wanted_since().get(name) {
+        } else if let Some(&start_time) = self.wanted_since.lock().get(name) {
             config.deliver_policy = DeliverPolicy::ByStartTime { start_time };
         }
         let config = lifted(config, self.consumer.max_deliver);
@@ -373,12 +361,12 @@ impl ExternalBroker for JetStream {
             let (source, info) = source.map_err(|it| {
                 failed(ReadFailure { why: self.server.with_origin(&it.why), ..it })
             })?;
-            self.wanted_since().remove(&name);
+            self.wanted_since.lock().remove(&name);
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
-            let known = Known::of(&info, connection, self.known().get(&name));
+            let known = Known::of(&info, connection, self.known.lock().get(&name));
             known.unsettled.trim(self.context.world.mono());
-            self.known().insert(name.clone(), known.clone());
+            self.known.lock().insert(name.clone(), known.clone());
             let addresses =
                 server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
             let system = addresses.chain([info.stream_name.clone()]).collect();
@@ -421,7 +409,7 @@ impl ExternalBroker for JetStream {
                 .get_stream_no_info(stream)
                 .await
                 .map_err(|error| error_text(&error))?;
-            self.known().remove(&self.name(topic, group));
+            self.known.lock().remove(&self.name(topic, group));
             let deleted = stream.delete_consumer(&self.name(topic, group)).await;
             deleted.map(drop).map_err(|error| error_text(&error))
         })

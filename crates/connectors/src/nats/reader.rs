@@ -18,12 +18,8 @@ use async_nats::jetstream::{
 use futures_util::{FutureExt, StreamExt, future::join_all};
 use outrigger_events::{Reader, Receipt, Received, Redelivery, dead_letter::ORIGINAL};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
-use std::{
-    collections::{BTreeMap, VecDeque},
-    num::NonZeroU64,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, VecDeque}, num::NonZeroU64, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// How long one request waits for messages.
@@ -231,30 +227,22 @@ impl JetStreamReader {
         guarded.await.map_err(|violation| self.server.with_origin(&violation.to_string()))
     }
 
-    fn ahead(&self) -> MutexGuard<'_, VecDeque<Received>> {
-        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn pull_size(&self) -> MutexGuard<'_, PullSize> {
-        self.pull_size.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes in what the server has sent since the last read, and returns the receipts of all messages read ahead.
     /// The server counts them as delivered, and would deliver them again if it heard nothing of them.
     fn read_ahead(&self) -> Vec<Receipt> {
         if let Ok(mut source) = self.source.try_lock() {
-            let mut bytes: usize = self.ahead().iter().map(|message| message.data.len()).sum();
+            let mut bytes: usize = self.ahead.lock().iter().map(|message| message.data.len()).sum();
             // A push consumer may have no limit of its own.
             let is_limited = matches!(source.0, Source::Pull { .. });
-            while (is_limited || self.ahead().len() < AHEAD_MAX.0 && bytes < AHEAD_MAX.1)
+            while (is_limited || self.ahead.lock().len() < AHEAD_MAX.0 && bytes < AHEAD_MAX.1)
                 && let Some(message) = source.0.try_next_buffered()
             {
                 bytes += message.payload.len();
                 let received = self.track(message);
-                self.ahead().extend(received.into_iter().flatten());
+                self.ahead.lock().extend(received.into_iter().flatten());
             }
         }
-        self.ahead().iter().map(|message| message.receipt).collect()
+        self.ahead.lock().iter().map(|message| message.receipt).collect()
     }
 
     /// Takes in a message. `None` for a marker that the server has left in place of removed messages.
@@ -265,7 +253,7 @@ impl JetStreamReader {
             return Ok(None);
         }
         let info = message.info().map_err(|error| error_text(&*error))?;
-        self.pull_size().record_message(self.server.world.mono());
+        self.pull_size.lock().record_message(self.server.world.mono());
         let published = info.published.unix_timestamp_nanos();
         let redelivery = self.terms.redelivery(info.delivered);
         let group = u64::try_from(published).unwrap_or_default();
@@ -328,7 +316,7 @@ impl Reader for JetStreamReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
             let (source, disconnects, allowed_at) = &mut *self.source.lock().await;
-            let ahead: Vec<_> = std::iter::from_fn(|| self.ahead().pop_front()).take(max).collect();
+            let ahead: Vec<_> = std::iter::from_fn(|| self.ahead.lock().pop_front()).take(max).collect();
             if !ahead.is_empty() {
                 return Ok(ahead);
             }
@@ -342,7 +330,7 @@ impl Reader for JetStreamReader {
             self.note_progress().await;
             let is_pushed = matches!(source, Source::Push(_));
             let asked = match source {
-                Source::Pull { batch: None, .. } => max.min(self.pull_size().next()),
+                Source::Pull { batch: None, .. } => max.min(self.pull_size.lock().next()),
                 _ => max,
             };
             let first = tokio::select! {
@@ -397,7 +385,7 @@ impl Reader for JetStreamReader {
         Box::pin(async move {
             let mut receipts = receipts;
             let source = &mut self.source.lock().await.0;
-            receipts.extend(self.ahead().drain(..).map(|message| message.receipt));
+            receipts.extend(self.ahead.lock().drain(..).map(|message| message.receipt));
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }

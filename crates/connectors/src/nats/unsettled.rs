@@ -5,11 +5,8 @@
 use async_nats::jetstream::message::Acker;
 use outrigger_events::Receipt;
 use outrigger_kernel::Mono;
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 /// A message of a lost reader that was not mentioned for this long has gone to another process.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
@@ -30,7 +27,7 @@ pub(super) struct Unsettled(Arc<Mutex<HashMap<u64, Entry>>>);
 
 impl Unsettled {
     fn all(&self) -> MutexGuard<'_, HashMap<u64, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn add(&self, receipt: Receipt, acker: Acker, is_last: bool, now: Mono) {

@@ -11,16 +11,7 @@ use outrigger_proto::components::v1::{
     FeaturesRequest, FeaturesResponse, InitRequest, InitResponse, MetadataRequest, PingRequest,
     PingResponse,
 };
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    error::Error,
-    fmt,
-    future::pending,
-    path::PathBuf,
-    sync::{Arc, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, error::Error, fmt, future::pending, path::PathBuf, sync::{Arc, OnceLock, Weak}, time::Duration};
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
@@ -97,9 +88,9 @@ pub struct Link {
     state: Mutex<ConnectionState>,
     abilities: OnceLock<Abilities>,
     /// The instances of the same broker for other consumer groups.
-    groups: std::sync::Mutex<BTreeMap<String, Weak<Self>>>,
+    groups: parking_lot::Mutex<BTreeMap<String, Weak<Self>>>,
     /// Those of them that stay open without a reader.
-    kept_open: std::sync::Mutex<BTreeMap<String, Arc<Self>>>,
+    kept_open: parking_lot::Mutex<BTreeMap<String, Arc<Self>>>,
     /// Earlier links with its session. It does not connect while one of them is in use.
     rivals: Vec<Weak<Self>>,
 }
@@ -132,8 +123,8 @@ impl Link {
             world: Arc::clone(world),
             state: Mutex::default(),
             abilities: OnceLock::new(),
-            groups: std::sync::Mutex::default(),
-            kept_open: std::sync::Mutex::default(),
+            groups: parking_lot::Mutex::default(),
+            kept_open: parking_lot::Mutex::default(),
             rivals: Vec::new(),
         }
     }
@@ -229,7 +220,7 @@ impl Link {
         if is_own || !companion::has_consumer_groups(type_name) {
             return Arc::clone(self);
         }
-        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.lock();
         groups.retain(|_, link| link.strong_count() > 0);
         if let Some(link) = groups.get(group).and_then(Weak::upgrade) {
             return link;
@@ -252,12 +243,11 @@ impl Link {
         let link = self.for_group(group);
         self.kept_open
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .insert(group.to_owned(), link);
     }
 
     pub(super) fn release(&self, group: &str) {
-        self.kept_open.lock().unwrap_or_else(PoisonError::into_inner).remove(group);
+        self.kept_open.lock().remove(group);
     }
 
     /// Its client id, if the broker has sessions that admit one connection at a time.

@@ -2,10 +2,8 @@
 //!
 //! The blocks take these as `&'static str`. There are few distinct lists, so each is leaked once.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 
 /// Limits on the words in a list and on the bytes of a word; words beyond them are dropped.
 const WORDS_MAX: usize = 64;
@@ -18,7 +16,7 @@ pub(super) fn intern(words: Vec<String>) -> &'static [&'static str] {
     static KNOWN: Mutex<BTreeSet<&'static [&'static str]>> = Mutex::new(BTreeSet::new());
     let words = words.into_iter().filter(|word| word.len() <= WORD_BYTES_MAX);
     let words: Vec<String> = words.take(WORDS_MAX).collect();
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = KNOWN.lock();
     if let Some(same) = known.iter().find(|list| words.iter().eq(list.iter())) {
         return same;
     }

@@ -27,14 +27,8 @@ use futures_util::{future::join_all, stream};
 use http::uri::PathAndQuery;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resources::{Component, Settings, type_catalog::Block};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    os::unix::fs::{FileTypeExt, MetadataExt},
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, fmt, os::unix::fs::{FileTypeExt, MetadataExt}, path::{Path, PathBuf}, sync::{Arc, Weak}, time::Duration};
 use tonic::{Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 use tonic_reflection::pb::v1::{
@@ -235,7 +229,7 @@ impl Sockets {
 
     /// Returns a link in use that is like `new`, or else `new`.
     fn register(&self, app: &str, mut new: Link) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|(_, link)| link.strong_count() > 0);
         let mut in_use = links.iter().filter_map(|(_, link)| link.upgrade());
         let link = in_use.find(|one| one.has_same_config(&new)).unwrap_or_else(|| {

@@ -19,13 +19,7 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
 use outrigger_work::Streak;
-use std::{
-    collections::{BTreeMap, HashMap},
-    hash::{DefaultHasher, Hash, Hasher},
-    pin::Pin,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::{BTreeMap, HashMap}, hash::{DefaultHasher, Hash, Hasher}, pin::Pin, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, mpsc, watch};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -307,7 +301,7 @@ impl ExternalBroker for PluggableBroker {
                 reads_sessions,
                 messages: Mutex::new(messages),
                 acks: Mutex::new(Some(acks)),
-                unsettled: std::sync::Mutex::default(),
+                unsettled: parking_lot::Mutex::default(),
                 stall: watch::Sender::default(),
             });
             Ok(reader)
@@ -349,18 +343,14 @@ struct PluggableReader {
     messages: Mutex<Messages>,
     /// `None` once the request stream was ended.
     acks: Mutex<Option<mpsc::Sender<pb::PullMessagesRequest>>>,
-    unsettled: std::sync::Mutex<Unsettled>,
+    unsettled: parking_lot::Mutex<Unsettled>,
     /// Why no message has come since the last one, if the component knows.
     stall: watch::Sender<Streak>,
 }
 
 impl PluggableReader {
-    fn unsettled(&self) -> std::sync::MutexGuard<'_, Unsettled> {
-        self.unsettled.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn received(&self, message: pb::PullMessagesResponse) -> Received {
-        let mut unsettled = self.unsettled();
+        let mut unsettled = self.unsettled.lock();
         unsettled.read += 1;
         let number = unsettled.read;
         let ack = pb::PullMessagesRequest { ack_message_id: message.id, ..Default::default() };
@@ -420,7 +410,7 @@ impl Reader for PluggableReader {
 
     fn give_up(&self, receipt: Receipt, cause: Cause) {
         if takes_back(&self.link, cause)
-            && let Some(ack) = self.unsettled().acks.get_mut(&receipt.number)
+            && let Some(ack) = self.unsettled.lock().acks.get_mut(&receipt.number)
         {
             let message = "the app has failed to handle it".to_owned();
             ack.ack_error = Some(pb::AckMessageError { message });
@@ -432,7 +422,7 @@ impl Reader for PluggableReader {
             let acks = self.acks.lock().await;
             let acks = acks.as_ref().ok_or("the subscription has ended")?;
             for receipt in receipts {
-                let ack = self.unsettled().acks.remove(&receipt.number);
+                let ack = self.unsettled.lock().acks.remove(&receipt.number);
                 let Some(ack) = ack else { continue };
                 let sent = acks.send(ack).await;
                 sent.map_err(|_| "the pluggable component no longer accepts responses")?;

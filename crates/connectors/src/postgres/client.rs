@@ -26,12 +26,7 @@ use deadpool_postgres::{
 };
 use outrigger_kernel::{Deadline, TaskHandle, within};
 use outrigger_resources::{Issue, Settings};
-use std::{
-    fmt,
-    future::poll_fn,
-    sync::{Arc, PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{fmt, future::poll_fn, sync::{Arc, atomic::Ordering}, time::Duration};
 use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, Client, Config, Error, Row, Socket, tls::MakeTlsConnect};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -233,7 +228,7 @@ impl PostgresClient {
     /// Checks out a connection for one task. Statements that do not finish by `due` fail.
     pub(super) async fn lease(&self, due: Deadline) -> Result<Lease, PostgresFault> {
         let Connections { target, context, pool, failure, .. } = &*self.0;
-        let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let failure = || failure.lock();
         if let Some((until, fault)) = &*failure()
             && context.world.mono() < *until
         {

@@ -4,10 +4,8 @@ use super::{abandoned::Abandoned, fault::PostgresFault, target::PostgresTarget};
 use crate::ConnectorContext;
 use deadpool_postgres::{Object, Pool};
 use outrigger_kernel::{Deadline, Mono};
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicBool, Ordering},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
 
 pub(super) struct Connections {
     pub(super) target: PostgresTarget,
@@ -36,7 +34,7 @@ impl Connections {
 
     /// The connection on which reads are pipelined.
     pub(super) fn reader(&self) -> MutexGuard<'_, Option<Arc<Object>>> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reader.lock()
     }
 
     /// Closes the idle connections to a server that refuses writes. After a failover its name may stand for another.

@@ -4,14 +4,8 @@
 //! connection could therefore run one client's statement with the values of another. It shows itself at the login, where it has to make
 //! up a process id.
 
-use std::{
-    convert::Infallible,
-    future::{Ready, ready},
-    io,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    task::{Context, Poll},
-};
+use parking_lot::Mutex;
+use std::{convert::Infallible, future::{Ready, ready}, io, pin::Pin, sync::Arc, task::{Context, Poll}};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::{
     Client, Error, SimpleQueryMessage,
@@ -26,7 +20,7 @@ pub(super) async fn is_direct(client: &Client) -> Result<bool, Error> {
     // The driver reveals the id only in a request to cancel, which is written to memory here.
     let recording = Recording::default();
     drop(client.cancel_token().cancel_query_raw(recording.clone(), Unencrypted).await);
-    let request = recording.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let request = recording.0.lock().clone();
     let named = request.last_chunk::<ID_AND_KEY_BYTES>().and_then(|end| end.first_chunk());
     let Some(named) = named.map(|id| i32::from_be_bytes(*id).to_string()) else { return Ok(false) };
     match client.simple_query("SELECT pg_backend_pid()").await {
@@ -59,7 +53,7 @@ impl AsyncWrite for Recording {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 

@@ -30,11 +30,8 @@ use lapin::{
     types::{FieldTable, ShortString},
 };
 use outrigger_kernel::{Deadline, World, within};
-use std::{
-    convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{convert::Infallible, sync::{Arc, Once, OnceLock, Weak}, time::Duration};
 use tokio::sync::{Notify, oneshot, watch};
 
 /// How often a failure, or a message that has waited too long, is looked for.
@@ -52,10 +49,6 @@ const REQUEUE: BasicRejectOptions = BasicRejectOptions { requeue: true };
 
 /// The intakes of this process that may linger. A reloaded component shares nothing else with its predecessor.
 static INTAKES: Mutex<Vec<Weak<Intake>>> = Mutex::new(Vec::new());
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// How a queue is read.
 #[derive(Default)]
@@ -128,7 +121,7 @@ impl Intake {
     }
 
     pub(super) fn held(&self) -> MutexGuard<'_, Held> {
-        lock(&self.held)
+        self.held.lock()
     }
 
     /// Runs as a task of its own, so that the channel is closed even if the caller gives up. Otherwise lapin would keep a
@@ -148,7 +141,7 @@ impl Intake {
                     sibling.close().await;
                 }
             }
-            lock(&INTAKES).push(Arc::downgrade(&self));
+            INTAKES.lock().push(Arc::downgrade(&self));
         }
         drop(self.world().spawn("RabbitMQ queue check", Box::pin(Arc::clone(&self).watch_queue())));
         drop(started.send(Ok(())));
@@ -219,7 +212,7 @@ impl Intake {
     /// Those of [`INTAKES`] that have this queue.
     fn siblings(&self) -> Vec<Arc<Self>> {
         let system = self.server().access.system();
-        let mut intakes = lock(&INTAKES);
+        let mut intakes = INTAKES.lock();
         intakes.retain(|it| it.strong_count() > 0);
         let all = intakes.iter().filter_map(Weak::upgrade);
         all.filter(|it| it.terms.queue == self.terms.queue && it.server().access.system() == system)

@@ -17,13 +17,8 @@ use lapin::{
     protocol::AMQPSoftError,
     types::ShortString,
 };
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, AtomicUsize, Ordering}}};
 
 /// The most channels that stay open. Hosted servers allow as few as 128 for a connection.
 const CHANNELS_MAX: usize = 100;
@@ -133,7 +128,7 @@ impl Publisher {
             Destination::Queue(queue) => ("queue", queue.name.clone()),
             Destination::ExistingQueue(name) => ("existing queue", name.clone()),
         };
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         if slots.len() >= CHANNELS_MAX && !slots.contains_key(&key) {
             // A random choice lets busy destinations keep their channels most of the time.
             let at = self.server.context.world.random() as usize % slots.len();

@@ -22,10 +22,8 @@ use outrigger_events::{
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::oneshot;
 
 /// How many queues are remembered.
@@ -73,10 +71,6 @@ impl RabbitBroker {
         &self.publisher.server
     }
 
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn publish_error(&self, fault: Fault) -> PublishError {
         fault.into_publish_error(&self.server().context.origin())
     }
@@ -95,7 +89,7 @@ impl RabbitBroker {
             return Ok(Route::DeadLetter);
         }
         let Some(group) = message.metadata.get(REDRIVE_GROUP) else { return Ok(Route::Event) };
-        let known = self.queues().get(&(topic.to_owned(), group.clone())).cloned();
+        let known = self.queues.lock().get(&(topic.to_owned(), group.clone())).cloned();
         Ok(match known {
             Some(queue) => Route::Redrive(queue),
             None if **group == *self.own_group => Route::Redrive(queue_name(group, topic)?),
@@ -296,7 +290,7 @@ impl RabbitBroker {
 
     /// Returns whether the group is new.
     fn remember(&self, topic: &str, group: &str, queue: &ShortString) -> bool {
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         if queues.len() >= QUEUES_MAX {
             queues.pop_first();
         }
@@ -305,7 +299,7 @@ impl RabbitBroker {
 
     async fn delete_queue(&self, topic: &str, group: &str) -> Result<(), Fault> {
         let group = self.group(group);
-        let known = self.queues().remove(&(topic.to_owned(), group.to_owned()));
+        let known = self.queues.lock().remove(&(topic.to_owned(), group.to_owned()));
         let name = known.map_or_else(|| queue_name(group, topic), Ok)?;
         let channel = self.server().channel().await?;
         let deleting = channel.queue_delete(name, QueueDeleteOptions::default());

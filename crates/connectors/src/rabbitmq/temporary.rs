@@ -7,7 +7,8 @@ use super::{
     server::Server,
     topology::{Exchange, Routing},
 };
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The queue of one subscription, once that is known to be temporary. It outlasts the subscription's readers.
 pub(super) type TemporaryQueue = OnceLock<Arc<Routing>>;
@@ -17,7 +18,7 @@ pub(super) struct TemporaryQueues(Mutex<Vec<Weak<TemporaryQueue>>>);
 
 impl TemporaryQueues {
     fn all(&self) -> MutexGuard<'_, Vec<Weak<TemporaryQueue>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Restores `routing` for as long as `queue` exists.

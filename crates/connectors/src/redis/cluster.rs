@@ -9,10 +9,8 @@ use redis::{
     Arg, AsyncConnectionConfig, Cmd, FromRedisValue, RedisResult, Script, ScriptInvocation, Value,
     cmd,
 };
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 
 /// The nodes that the cluster named last, which may be others than the configured ones.
 #[derive(Default)]
@@ -21,7 +19,7 @@ pub(super) struct KnownNodes(Mutex<Vec<Address>>);
 impl KnownNodes {
     /// The node that answers first.
     pub(super) async fn first(&self, target: &RedisTarget) -> RedisResult<Address> {
-        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.0.lock();
         let all: BTreeSet<Address> = target.addresses.iter().chain(&*known()).cloned().collect();
         let ask = |address: Address| {
             Box::pin(async move {

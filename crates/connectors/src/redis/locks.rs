@@ -3,7 +3,7 @@
 
 use super::RedisClient;
 use outrigger_coordination::{ExternalLocks, LockError, Released};
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, whole_millis};
 use redis::{Script, Value, cmd};
 use std::{sync::LazyLock, time::Duration};
 
@@ -83,5 +83,5 @@ fn key(resource: &str) -> String {
 }
 
 fn milliseconds(ttl: Duration) -> u64 {
-    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
+    whole_millis(ttl).max(1)
 }

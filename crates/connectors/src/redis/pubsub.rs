@@ -18,16 +18,11 @@ use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
     dead_letter::ORIGINAL,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within, whole_millis};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, spellings};
 use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
-use std::{
-    borrow::Cow,
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
 /// The fields of an entry that are written here.
@@ -132,7 +127,7 @@ impl Streams {
         if let Some(length) = self.options.max_len {
             add.arg("MAXLEN").arg("~").arg(length);
         } else if let Some(ttl) = self.options.stream_ttl {
-            let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            let ttl = whole_millis(ttl);
             add.arg("MINID").arg("~").arg(self.context.world.wall().0.saturating_sub(ttl));
         }
         add.arg("*").arg("data").arg(&message.data[..]);
@@ -230,7 +225,7 @@ impl ExternalBroker for Streams {
                 group: group.to_owned(),
                 name: member.to_owned(),
                 state: Mutex::new(Some(state)),
-                just_settled: std::sync::Mutex::default(),
+                just_settled: parking_lot::Mutex::default(),
             }) as Arc<dyn Reader>)
         })
     }
@@ -268,7 +263,7 @@ struct StreamReader {
     /// `None` once the consumer has left its group.
     state: Mutex<Option<Position>>,
     /// The entries that were acknowledged since the latest read began.
-    just_settled: std::sync::Mutex<Vec<Receipt>>,
+    just_settled: parking_lot::Mutex<Vec<Receipt>>,
     _membership: Arc<Membership>,
 }
 
@@ -287,10 +282,6 @@ struct Position {
 }
 
 impl StreamReader {
-    fn just_settled(&self) -> MutexGuard<'_, Vec<Receipt>> {
-        self.just_settled.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn query<T: FromRedisValue>(
         &self,
         connection: &mut Connection,
@@ -352,7 +343,7 @@ impl StreamReader {
             let mut claimed = Entries::of(reply.next()).messages;
             // A claim also takes this consumer's own idle entries. The subscription recognises those only until they are
             // acknowledged, which happens on another connection and can overtake this reply.
-            claimed.retain(|entry| !self.just_settled().contains(&entry.receipt));
+            claimed.retain(|entry| !self.just_settled.lock().contains(&entry.receipt));
             if let Some(Value::Array(deleted)) = reply.next() {
                 self.warn_of_trimmed(deleted.len());
             }
@@ -387,7 +378,7 @@ impl StreamReader {
                 claim.arg(&self.topic).arg(&self.group).arg(&self.name);
                 claim.arg(after.as_millis().to_string()).arg(ids);
                 let mut claimed = Entries::of(Some(self.query(connection, &claim).await?)).messages;
-                claimed.retain(|entry| !self.just_settled().contains(&entry.receipt));
+                claimed.retain(|entry| !self.just_settled.lock().contains(&entry.receipt));
                 if !claimed.is_empty() {
                     return Ok(claimed);
                 }
@@ -437,7 +428,7 @@ impl StreamReader {
         (claim_at, check_at): (&mut Mono, &mut Mono),
         max: usize,
     ) -> Result<Vec<Received>, String> {
-        self.just_settled().clear();
+        self.just_settled.lock().clear();
         while let Some(after) = pending_cursor {
             let Entries { messages, trimmed } = self.read(connection, &id(*after), max).await?;
             *pending_cursor = messages.last().map(|last| last.receipt).max(trimmed.last().copied());
@@ -505,7 +496,7 @@ impl Reader for StreamReader {
                 cmd.arg("XACK").arg(&self.topic).arg(&self.group);
             };
             self.for_entries(&receipts, command, |_| {}).await?;
-            self.just_settled().extend(receipts);
+            self.just_settled.lock().extend(receipts);
             Ok(())
         })
     }

@@ -24,11 +24,8 @@ use outrigger_kubernetes::{
     names::TOKEN_DIR,
 };
 use serde_json::Value;
-use std::{
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{path::Path, sync::Arc, time::Duration};
 
 pub(super) const PATH: &str = "/tallies/v1";
 const ENDPOINT_SLICE: Kind = Kind::new("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices");
@@ -85,7 +82,7 @@ impl Replicas {
     }
 
     fn trusts(&self, token: &str, context: &Context) -> bool {
-        let trusted = self.trusted.lock().unwrap_or_else(PoisonError::into_inner);
+        let trusted = self.trusted.lock();
         trusted.as_ref().is_some_and(|(known, until)| {
             !until.expired(context.world.mono())
                 && verify_slices_are_equal(known.as_bytes(), token.as_bytes()).is_ok()
@@ -123,7 +120,7 @@ pub(super) async fn respond(
             return Err(Denial::NoReplica);
         }
         let until = Deadline::after(&*context.world, TRUSTED_FOR);
-        *replicas.trusted.lock().unwrap_or_else(PoisonError::into_inner) =
+        *replicas.trusted.lock() =
             Some((token.to_owned(), until));
     }
     // Closing a connection with unread data resets it, which could cut the response off.

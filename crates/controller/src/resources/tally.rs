@@ -3,10 +3,8 @@
 use super::view::{Audience, Listed, Subscriber, Views};
 use outrigger_kubernetes::feed::Report;
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// How much of a sidecar's message is shown.
@@ -148,7 +146,7 @@ impl Sidecars {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -19,11 +19,8 @@ use outrigger_server::{
     trace::Trace,
 };
 use outrigger_work::{Drain, LoopBackoff};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -72,13 +69,13 @@ impl InputBindings {
 
     /// Starts delivering the events of the bindings to the app of `host`, while it is healthy.
     pub(crate) fn start(&self, host: &Arc<Host>, health: Option<watch::Receiver<Health>>) {
-        self.state().attached = Some(health);
+        self.state.lock().attached = Some(health);
         self.refresh(host);
     }
 
     /// Starts and stops input bindings to match the current components. Unchanged bindings keep running.
     pub(crate) fn refresh(&self, host: &Arc<Host>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.has_left {
             return;
         }
@@ -119,7 +116,7 @@ impl InputBindings {
 
     /// Whether a binding that is about to deliver [is starting](crate::Input::is_starting).
     pub(crate) fn is_starting(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let is_healthy =
             state.attached.iter().flatten().all(|health| *health.borrow() == Health::Healthy);
         let wanted = state.serving.values().filter(|one| !one.unwanted.is_cancelled());
@@ -130,7 +127,7 @@ impl InputBindings {
     /// Stops the bindings that deliver to the app, at once: it is gone.
     pub(crate) async fn detach(&self, world: &dyn World) {
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.attached = None;
             state.serving.retain(|_, one| {
                 let stays = one.component.input.as_ref().is_some_and(|it| it.source.publishes());
@@ -145,7 +142,7 @@ impl InputBindings {
 
     /// Takes no more events. Those in flight go on.
     pub(crate) fn leave(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.has_left = true;
         std::mem::take(&mut state.serving).values().for_each(|one| one.stop.cancel());
     }
@@ -154,10 +151,6 @@ impl InputBindings {
     pub(crate) async fn stop(&self, world: &dyn World, grace: Duration) {
         self.leave();
         tokio::join!(self.tasks.finish(world, grace), self.relays.finish(world, grace));
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -267,7 +260,7 @@ impl InputTask {
         app.events.close();
         let acknowledged = async {
             app.events.wait().await;
-            let last_ended = *app.last_ended();
+            let last_ended = *app.last_ended.lock();
             if let Some(ended) = last_ended {
                 self.world.sleep(ended.plus(ACK_GRACE).since(self.world.mono())).await;
             }
@@ -323,12 +316,8 @@ impl AppHandler {
         let component = now.as_ref().unwrap_or(&self.component);
         let result =
             deliver(&host, component, event, (&self.presence, &self.requests), is_wanted).await;
-        *self.last_ended() = Some(host.world.mono());
+        *self.last_ended.lock() = Some(host.world.mono());
         result
-    }
-
-    fn last_ended(&self) -> MutexGuard<'_, Option<Mono>> {
-        self.last_ended.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -369,7 +358,7 @@ impl Handler for AppHandler {
                 return Err(Unpublished::Closed);
             }
             let result = publish(&host, topic, event).await;
-            *self.last_ended() = Some(host.world.mono());
+            *self.last_ended.lock() = Some(host.world.mono());
             result.map_err(|fault| match fault.is_refusal() {
                 true => Unpublished::Refused(fault.to_string()),
                 false => Unpublished::Failed(fault.to_string()),

@@ -7,10 +7,8 @@ use outrigger_server::{
     problems::{HANGS_AFTER, ListedProblem, Severity, command_line},
 };
 use outrigger_work::{Streak, Tracked, Tracker};
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
 
 /// Fewer failures in a row are not reported.
 const FAILURES_MIN: u64 = 3;
@@ -26,7 +24,7 @@ struct Failing {
 struct Failures(Mutex<BTreeMap<String, Failing>>);
 
 fn failures(host: &Host) -> MutexGuard<'_, BTreeMap<String, Failing>> {
-    host.part().get_or_init(Failures::default).0.lock().unwrap_or_else(PoisonError::into_inner)
+    host.part().get_or_init(Failures::default).0.lock()
 }
 
 /// Records how a call of the app for the binding `name` has ended.
@@ -51,7 +49,7 @@ pub(crate) fn forget_quotes(host: &Host) {
 struct Stalls(Mutex<BTreeMap<String, Streak>>);
 
 fn stalls(host: &Host) -> MutexGuard<'_, BTreeMap<String, Streak>> {
-    host.part().get_or_init(Stalls::default).0.lock().unwrap_or_else(PoisonError::into_inner)
+    host.part().get_or_init(Stalls::default).0.lock()
 }
 
 /// Records a failed try of the source of the binding `name`.

@@ -8,10 +8,8 @@ use super::follower::Stores;
 use crate::api::ConfigurationComponent;
 use outrigger_kernel::World;
 use outrigger_server::{Components, Host, fresh_id};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +77,7 @@ impl Feeds {
         callback: Option<Callback>,
     ) -> Result<Feed, OpenFeedError> {
         let id = fresh_id(world);
-        let mut all = lock(&self.all);
+        let mut all = self.all.lock();
         let existing = all.iter().find(|(_, feed)| callback.is_some() && feed.callback == callback);
         if let Some((id, _)) = existing {
             return Err(OpenFeedError::Open(id.clone()));
@@ -93,24 +91,20 @@ impl Feeds {
 
     /// Ends the feed with this id. Returns whether it existed.
     pub(super) fn end(&self, id: &str) -> bool {
-        lock(&self.all).remove(id).inspect(|feed| feed.ended.cancel()).is_some()
+        self.all.lock().remove(id).inspect(|feed| feed.ended.cancel()).is_some()
     }
 }
 
 impl Drop for Feeds {
     fn drop(&mut self) {
-        lock(&self.all).values().for_each(|feed| feed.ended.cancel());
+        self.all.lock().values().for_each(|feed| feed.ended.cancel());
     }
 }
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        lock(&self.all).remove(&self.id);
+        self.all.lock().remove(&self.id);
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

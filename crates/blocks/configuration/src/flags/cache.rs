@@ -16,11 +16,8 @@ use arc_swap::ArcSwap;
 use outrigger_conditions::ConditionError;
 use outrigger_kernel::{Deadline, TaskHandle, Wall};
 use outrigger_work::RETRY_DELAY;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt, sync::Arc};
 use tokio::sync::OnceCell;
 
 /// Most flags of a store.

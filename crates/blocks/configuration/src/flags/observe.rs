@@ -9,11 +9,7 @@
 
 use super::{Flags, observed::Observed, rollout::Tally};
 use outrigger_kernel::Deadline;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
 
 /// How often observed outcomes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +25,7 @@ impl Flags {
         let Some(running) = self.running.get() else { return };
         let flags = running.set.load();
         let now = self.store.space().now();
-        let mut observed = self.observed();
+        let mut observed = self.observed.lock();
         for (name, variant) in served.split(',').filter_map(|one| one.trim().split_once('=')) {
             let Some(document) = flags.get(name).map(|flag| &flag.document) else { continue };
             let compared = document.rollout.as_ref().is_some_and(|plan| plan.is_under_way(now));
@@ -54,7 +50,7 @@ impl Flags {
         if plan.is_none_or(|plan| !plan.is_under_way(self.store.space().now())) {
             return false;
         }
-        let served = &mut self.observed().served;
+        let served = &mut self.observed.lock().served;
         if served.len() == SERVED_MAX {
             served.pop_front();
         }
@@ -64,7 +60,7 @@ impl Flags {
 
     /// Counts a call that has ended without a response against the variants that its handler has been served.
     pub(crate) fn observe_unanswered(self: &Arc<Self>, trace_id: u128) {
-        let mut observed = self.observed();
+        let mut observed = self.observed.lock();
         let of_call = observed.served.iter().filter(|(id, _)| *id == trace_id);
         let variants = std::collections::BTreeSet::from_iter(of_call.map(|(_, it)| it.clone()));
         observed.served.retain(|(id, _)| *id != trace_id);
@@ -74,14 +70,10 @@ impl Flags {
 
     /// Takes the outcomes to report. The reporting task ends when there are none.
     fn take_observed(&self) -> BTreeMap<String, BTreeMap<String, Tally>> {
-        let mut observed = self.observed();
+        let mut observed = self.observed.lock();
         let tallies = std::mem::take(&mut observed.tallies);
         observed.reporting = !tallies.is_empty();
         tallies
-    }
-
-    fn observed(&self) -> MutexGuard<'_, Observed> {
-        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

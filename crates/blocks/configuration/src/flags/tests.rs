@@ -342,7 +342,7 @@ async fn observed_outcomes_stop_a_roll_out() {
     assert!(served(&flags, 1).await.is_some());
     // Unknown flags, unknown variants and malformed entries are not counted.
     flags.observe("f=purple, g=on, f, =, ,f==on", false);
-    assert!(flags.observed.lock().unwrap().tallies.is_empty());
+    assert!(flags.observed.lock().tallies.is_empty());
     for _ in 0..40 {
         flags.observe("f=on,g=on", false);
         flags.observe(" g=off , f=off", true);
@@ -354,7 +354,7 @@ async fn observed_outcomes_stop_a_roll_out() {
     assert_eq!((sums.treated.failed, sums.others.succeeded), (40, 40));
     // The reporting task has ended.
     store_world(&flags).sleep(Duration::from_secs(2)).await;
-    assert!(!flags.observed.lock().unwrap().reporting);
+    assert!(!flags.observed.lock().reporting);
 }
 
 #[test]

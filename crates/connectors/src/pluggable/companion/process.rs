@@ -10,13 +10,8 @@ use super::{
 use crate::pluggable::channel::Channel;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_work::LoopBackoff;
-use std::{
-    future::pending,
-    path::{Path, PathBuf},
-    process::Stdio,
-    sync::{Arc, Mutex, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::pending, path::{Path, PathBuf}, process::Stdio, sync::{Arc, Weak}, time::Duration};
 use tokio::{
     process::Child,
     sync::{oneshot, watch},
@@ -54,7 +49,7 @@ impl Processes {
         launch: &Launch,
         world: &Arc<dyn World>,
     ) -> Arc<Process> {
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_use = self.in_use.lock();
         in_use.retain(|process| process.strong_count() > 0);
         if let Some(same) = in_use.iter().filter_map(Weak::upgrade).find(|it| it.launch == *launch)
         {

@@ -9,11 +9,8 @@ use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::{BreakerSettings, Class, Policy, PolicyState};
 use outrigger_sim::SimWorld;
 use outrigger_work::{Caller, Unavailable};
-use std::{
-    future::ready,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::ready, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -74,7 +71,7 @@ impl App {
     /// Takes the times of the calls until `second`.
     async fn calls_until(&self, second: u64) -> Vec<u64> {
         self.until(second).await;
-        std::mem::take(&mut *self.calls.lock().unwrap())
+        std::mem::take(&mut *self.calls.lock())
     }
 
     fn caller<'a>(&'a self, leaving: &'a CancellationToken) -> (Caller<'a>, Deadline) {
@@ -94,7 +91,7 @@ impl App {
     }
 
     async fn attempt(&self, is_wanted: IsWanted<'_>) -> Result<(), Unavailable> {
-        let full_until = *self.full_until.lock().unwrap();
+        let full_until = *self.full_until.lock();
         self.until(full_until).await;
         let is_refused = |(until, is_found): &mut (u64, bool)| {
             *is_found = self.now() < *until;
@@ -103,7 +100,7 @@ impl App {
         if !is_wanted() || self.unavailable.send_if_modified(is_refused) {
             return Err(Unavailable(String::new()));
         }
-        self.calls.lock().unwrap().push(self.now());
+        self.calls.lock().push(self.now());
         self.until(self.now() + 5).await;
         Ok(())
     }
@@ -191,7 +188,7 @@ async fn one_call_waits_for_a_limit_or_an_open_breaker_unless_it_is_too_late() {
             if is_breaker {
                 app.trip().await;
             } else {
-                *app.full_until.lock().unwrap() = 150;
+                *app.full_until.lock() = 150;
             }
             assert_eq!(app.calls_until(170).await, expected, "{schedule}, breaker: {is_breaker}");
             assert_ne!(app.calls_until(270).await, [0; 0], "the schedule goes on");
