@@ -41,7 +41,8 @@ impl ByUrl {
     pub(crate) fn open(s3: &AmazonS3Builder, url: &Uri) -> Result<Self, OpenError> {
         let scheme = url.scheme_str().ok_or(OpenError::Malformed)?;
         let host = url.authority().ok_or(OpenError::Malformed)?;
-        let segments: Vec<&str> = url.path().split('/').filter(|it| !it.is_empty()).collect();
+        let segments: Vec<&str> =
+            url.path().split('/').filter(|segment| !segment.is_empty()).collect();
         let divide = |at: usize| -> Result<Division, OpenError> {
             let (bucket, prefix) = segments.split_at(at);
             let endpoint = format!("{scheme}://{host}/{}", bucket.join("/"));

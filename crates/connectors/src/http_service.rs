@@ -79,7 +79,8 @@ impl HttpService {
 
     async fn call(&self, request: Request, due: Deadline) -> Result<Response, BindingError> {
         let invalid = |reason: String| BindingError::Invalid(reason);
-        let error_if_not_2xx = match request.entry("errorIfNot2XX").filter(|it| !it.is_empty()) {
+        let error_if_not_2xx = match request.entry("errorIfNot2XX").filter(|text| !text.is_empty())
+        {
             None => self.error_if_not_2xx,
             Some(text) => spellings::switch(text)
                 .map_err(|_| invalid(format!("errorIfNot2XX is true or false, not {text:?}")))?,

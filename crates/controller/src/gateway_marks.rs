@@ -12,5 +12,5 @@ pub(crate) const OWN_LABEL: &str = "outrigger.dev/gateway";
 pub(crate) fn is_of_gateway(object: &Value) -> bool {
     let metadata = &object["metadata"];
     metadata["labels"][OWN_LABEL].is_string()
-        || items(&metadata["ownerReferences"]).iter().any(|it| it["kind"] == GATEWAY.name)
+        || items(&metadata["ownerReferences"]).iter().any(|owner| owner["kind"] == GATEWAY.name)
 }

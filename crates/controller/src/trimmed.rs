@@ -34,10 +34,10 @@ fn trimmed_template(template: &Value) -> Value {
         .collect();
     let spec = &template["spec"];
     let containers: Value =
-        items(&spec["containers"]).iter().map(|it| pick(it, &["ports"])).collect();
+        items(&spec["containers"]).iter().map(|container| pick(container, &["ports"])).collect();
     let volumes: Value = items(&spec["volumes"])
         .iter()
-        .filter(|it| it["name"] == RESOURCES_VOLUME)
+        .filter(|volume| volume["name"] == RESOURCES_VOLUME)
         .cloned()
         .collect();
     json!({

@@ -288,7 +288,8 @@ mod tests {
     fn readers_never_see_a_part_of_a_list() {
         let (state, receiver) = watch::channel(State::default());
         let watched = Watched(receiver);
-        let names = || Vec::from_iter(watched.all().iter().map(|it| api::name(it).to_owned()));
+        let names =
+            || Vec::from_iter(watched.all().iter().map(|object| api::name(object).to_owned()));
         let mut cache = Cache {
             kind: api::SECRET,
             selection: Selection::default(),

@@ -55,5 +55,5 @@ pub fn is_name(name: &str) -> bool {
     const BYTES_MAX: usize = 253;
     (1..=BYTES_MAX).contains(&name.len())
         && !name.starts_with('.')
-        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }

@@ -80,8 +80,8 @@ impl Callbacks for BindingsBlock {
             components
                 .of::<api::BindingComponent>()
                 .values()
-                .flat_map(|it| &it.input)
-                .any(|it| path.is(&it.route)),
+                .flat_map(|binding| &binding.input)
+                .any(|input| path.is(&input.route)),
         )
     }
 }

@@ -70,13 +70,14 @@ impl Callbacks for ConfigurationBlock {
         host: &outrigger_server::Host,
         path: &outrigger_server::FoldedPath,
     ) -> Option<bool> {
-        let store = path.as_str().strip_prefix("configuration/").and_then(|it| it.split_once('/'));
+        let store =
+            path.as_str().strip_prefix("configuration/").and_then(|rest| rest.split_once('/'));
         let is_known = |(name, _): (&str, _)| {
             host.components
                 .load()
                 .of::<crate::api::ConfigurationComponent>()
                 .keys()
-                .any(|it| it.eq_ignore_ascii_case(name))
+                .any(|store_name| store_name.eq_ignore_ascii_case(name))
         };
         Some(store.is_some_and(is_known))
     }

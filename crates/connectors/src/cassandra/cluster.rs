@@ -90,7 +90,10 @@ impl Cluster {
         let addresses = type_catalog::addresses_in("state.cassandra", &setting);
         let hosts: Vec<_> = addresses.iter().map(ToString::to_string).collect();
         let identifier = |name, default| match settings.text(name).map_or(default, str::trim) {
-            text if text.bytes().all(|it| it.is_ascii_alphanumeric() || b"_\"".contains(&it)) => {
+            text if text
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"_\"".contains(&byte)) =>
+            {
                 Ok(text.to_owned())
             }
             _ => Err(settings.malformed(name, "a name of letters, digits and _")),
@@ -146,7 +149,9 @@ impl Cluster {
         let mut failure = self.failure.lock().await;
         if let Some(open) = self.open.get() {
             return Ok(open);
-        } else if let Some((_, fault)) = failure.as_ref().filter(|it| self.world.mono() < it.0) {
+        } else if let Some((_, fault)) =
+            failure.as_ref().filter(|failure| self.world.mono() < failure.0)
+        {
             return Err(fault.clone());
         }
         let deadline = Deadline::after(&*self.world, TIMEOUTS.1);

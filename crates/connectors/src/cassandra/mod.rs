@@ -79,17 +79,17 @@ impl CassandraStore {
         Ok(self
             .entries(found.map_err(|error| self.cluster.unread(&error))?)?
             .pop()
-            .map(|it| it.item))
+            .map(|entry| entry.item))
     }
 
     fn entries(&self, found: QueryResult) -> Result<Vec<Listed>, StoreFault> {
         let unread = |error: &dyn std::fmt::Display| self.cluster.unread(error);
-        let rows = found.into_rows_result().map_err(|it| unread(&it))?;
+        let rows = found.into_rows_result().map_err(|error| unread(&error))?;
         let mut entries = Vec::new();
         for row in
-            rows.rows::<(String, Option<Vec<u8>>, Option<i32>)>().map_err(|it| unread(&it))?
+            rows.rows::<(String, Option<Vec<u8>>, Option<i32>)>().map_err(|error| unread(&error))?
         {
-            let (key, Some(data), ttl) = row.map_err(|it| unread(&it))? else { continue };
+            let (key, Some(data), ttl) = row.map_err(|error| unread(&error))? else { continue };
             let left = ttl.map(|seconds| Duration::from_secs(seconds.unsigned_abs().into()));
             let item = Item {
                 data: data.into(),
@@ -138,7 +138,7 @@ impl CassandraStore {
             }
             // Only who asks for no expiry overrides the default of the table.
             Change::Set(Set { key, data, metadata, .. })
-                if metadata.keys().any(|it| it.eq_ignore_ascii_case("ttlInSeconds")) =>
+                if metadata.keys().any(|name| name.eq_ignore_ascii_case("ttlInSeconds")) =>
             {
                 open.session
                     .execute_unpaged(&writing(&open.set_expiring), (key, &data[..], 0))
@@ -157,7 +157,8 @@ impl CassandraStore {
         } else if let [change] = changes {
             return self.write(change, self.check(change)?).await;
         }
-        let checked = changes.iter().map(|it| Ok((it.key(), (it, self.check(it)?))));
+        let checked =
+            changes.iter().map(|change| Ok((change.key(), (change, self.check(change)?))));
         let last: Vec<_> =
             checked.collect::<Result<BTreeMap<_, _>, ApplyError>>()?.into_values().collect();
         self.cluster.open().await?;
@@ -193,7 +194,7 @@ impl ExternalStore for CassandraStore {
             let mut items = Vec::new();
             let mut bytes = 0;
             while let Some(item) = reads.next().await.transpose()? {
-                bytes += item.as_ref().map_or(0, |it| it.data.len());
+                bytes += item.as_ref().map_or(0, |item| item.data.len());
                 if bytes > ANSWER_BYTES_MAX {
                     return Err(GetError::AnswerTooLarge);
                 }
@@ -221,7 +222,7 @@ impl ExternalStore for CassandraStore {
             let mut statement = self.reading(&open.list)?;
             // The server builds a page in memory, so the size of each follows the values of the one before.
             let (rows, after) = after
-                .and_then(|it| it.split_once(' '))
+                .and_then(|token| token.split_once(' '))
                 .map_or((PAGE_ROWS.0, None), |(rows, after)| {
                     (rows.parse().unwrap_or(1), URL_SAFE_NO_PAD.decode(after).ok())
                 });
@@ -231,13 +232,13 @@ impl ExternalStore for CassandraStore {
             let found = open.session.execute_single_page(&statement, (), after).await;
             let (found, next) = found.map_err(|error| self.cluster.unread(&error))?;
             let mut entries = self.entries(found)?;
-            let largest = entries.iter().map(|it| it.item.data.len()).max().unwrap_or(0);
+            let largest = entries.iter().map(|entry| entry.item.data.len()).max().unwrap_or(0);
             let rows =
                 (PAGE_BYTES / largest.max(1)).min(rows.saturating_mul(2)).clamp(1, PAGE_ROWS.1);
             let next = match next {
                 PagingStateResponse::HasMorePages { state } => state
                     .as_bytes_slice()
-                    .map(|it| format!("{rows} {}", URL_SAFE_NO_PAD.encode(it))),
+                    .map(|paging_state| format!("{rows} {}", URL_SAFE_NO_PAD.encode(paging_state))),
                 PagingStateResponse::NoMorePages => None,
             };
             entries.retain(|entry| entry.key.starts_with(prefix));

@@ -11,14 +11,20 @@ use super::{
     start::{self, Offsets},
 };
 use outrigger_kernel::Deadline;
+use parking_lot::Mutex;
 use rdkafka::{
     ClientContext, Offset, TopicPartitionList,
     config::RDKafkaLogLevel,
     consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
-use parking_lot::Mutex;
-use std::{sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// How long a revocation waits for the app. The member fetches nothing meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,7 +73,11 @@ impl Assignment {
 
     /// Ends the member if its topic has been deleted and created again.
     pub(super) fn check_topic(&self, consumer: &BaseConsumer<Self>) {
-        if self.origin.get().is_some_and(|it| it.is_replaced(consumer.client(), &self.topic)) {
+        if self
+            .origin
+            .get()
+            .is_some_and(|origin| origin.is_replaced(consumer.client(), &self.topic))
+        {
             self.fail(RECREATED);
         }
     }

@@ -227,7 +227,7 @@ impl Codec {
             }
             (other, _) => scalar(other, json),
         };
-        effort.rounded += usize::from(value.as_ref().is_some_and(|it| is_rounded(it, json)));
+        effort.rounded += usize::from(value.as_ref().is_some_and(|value| is_rounded(value, json)));
         value.ok_or_else(|| format!("expected {}", type_name(schema)))
     }
 
@@ -243,9 +243,12 @@ impl Codec {
         let is_amount =
             |branch: &Schema| self.amount_type(place.holder, branch, place.form).is_some();
         if !is_wrapped && json.is_string() && union.variants().iter().any(is_amount) {
-            let fitting =
-                union.variants().iter().filter(|it| self.avro(it, json, place, effort).is_ok());
-            let (amounts, others): (Vec<_>, Vec<_>) = fitting.partition(|it| is_amount(it));
+            let fitting = union
+                .variants()
+                .iter()
+                .filter(|variant| self.avro(variant, json, place, effort).is_ok());
+            let (amounts, others): (Vec<_>, Vec<_>) =
+                fitting.partition(|variant| is_amount(variant));
             if !amounts.is_empty() && !others.is_empty() {
                 return Err(text(DecimalError::Ambiguous));
             }
@@ -258,7 +261,7 @@ impl Codec {
         for (index, branch) in branches(union) {
             let json = if is_wrapped { unwrapped(json, branch) } else { Some(json) };
             effort.rounded = 0;
-            match json.map(|it| self.avro(branch, it, place, effort)) {
+            match json.map(|json| self.avro(branch, json, place, effort)) {
                 Some(Ok(value))
                     if best.as_ref().is_none_or(|(rounded, _)| effort.rounded < *rounded) =>
                 {
@@ -412,7 +415,7 @@ fn like_text<'a>(holder: &Attributes, value: &'a mut Avro) -> Option<&'a mut Vec
             let text = std::str::from_utf8(bytes).ok()?;
             let (whole, fraction) = text.strip_prefix('-').unwrap_or(text).split_once('.')?;
             let are_digits =
-                |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+                |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
             (are_digits(whole) && are_digits(fraction)).then_some(bytes)
         }
         _ => None,

@@ -56,7 +56,9 @@ pub(super) struct DecimalType {
 impl DecimalType {
     /// The type that `schema` declares. An invalid one is ignored, as the specification demands.
     pub(super) fn of(schema: &Json) -> Option<Self> {
-        Self::deserialize(schema).ok().filter(|it| it.precision > 0 && it.scale <= it.precision)
+        Self::deserialize(schema)
+            .ok()
+            .filter(|decimal| decimal.precision > 0 && decimal.scale <= decimal.precision)
     }
 
     /// The bytes for the amount `json`. `rounded` are the [`rounded_numbers`] of its document.
@@ -83,8 +85,9 @@ impl DecimalType {
         let (unscaled, _) = scaled.into_bigint_and_exponent();
         let bytes = unscaled.to_signed_bytes_be();
         let padding = self.size.map_or(Some(0), |size| size.checked_sub(bytes.len()));
-        let padding =
-            padding.filter(|it| *it <= DIGITS_MAX as usize).ok_or(DecimalError::TooLarge)?;
+        let padding = padding
+            .filter(|digits| *digits <= DIGITS_MAX as usize)
+            .ok_or(DecimalError::TooLarge)?;
         let sign = if unscaled.sign() == Sign::Minus { u8::MAX } else { 0 };
         Ok([vec![sign; padding], bytes].concat())
     }
@@ -96,7 +99,8 @@ impl DecimalType {
         }
         let amount = BigDecimal::new(BigInt::from_signed_bytes_be(bytes), self.scale.into());
         let text = amount.to_plain_string();
-        let fits_double = || text.parse::<f64>().is_ok_and(|it| is_same(&it.to_string(), &text));
+        let fits_double =
+            || text.parse::<f64>().is_ok_and(|double| is_same(&double.to_string(), &text));
         Ok(match text.parse::<Number>() {
             Ok(number) if form == Decimals::Number && fits_double() => number.into(),
             _ => text.into(),
@@ -111,11 +115,12 @@ pub(super) fn rounded_numbers(document: &[u8]) -> Vec<u64> {
         Regex::new(r#"(?-u)"(?:[^"\\]|\\.)*"|-?[0-9][0-9.eE+-]*"#).expect("the pattern is valid")
     });
     let rounded = |token: &[u8]| {
-        let literal = str::from_utf8(token).ok().filter(|it| !it.starts_with('"'))?;
+        let literal = str::from_utf8(token).ok().filter(|text| !text.starts_with('"'))?;
         let number = literal.parse::<Number>().ok().filter(Number::is_f64)?;
         (!is_same(&number.to_string(), literal)).then(|| bits(&number))
     };
-    let mut all = Vec::from_iter(TOKEN.find_iter(document).filter_map(|it| rounded(it.as_bytes())));
+    let mut all =
+        Vec::from_iter(TOKEN.find_iter(document).filter_map(|token| rounded(token.as_bytes())));
     all.sort_unstable();
     all
 }

@@ -231,7 +231,7 @@ impl Topics {
         let world = &*self.cluster.context.world;
         let receipt = message.receipt;
         let is_for_others =
-            message.metadata.remove(REDRIVE_GROUP).is_some_and(|it| it != self.group);
+            message.metadata.remove(REDRIVE_GROUP).is_some_and(|group| group != self.group);
         let first_pause = self.retry_delay.unwrap_or(RETRY_DELAY);
         let mut backoff = LoopBackoff::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
         loop {

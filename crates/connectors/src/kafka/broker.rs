@@ -72,7 +72,7 @@ impl KafkaBroker {
             let mut keys = BTreeSet::new();
             let count = left
                 .iter()
-                .take_while(|it| it.key.as_ref().is_none_or(|key| keys.insert(key)))
+                .take_while(|record| record.key.as_ref().is_none_or(|key| keys.insert(key)))
                 .count();
             let sent = self.cluster.send(topic, &left[..count]).await;
             let goes_on = sent.is_ok() && !end.expired(world.mono());

@@ -12,9 +12,9 @@ use crate::{CONNECT_WITHIN, ConnectorContext};
 use outrigger_events::PublishError;
 use outrigger_kernel::Mono;
 use outrigger_resources::{Issue, Settings};
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use rdkafka::ClientConfig;
-use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long a ping waits for a broker.
@@ -54,7 +54,7 @@ impl Cluster {
     pub(super) fn is_storing_first_position(&self) -> bool {
         self.histories
             .iter()
-            .any(|(_, it)| !it.ends.is_empty() && !it.has_begun && it.failure.is_none())
+            .any(|(_, start)| !start.ends.is_empty() && !start.has_begun && start.failure.is_none())
     }
 
     pub(super) fn open(
@@ -129,7 +129,10 @@ impl Cluster {
         for at in to_send_alone(records, &results) {
             let queued = producer.enqueue(topic, &records[at], timeout).await;
             results[at] = async { producer.written(&records[at], queued?).await }.await;
-            if results[at].as_ref().is_err_and(|it| !PublishError::from(it.clone()).is_refusal()) {
+            if results[at]
+                .as_ref()
+                .is_err_and(|fault| !PublishError::from(fault.clone()).is_refusal())
+            {
                 break;
             }
         }

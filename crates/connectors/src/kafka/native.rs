@@ -126,8 +126,12 @@ pub(super) fn topic_setting(
         let found = (0..count)
             .map(|index| *entries.add(index))
             .find(|entry| CStr::from_ptr(c::rd_kafka_ConfigEntry_name(*entry)) == setting);
-        let value = found.map(|it| c::rd_kafka_ConfigEntry_value(it)).filter(|it| !it.is_null());
-        Ok(value.map(|it| CStr::from_ptr(it).to_string_lossy().into_owned()).unwrap_or_default())
+        let value = found
+            .map(|entry| c::rd_kafka_ConfigEntry_value(entry))
+            .filter(|pointer| !pointer.is_null());
+        Ok(value
+            .map(|pointer| CStr::from_ptr(pointer).to_string_lossy().into_owned())
+            .unwrap_or_default())
     };
     let kind = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
     ask(client, (kind, broker, timeout), send, read)

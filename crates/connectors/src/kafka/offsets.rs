@@ -137,7 +137,8 @@ impl OffsetTracker {
 
     /// The messages from `offset` on are not being handled any more.
     pub(super) fn put_off(&mut self, partition: PartitionId, offset: Offset) {
-        let Some(state) = self.partitions.get_mut(&partition).filter(|it| it.begun > 0) else {
+        let Some(state) = self.partitions.get_mut(&partition).filter(|state| state.begun > 0)
+        else {
             return;
         };
         let later = state.in_flight.range_mut(state.index_of(offset)..);
@@ -168,7 +169,9 @@ impl OffsetTracker {
     pub(super) fn settle(&mut self, partition: PartitionId, offset: Offset, epoch: Epoch) {
         if let Some(state) = self.in_epoch(partition, epoch) {
             state.set(offset, Stage::Settled);
-            while let Some(entry) = state.in_flight.pop_front_if(|it| it.stage == Stage::Settled) {
+            while let Some(entry) =
+                state.in_flight.pop_front_if(|entry| entry.stage == Stage::Settled)
+            {
                 state.weight -= entry.weight;
             }
             if state.in_flight.is_empty() {
@@ -179,7 +182,8 @@ impl OffsetTracker {
 
     /// The offsets that have advanced since the last commit.
     pub(super) fn uncommitted(&self) -> Vec<(PartitionId, Offset, Epoch)> {
-        let advanced = self.partitions.iter().filter(|(_, it)| it.committable() > it.committed);
+        let advanced =
+            self.partitions.iter().filter(|(_, state)| state.committable() > state.committed);
         advanced.map(|(partition, state)| (*partition, state.committable(), state.epoch)).collect()
     }
 

@@ -102,12 +102,13 @@ pub(super) async fn outgoing(
     let value =
         match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
             Some(registry) => {
-                let declared = entry(&metadata, SCHEMA_VERSION).and_then(|it| it.parse().ok());
+                let declared =
+                    entry(&metadata, SCHEMA_VERSION).and_then(|version| version.parse().ok());
                 let versions = (declared, versions);
                 Box::pin(registry.encode(topic, &data, original.as_ref(), versions)).await?
             }
             None => Some(data).filter(|data| {
-                data != TOMBSTONE || original.as_ref().is_some_and(|it| it.is_text_null)
+                data != TOMBSTONE || original.as_ref().is_some_and(|original| original.is_text_null)
             }),
         };
     new(value, key, metadata, original, &cluster.options).map_err(PublishError::Invalid)

@@ -150,7 +150,8 @@ impl Tokens {
 fn split_endpoint(url: &str) -> Option<(String, String)> {
     let uri: Uri = url.parse().ok()?;
     let is_local = matches!(uri.host()?, "localhost" | "127.0.0.1" | "[::1]");
-    let scheme = uri.scheme_str().filter(|it| *it == "https" || (*it == "http" && is_local))?;
+    let scheme =
+        uri.scheme_str().filter(|scheme| *scheme == "https" || (*scheme == "http" && is_local))?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     Some((format!("{scheme}://{}", uri.authority()?), format!("{}{query}", uri.path())))
 }

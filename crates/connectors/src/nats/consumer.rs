@@ -37,9 +37,11 @@ impl Known {
     /// `earlier` is what was known of a consumer of this name.
     pub(super) fn of(info: &Info, connection: &NatsConnection, earlier: Option<&Self>) -> Self {
         // An acknowledgement for a deleted consumer would settle another message of its successor.
-        let same = earlier.filter(|it| it.created == info.created && it.stream == info.stream_name);
+        let same = earlier.filter(|earlier| {
+            earlier.created == info.created && earlier.stream == info.stream_name
+        });
         Self {
-            unsettled: same.map(|it| it.unsettled.clone()).unwrap_or_default(),
+            unsettled: same.map(|earlier| earlier.unsettled.clone()).unwrap_or_default(),
             stream: info.stream_name.clone(),
             name: info.name.clone(),
             subject: info.config.filter_subject.clone(),

@@ -21,7 +21,7 @@ pub(super) fn is_marker(message: &Message) -> bool {
 
 /// The size of `headers` on the wire.
 pub(super) fn header_bytes(headers: &HeaderMap) -> usize {
-    let entries = headers.iter().flat_map(|(name, all)| all.iter().map(move |it| (name, it)));
+    let entries = headers.iter().flat_map(|(name, all)| all.iter().map(move |value| (name, value)));
     let lines = entries.map(|(name, value)| format!("{name}: {value}\r\n").len());
     if headers.is_empty() { 0 } else { "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>() }
 }
@@ -43,7 +43,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
     let envelope = may_have_id.then(|| Envelope::parse(&message.data).ok()).flatten();
     // The field `id` of other JSON names a thing, about which there may be many events.
-    let event = envelope.filter(|it| it.has("specversion") && !it.id().is_empty());
+    let event = envelope.filter(|event| event.has("specversion") && !event.id().is_empty());
     let mut headers = HeaderMap::new();
     let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
     let mut metadata = message.metadata.clone();

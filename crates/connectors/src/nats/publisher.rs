@@ -112,7 +112,8 @@ impl Publisher {
             let mut acks = Vec::with_capacity(batch.len());
             for message in batch {
                 let sent = jetstream.send_publish(topic.to_owned(), outbound(topic, message)).await;
-                let is_stuck = sent.as_ref().is_err_and(|it| !self.publish_error(it).is_refusal());
+                let is_stuck =
+                    sent.as_ref().is_err_and(|error| !self.publish_error(error).is_refusal());
                 acks.push(sent);
                 if is_stuck {
                     break;

@@ -332,7 +332,9 @@ impl ExternalBroker for JetStream {
             let world = &*self.context.world;
             let due = Deadline::after(world, SETTINGS_TIMEOUT);
             let config = within(world, due, Box::pin(asking)).await.ok().flatten();
-            config.is_some_and(|it| it.max_messages_per_subject == 1 && !it.discard_new_per_subject)
+            config.is_some_and(|config| {
+                config.max_messages_per_subject == 1 && !config.discard_new_per_subject
+            })
         })
     }
 
@@ -358,8 +360,8 @@ impl ExternalBroker for JetStream {
             let source =
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.to_string().into()));
-            let (source, info) = source.map_err(|it| {
-                failed(ReadFailure { why: self.server.with_origin(&it.why), ..it })
+            let (source, info) = source.map_err(|failure| {
+                failed(ReadFailure { why: self.server.with_origin(&failure.why), ..failure })
             })?;
             self.wanted_since.lock().remove(&name);
             let terms = self.terms(connection, &info).await;
@@ -403,7 +405,7 @@ impl ExternalBroker for JetStream {
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let connection = self.server.connection().await?;
-            let stream = self.stream(connection, topic).await.map_err(|it| it.why)?;
+            let stream = self.stream(connection, topic).await.map_err(|failure| failure.why)?;
             let stream = connection
                 .jetstream
                 .get_stream_no_info(stream)

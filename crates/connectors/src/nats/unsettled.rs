@@ -45,7 +45,8 @@ impl Unsettled {
     pub(super) fn ackers(&self, receipts: &[Receipt], now: Mono) -> Vec<(Arc<Acker>, Mono)> {
         let mut all = self.all();
         let acker = |receipt: &Receipt| {
-            let entry = all.get_mut(&receipt.number).filter(|it| it.group == receipt.group)?;
+            let entry =
+                all.get_mut(&receipt.number).filter(|entry| entry.group == receipt.group)?;
             entry.used_at = now;
             Some((Arc::clone(&entry.acker), entry.read_at))
         };

@@ -11,7 +11,16 @@ use outrigger_proto::components::v1::{
     FeaturesRequest, FeaturesResponse, InitRequest, InitResponse, MetadataRequest, PingRequest,
     PingResponse,
 };
-use std::{collections::BTreeMap, convert::Infallible, error::Error, fmt, future::pending, path::PathBuf, sync::{Arc, OnceLock, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    error::Error,
+    fmt,
+    future::pending,
+    path::PathBuf,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
@@ -161,7 +170,7 @@ impl Link {
     #[must_use]
     pub fn session_holder(&self) -> Option<String> {
         let mut rivals = self.rivals.iter().filter_map(Weak::upgrade);
-        Some(rivals.find(|it| it.abilities.get().is_some())?.component().to_owned())
+        Some(rivals.find(|rival| rival.abilities.get().is_some())?.component().to_owned())
     }
 
     fn refuse_taken_session(&self) -> Result<(), String> {
@@ -241,9 +250,7 @@ impl Link {
     /// Keeps the link [of another group](Self::for_group) open until it is [released](Self::release).
     pub(super) fn keep_open(self: &Arc<Self>, group: &str) {
         let link = self.for_group(group);
-        self.kept_open
-            .lock()
-            .insert(group.to_owned(), link);
+        self.kept_open.lock().insert(group.to_owned(), link);
     }
 
     pub(super) fn release(&self, group: &str) {
@@ -323,7 +330,7 @@ impl Link {
         };
         match channel.unary::<_, PingResponse>(service, "Ping", PingRequest {}).await {
             Ok(response) => {
-                let cause = response.metadata().get(STALL).and_then(|it| it.to_str().ok());
+                let cause = response.metadata().get(STALL).and_then(|value| value.to_str().ok());
                 Ok(cause.map(str::to_owned))
             }
             Err(status) if status.code() == Code::Unimplemented => Ok(None),

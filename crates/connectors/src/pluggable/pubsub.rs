@@ -19,7 +19,13 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
 use outrigger_work::Streak;
-use std::{collections::{BTreeMap, HashMap}, hash::{DefaultHasher, Hash, Hasher}, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    hash::{DefaultHasher, Hash, Hasher},
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::{Mutex, mpsc, watch};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -60,7 +66,9 @@ impl PluggableBroker {
     }
 
     fn reads_sessions(&self) -> bool {
-        self.link.companion_type().is_some_and(|it| companion::reads_sessions(it, &self.metadata))
+        self.link
+            .companion_type()
+            .is_some_and(|type_name| companion::reads_sessions(type_name, &self.metadata))
     }
 
     fn handlers_max(&self) -> Option<u32> {
@@ -231,8 +239,10 @@ impl ExternalBroker for PluggableBroker {
         message: &'a NewMessage,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
-            let loses_metadata =
-                self.link.companion_type().is_some_and(|it| !companion::carries_metadata(it));
+            let loses_metadata = self
+                .link
+                .companion_type()
+                .is_some_and(|type_name| !companion::carries_metadata(type_name));
             if loses_metadata && message.metadata.contains_key(REDRIVE_GROUP) {
                 let why = "this broker cannot address one consumer group, so every group would get the event again; subscribe to the dead-letter topic instead";
                 return Err(PublishError::Invalid(why.to_owned()));
@@ -384,7 +394,7 @@ impl Reader for PluggableReader {
         Box::pin(async move {
             let mut messages = self.messages.lock().await;
             let report =
-                |cause| self.stall.send_modify(|it| it.fail(self.link.world().wall(), cause));
+                |cause| self.stall.send_modify(|stall| stall.fail(self.link.world().wall(), cause));
             let first = tokio::select! {
                 biased;
                 first = messages.next() => first,

@@ -89,8 +89,10 @@ impl Configuration {
 fn rank(label: &str) -> impl Ord + use<> {
     // Of any length.
     let numbers = |text: &str| -> Vec<(usize, String)> {
-        let all = text.split(|one: char| !one.is_ascii_digit()).filter(|it| !it.is_empty());
-        all.map(|it| it.trim_start_matches('0')).map(|it| (it.len(), it.to_owned())).collect()
+        let all = text.split(|one: char| !one.is_ascii_digit()).filter(|digits| !digits.is_empty());
+        all.map(|digits| digits.trim_start_matches('0'))
+            .map(|digits| (digits.len(), digits.to_owned()))
+            .collect()
     };
     let is_suffix = |at: &usize| {
         label[..*at].ends_with(|one: char| one.is_ascii_digit())

@@ -64,7 +64,8 @@ fn whole_number(number: &str) -> Option<String> {
 /// The literal for an interval in the form in which a query returns it.
 fn interval(json: &str) -> Option<String> {
     let parts: Value = serde_json::from_str(json).ok()?;
-    let [months, days, micros] = ["Months", "Days", "Microseconds"].map(|it| parts[it].as_i64());
+    let [months, days, micros] =
+        ["Months", "Days", "Microseconds"].map(|unit| parts[unit].as_i64());
     Some(format!("{:+} months {:+} days {:+} microseconds", months?, days?, micros?))
 }
 

@@ -5,7 +5,14 @@
 //! up a process id.
 
 use parking_lot::Mutex;
-use std::{convert::Infallible, future::{Ready, ready}, io, pin::Pin, sync::Arc, task::{Context, Poll}};
+use std::{
+    convert::Infallible,
+    future::{Ready, ready},
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::{
     Client, Error, SimpleQueryMessage,
@@ -24,9 +31,9 @@ pub(super) async fn is_direct(client: &Client) -> Result<bool, Error> {
     let named = request.last_chunk::<ID_AND_KEY_BYTES>().and_then(|end| end.first_chunk());
     let Some(named) = named.map(|id| i32::from_be_bytes(*id).to_string()) else { return Ok(false) };
     match client.simple_query("SELECT pg_backend_pid()").await {
-        Ok(answers) => Ok(answers
-            .iter()
-            .any(|it| matches!(it, SimpleQueryMessage::Row(row) if row.get(0) == Some(&named)))),
+        Ok(answers) => Ok(answers.iter().any(
+            |answer| matches!(answer, SimpleQueryMessage::Row(row) if row.get(0) == Some(&named)),
+        )),
         Err(error) if error.as_db_error().is_some() => Ok(false),
         Err(error) => Err(error),
     }

@@ -572,8 +572,8 @@ impl Guarded for StateStore {
                 _ => self.inner.read(many, &[&keys, &guard]).await?,
             };
             let mut found: BTreeMap<_, _> =
-                rows.iter().map(item).map(|it| (it.key, it.item)).collect();
-            let etag = found.remove(guard).map(|it| it.etag);
+                rows.iter().map(item).map(|entry| (entry.key, entry.item)).collect();
+            let etag = found.remove(guard).map(|item| item.etag);
             Ok((keys.iter().map(|key| found.get(key).cloned()).collect(), etag))
         })
     }

@@ -81,7 +81,7 @@ async fn column(lease: &mut Lease, sql: &str) -> Result<Vec<String>, PostgresFau
 async fn origin(lease: &mut Lease) -> Result<String, PostgresFault> {
     match column(lease, ORIGIN).await {
         Err(fault) if fault.code().is_some() && !fault.is_uncertain() => Ok(String::new()),
-        found => found.map(|it| it.concat()),
+        found => found.map(|texts| texts.concat()),
     }
 }
 
@@ -98,7 +98,7 @@ impl PreparedTransactions {
     ) -> Result<(Lease, String), String> {
         if let Some(at) = statements
             .iter()
-            .position(|it| !WORDS.split(' ').any(|word| word == first_word(&it.sql)))
+            .position(|statement| !WORDS.split(' ').any(|word| word == first_word(&statement.sql)))
         {
             return Err(format!("statement {} must begin with one of: {WORDS}", at + 1));
         }
@@ -119,7 +119,10 @@ impl PreparedTransactions {
                     Vec::new()
                 };
                 let values = Vec::from_iter(
-                    params.into_iter().enumerate().map(|(at, it)| Text::of(it, types.get(at))),
+                    params
+                        .into_iter()
+                        .enumerate()
+                        .map(|(at, value)| Text::of(value, types.get(at))),
                 );
                 object.execute_typed(&sql, &typed(&values)).await
             });

@@ -198,8 +198,8 @@ impl QueueBinding {
         loop {
             let Some(message) = reader.read(1).await?.pop() else { continue };
             let receipt = message.receipt;
-            let earlier =
-                unacknowledged.take_if(|it| it.id == message.id && it.data == message.data);
+            let earlier = unacknowledged
+                .take_if(|earlier| earlier.id == message.id && earlier.data == message.data);
             let outcome = match earlier {
                 Some(_) => Outcome::Handled,
                 None => self.offer(&message, reader, handler).await?,

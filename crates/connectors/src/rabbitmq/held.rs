@@ -45,7 +45,7 @@ impl Held {
         let identity =
             if received.id.is_empty() { &received.data[..] } else { received.id.as_bytes() };
         let fingerprint = self.wait_max.map(|_| self.hasher.hash_one(identity));
-        let earlier_id = fingerprint.and_then(|it| self.returned.remove(&it));
+        let earlier_id = fingerprint.and_then(|fingerprint| self.returned.remove(&fingerprint));
         let has_failed = earlier_id.is_some();
         if has_failed {
             self.failing.insert(received.receipt);
@@ -105,7 +105,7 @@ impl Held {
             }
             self.remove(*receipt);
         }
-        self.unread.retain(|it| self.messages.contains_key(&it.receipt));
+        self.unread.retain(|delivery| self.messages.contains_key(&delivery.receipt));
         receipts
     }
 }

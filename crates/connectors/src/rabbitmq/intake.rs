@@ -31,7 +31,11 @@ use lapin::{
 };
 use outrigger_kernel::{Deadline, World, within};
 use parking_lot::{Mutex, MutexGuard};
-use std::{convert::Infallible, sync::{Arc, Once, OnceLock, Weak}, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, Once, OnceLock, Weak},
+    time::Duration,
+};
 use tokio::sync::{Notify, oneshot, watch};
 
 /// How often a failure, or a message that has waited too long, is looked for.
@@ -147,7 +151,7 @@ impl Intake {
         drop(started.send(Ok(())));
         tokio::select! {
             () = self.reader.closed() => {
-                if self.terms.is_auto_deleted && self.siblings().iter().all(|it| it.reader.is_closed()) {
+                if self.terms.is_auto_deleted && self.siblings().iter().all(|sibling| sibling.reader.is_closed()) {
                     self.world().sleep(LINGER_MAX).await;
                 }
             }
@@ -213,10 +217,12 @@ impl Intake {
     fn siblings(&self) -> Vec<Arc<Self>> {
         let system = self.server().access.system();
         let mut intakes = INTAKES.lock();
-        intakes.retain(|it| it.strong_count() > 0);
+        intakes.retain(|intake| intake.strong_count() > 0);
         let all = intakes.iter().filter_map(Weak::upgrade);
-        all.filter(|it| it.terms.queue == self.terms.queue && it.server().access.system() == system)
-            .collect()
+        all.filter(|intake| {
+            intake.terms.queue == self.terms.queue && intake.server().access.system() == system
+        })
+        .collect()
     }
 
     pub(super) fn make_room(&self) {
@@ -312,11 +318,15 @@ impl Intake {
     /// deliberate binding between the two exchanges looks the same.
     fn warn_of_collision(&self, exchange: &str) {
         let queue = self.terms.queue.as_str();
-        let is_other =
-            self.terms.routing.as_ref().is_some_and(|it| it.exchange.name.as_str() != exchange);
+        let is_other = self
+            .terms
+            .routing
+            .as_ref()
+            .is_some_and(|routing| routing.exchange.name.as_str() != exchange);
         if is_other
             && !exchange.is_empty()
-            && let Some(group) = queue.strip_suffix(exchange).and_then(|it| it.strip_suffix('-'))
+            && let Some(group) =
+                queue.strip_suffix(exchange).and_then(|rest| rest.strip_suffix('-'))
         {
             self.collision_warning.call_once(|| {
                 tracing::warn!(

@@ -183,7 +183,8 @@ fn prefixed(properties: &BasicProperties) -> Metadata {
         ("type", properties.kind()),
         ("contenttype", properties.content_type()),
     ];
-    let standard = standard.into_iter().map(|(name, it)| (name, it.clone().map(String::from)));
+    let standard =
+        standard.into_iter().map(|(name, value)| (name, value.clone().map(String::from)));
     let headers = properties.headers().iter().flatten();
     let all = standard.chain(headers.map(|(name, value)| (name.as_str(), scalar_text(value))));
     all.filter(|(name, _)| ![ID, EXPIRES].contains(name))

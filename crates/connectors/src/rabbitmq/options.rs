@@ -163,7 +163,9 @@ impl Subscription {
             numbers.insert(MAX_PRIORITY.into(), max_priority(levels));
         }
         let is_quorum = entry(metadata, "queueType")
-            .map(|it| is_quorum(it).ok_or_else(|| malformed("queueType", QUEUE_TYPES)))
+            .map(|queue_type| {
+                is_quorum(queue_type).ok_or_else(|| malformed("queueType", QUEUE_TYPES))
+            })
             .transpose()?;
         let is_single_active = entry(metadata, "singleActiveConsumer")
             .map_or(Ok(false), spellings::switch)
@@ -172,7 +174,7 @@ impl Subscription {
         let batch = options.batch.map_or(1, |batch| batch.max_messages);
         Ok(Self {
             queue_name: entry(metadata, "queueName")
-                .map(|it| short("queueName", it))
+                .map(|name| short("queueName", name))
                 .transpose()?,
             routing_keys: keys.map(|key| short("routingKey", key)).collect::<Result<_, _>>()?,
             is_quorum,

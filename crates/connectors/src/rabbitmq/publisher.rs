@@ -18,7 +18,13 @@ use lapin::{
     types::ShortString,
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, AtomicUsize, Ordering}}};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
 
 /// The most channels that stay open. Hosted servers allow as few as 128 for a connection.
 const CHANNELS_MAX: usize = 100;
@@ -144,9 +150,9 @@ impl Publisher {
         let connection = server.publishing_connection().await?;
         check_unblocked(connection.status())?;
         match to {
-            Destination::Topic(it) | Destination::Subscribers(it) => {
-                it.declare(server).await?;
-                Box::pin(self.temporary_queues.restore(server, it)).await;
+            Destination::Topic(exchange) | Destination::Subscribers(exchange) => {
+                exchange.declare(server).await?;
+                Box::pin(self.temporary_queues.restore(server, exchange)).await;
             }
             Destination::Queue(queue) => match queue.declare(server).await {
                 // Anybody may publish to the exclusive queue of another connection.
@@ -183,8 +189,8 @@ impl Outlet {
 
     async fn publish(&self, to: Destination<'_>, message: &Outgoing) -> Result<(), Fault> {
         let (exchange, key) = match to {
-            Destination::Topic(it) | Destination::Subscribers(it) => {
-                (it.name.clone(), message.routing_key.clone())
+            Destination::Topic(exchange) | Destination::Subscribers(exchange) => {
+                (exchange.name.clone(), message.routing_key.clone())
             }
             Destination::Queue(Queue { name, .. }) | Destination::ExistingQueue(name) => {
                 (ShortString::default(), name.clone())

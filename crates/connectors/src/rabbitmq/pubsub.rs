@@ -321,7 +321,9 @@ impl ExternalBroker for RabbitBroker {
         Box::pin(async move {
             let to_error = |fault| self.publish_error(fault);
             let results = self.send(topic, messages).await.map_err(to_error)?;
-            PublishError::of_each(results.into_iter().map(|it| it.map_err(to_error)).collect())
+            PublishError::of_each(
+                results.into_iter().map(|result| result.map_err(to_error)).collect(),
+            )
         })
     }
 
@@ -331,7 +333,7 @@ impl ExternalBroker for RabbitBroker {
         message: &'a NewMessage,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         let prepared = self.exchange(topic).and_then(|_| self.prepare(topic, message.clone()));
-        Box::pin(std::future::ready(prepared.map(drop).map_err(|it| self.publish_error(it))))
+        Box::pin(std::future::ready(prepared.map(drop).map_err(|fault| self.publish_error(fault))))
     }
 
     fn read<'a>(

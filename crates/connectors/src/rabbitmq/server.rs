@@ -46,7 +46,7 @@ impl Server {
             context: context.clone(),
             access: Access::read(settings, context)?,
             consumer_timeout: time(settings, "consumerTimeout")?
-                .filter(|it| !it.is_zero())
+                .filter(|timeout| !timeout.is_zero())
                 .unwrap_or(CONSUMER_TIMEOUT),
             publishing: Mutex::default(),
             consuming: Mutex::default(),

@@ -25,7 +25,7 @@ impl TemporaryQueues {
     pub(super) fn add(&self, queue: &Arc<TemporaryQueue>, routing: &Arc<Routing>) {
         if queue.set(Arc::clone(routing)).is_ok() {
             let mut all = self.all();
-            all.retain(|it| it.strong_count() > 0);
+            all.retain(|queue| queue.strong_count() > 0);
             all.push(Arc::downgrade(queue));
         }
     }
@@ -33,8 +33,8 @@ impl TemporaryQueues {
     /// Declares and binds the queues of `exchange`.
     pub(super) async fn restore(&self, server: &Server, exchange: &Exchange) {
         let mut routings =
-            Vec::from_iter(self.all().iter().filter_map(|it| it.upgrade()?.get().cloned()));
-        routings.retain(|it| it.exchange.name == exchange.name);
+            Vec::from_iter(self.all().iter().filter_map(|queue| queue.upgrade()?.get().cloned()));
+        routings.retain(|routing| routing.exchange.name == exchange.name);
         for routing in routings {
             // The reader meets the same failure, and reports it. It must not keep events from other apps.
             if routing.queue.declare(server).await.is_ok() {

@@ -219,7 +219,7 @@ impl RedisClient {
                        nodes| Scanned {
             cursor,
             keys: keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect(),
-            run: info.and_then(|it| it.get("run_id")).unwrap_or_default(),
+            run: info.and_then(|info| info.get("run_id")).unwrap_or_default(),
             nodes,
             is_of_another: false,
         };
@@ -249,8 +249,8 @@ impl RedisClient {
         });
         let (page, info, nodes): (_, _, String) =
             replies.map_err(|error| self.failed(&shared, &error))?;
-        let is_primary =
-            super::topology::primaries(&nodes).any(|it| it.is_myself && it.first_slot == slot);
+        let is_primary = super::topology::primaries(&nodes)
+            .any(|node| node.is_myself && node.first_slot == slot);
         if !is_primary {
             // A new connection reads the map again.
             self.0.shared.store(None);
@@ -263,7 +263,7 @@ impl RedisClient {
         let mode = info.get::<String>("redis_mode").or_else(|| info.get("server_mode"));
         if mode.as_deref() == Some("cluster")
             && let Ok(nodes) = self.read::<String>(redis::cmd("CLUSTER").arg("NODES")).await
-            && super::topology::primaries(&nodes).any(|it| !it.is_myself)
+            && super::topology::primaries(&nodes).any(|node| !node.is_myself)
         {
             return Err(self.explain(&redis::make_extension_error("MOVED".to_owned(), None)));
         }

@@ -18,7 +18,7 @@ use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
     dead_letter::ORIGINAL,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within, whole_millis};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, whole_millis, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, spellings};
 use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
@@ -384,7 +384,9 @@ impl StreamReader {
                 }
             }
             let last = pending.last().filter(|_| pending.len() == BATCH_MAX);
-            let Some(last) = last.and_then(|it| receipt_of(&it.0)) else { return Ok(Vec::new()) };
+            let Some(last) = last.and_then(|entry| receipt_of(&entry.0)) else {
+                return Ok(Vec::new());
+            };
             from = Receipt { number: last.number.saturating_add(1), ..last };
         }
     }
@@ -583,7 +585,7 @@ fn receipt_of(id: &str) -> Option<Receipt> {
 /// The fields that other producers have added to an entry, for its dead letter and its redrive: JSON, with values in Base64.
 fn encode_fields(fields: &BTreeMap<String, Vec<u8>>) -> Option<String> {
     let encoded: BTreeMap<_, _> =
-        fields.iter().map(|(name, it)| (name, STANDARD.encode(it))).collect();
+        fields.iter().map(|(name, value)| (name, STANDARD.encode(value))).collect();
     serde_json::to_string(&encoded).ok().filter(|_| !fields.is_empty())
 }
 
@@ -597,12 +599,13 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let fields = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value(fields).ok()?;
     let mut fields: BTreeMap<_, _> =
-        fields.into_iter().map(|(name, it)| (text(&name), it)).collect();
+        fields.into_iter().map(|(name, value)| (text(&name), value)).collect();
     let (data, damage) = match fields.remove("data") {
         Some(data) => (data, None),
         // The dead letter shows what the entry has instead.
         None => {
-            let all: BTreeMap<_, _> = fields.iter().map(|(name, it)| (name, text(it))).collect();
+            let all: BTreeMap<_, _> =
+                fields.iter().map(|(name, value)| (name, text(value))).collect();
             (serde_json::to_vec(&all).ok()?, Some("the entry has no field `data`".to_owned()))
         }
     };
@@ -626,7 +629,7 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
 #[test]
 fn the_fields_of_other_producers_are_kept_for_a_dead_letter() {
     let fields: [&[u8]; 4] = [b"data", b"{}", b"tenant", b"\xc8"];
-    let fields = Value::Array(fields.map(|it| Value::BulkString(it.to_vec())).to_vec());
+    let fields = Value::Array(fields.map(|value| Value::BulkString(value.to_vec())).to_vec());
     let original = received(Receipt { group: 1, number: 0 }, fields).unwrap().original.unwrap();
     assert_eq!(decode_fields(&original), [("tenant".to_owned(), vec![0xc8])]);
 }

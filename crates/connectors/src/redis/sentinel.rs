@@ -138,8 +138,9 @@ impl SentinelsInner {
                     .await
             {
                 // Those that are down come last: the one that is asked may be cut off from them.
-                others
-                    .sort_by_key(|entry| entry.get("flags").is_some_and(|it| it.contains("down")));
+                others.sort_by_key(|entry| {
+                    entry.get("flags").is_some_and(|flags| flags.contains("down"))
+                });
                 let others: Vec<Address> =
                     others.iter().filter_map(announced_address).take(DISCOVERED_MAX).collect();
                 let mut known = self.target.addresses.clone();

@@ -290,7 +290,9 @@ impl RedisState {
             let why = "Redis has restarted or failed over since the page before".to_owned();
             return Err(GetError::Refused(Refusal::interrupted(why)));
         }
-        let later = topology::primaries(&nodes).map(|it| it.first_slot).filter(|it| *it > slot);
+        let later = topology::primaries(&nodes)
+            .map(|node| node.first_slot)
+            .filter(|first_slot| *first_slot > slot);
         let slot = if cursor == "0" { later.min() } else { Some(slot) };
         let next = slot.map(|slot| format!("{slot} {cursor} {topology} {run}"));
         let items = all_of(keys.len(), |at| self.get_listed(&keys[at])).await?;
@@ -441,8 +443,9 @@ impl Guarded for RedisState {
                 type Found = ((Option<Vec<u8>>, Option<String>), i64, Option<String>);
                 match self.client.read_all::<Found>(reading.add_command(etag.clone())).await {
                     Ok(((data, version), ttl, etag)) => {
-                        let item =
-                            data.zip(version).map(|(data, it)| self.item(data.into(), it, ttl));
+                        let item = data
+                            .zip(version)
+                            .map(|(data, version)| self.item(data.into(), version, ttl));
                         return Ok((vec![item], etag));
                     }
                     Err(fault) if fault.code() == Some("WRONGTYPE") => {}
@@ -512,7 +515,7 @@ fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
     let mut run = APPLY.prepare_invoke();
     if let Some((key, etag)) = guard {
         // A full shard must take the small keys of the sharded store itself, or it could not be relieved.
-        let is_own = changes.iter().all(|it| StoredKey::parse(it.key()).is_of_shards());
+        let is_own = changes.iter().all(|change| StoredKey::parse(change.key()).is_of_shards());
         run.key(key).arg(if is_own { "force" } else { "check" }).arg(etag).arg("").arg(0).arg(0);
     }
     for change in changes {

@@ -61,7 +61,7 @@ impl Key {
         let default = kinds.first()?;
         let group = reference["group"].as_str().unwrap_or(default.group);
         let name = reference["kind"].as_str().unwrap_or(default.name);
-        let kind = kinds.iter().find(|it| it.group == group && it.name == name)?;
+        let kind = kinds.iter().find(|kind| kind.group == group && kind.name == name)?;
         let namespace = reference["namespace"].as_str().unwrap_or(&self.namespace);
         Some(Self::new(*kind, namespace, text(&reference["name"])))
     }
@@ -89,25 +89,27 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn get(&self, key: &Key) -> Option<&Value> {
-        self.objects.get(key).map(|it| &**it)
+        self.objects.get(key).map(|object| &**object)
     }
 
     pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Value)> {
         let from = self.objects.range(Key::new(kind, "", "")..);
-        from.take_while(move |(key, _)| key.kind == kind).map(|(key, it)| (key, &**it))
+        from.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &**object))
     }
 
     pub(super) fn in_namespace(&self, kind: Kind, namespace: &str) -> Vec<&Value> {
         let from = self.objects.range(Key::new(kind, namespace, "")..);
         let within = from.take_while(|(key, _)| key.kind == kind && key.namespace == namespace);
-        within.map(|(_, it)| &**it).collect()
+        within.map(|(_, object)| &**object).collect()
     }
 
     /// Whether `from` may refer to `to`: within its namespace, or by a `ReferenceGrant`.
     pub(super) fn permits(&self, from: &Key, to: &Key) -> bool {
-        let is_source = |it: &Value| names_kind(it, from.kind) && it["namespace"] == from.namespace;
-        let is_target =
-            |it: &Value| names_kind(it, to.kind) && (it["name"].is_null() || it["name"] == to.name);
+        let is_source =
+            |entry: &Value| names_kind(entry, from.kind) && entry["namespace"] == from.namespace;
+        let is_target = |entry: &Value| {
+            names_kind(entry, to.kind) && (entry["name"].is_null() || entry["name"] == to.name)
+        };
         from.namespace == to.namespace
             || self.in_namespace(GRANT, &to.namespace).iter().any(|grant| {
                 items(&grant["spec"]["from"]).iter().any(is_source)
@@ -123,7 +125,12 @@ impl Cluster {
                 && annotations[names::APP_ID_LABEL].as_str().unwrap_or(api::name(workload)) == id
         };
         let workloads = WORKLOADS.map(|kind| self.in_namespace(kind, namespace));
-        workloads.into_iter().flatten().filter(is_app).map(|it| &it["spec"]["template"]).collect()
+        workloads
+            .into_iter()
+            .flatten()
+            .filter(is_app)
+            .map(|workload| &workload["spec"]["template"])
+            .collect()
     }
 }
 

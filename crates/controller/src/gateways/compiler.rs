@@ -78,8 +78,8 @@ impl Compiler {
         let root = folder.as_ref().map_or(Path::new(""), TempDir::path);
         let documents = parse(root, files)?;
         let is_given =
-            |named: &Path| files.keys().any(|it| is_referred(it) && root.join(it) == named);
-        if !documents.iter().flat_map(GatewayResource::files).all(|it| is_given(it)) {
+            |named: &Path| files.keys().any(|file| is_referred(file) && root.join(file) == named);
+        if !documents.iter().flat_map(GatewayResource::files).all(|file| is_given(file)) {
             return Err(Mistake(
                 "write openapi.file and grpcJson.proto as CONFIGMAP/KEY".to_owned(),
             ));
@@ -91,11 +91,11 @@ impl Compiler {
             let message = failure.into_issue(&Origin::file(root)).message;
             Mistake(message.replace(&format!("{}/{FILES_FOLDER}/", root.display()), ""))
         })?;
-        let bypasses = table.bypasses(&documents).into_iter().filter_map(|it| {
+        let bypasses = table.bypasses(&documents).into_iter().filter_map(|bypass| {
             Some(Bypass {
-                guarded: place(&documents, &it.guarded)?,
-                open: place(&documents, &it.open)?,
-                path: it.path,
+                guarded: place(&documents, &bypass.guarded)?,
+                open: place(&documents, &bypass.open)?,
+                path: bypass.path,
             })
         });
         Ok(bypasses.collect())
@@ -120,8 +120,8 @@ pub(super) fn parse(root: &Path, files: &Files) -> Result<Vec<GatewayResource>, 
 }
 
 fn refuse_errors(issues: &[Issue]) -> Result<(), Mistake> {
-    let error = issues.iter().find(|it| it.severity == Severity::Error);
-    error.map_or(Ok(()), |it| Err(Mistake(it.message.clone())))
+    let error = issues.iter().find(|issue| issue.severity == Severity::Error);
+    error.map_or(Ok(()), |issue| Err(Mistake(issue.message.clone())))
 }
 
 fn is_referred(path: &str) -> bool {
@@ -130,7 +130,7 @@ fn is_referred(path: &str) -> bool {
 
 /// OpenAPI documents and `.proto` files are read from a disk. Keys of certificates never get there.
 fn write_referred(files: &Files) -> io::Result<Option<TempDir>> {
-    if !files.keys().any(|it| is_referred(it)) {
+    if !files.keys().any(|file| is_referred(file)) {
         return Ok(None);
     }
     let folder = tempfile::tempdir()?;
@@ -143,8 +143,8 @@ fn write_referred(files: &Files) -> io::Result<Option<TempDir>> {
 }
 
 fn place(documents: &[&GatewayResource], rule: &Origin) -> Option<Place> {
-    let document = documents.iter().find(|it| it.origin.file == rule.file)?;
+    let document = documents.iter().find(|document| document.origin.file == rule.file)?;
     let Ok(Spec::Route(route)) = &document.spec else { return None };
-    let index = route.rules.iter().position(|it| it.origin == *rule)?;
+    let index = route.rules.iter().position(|candidate| candidate.origin == *rule)?;
     Some((rule.file.file_name()?.to_str()?.to_owned(), index))
 }

@@ -47,7 +47,9 @@ pub(super) fn document(kind: Kind, name: &str, resolved: &Resolved, spec: &Value
 /// file is a change of each document that refers to it, and pods apply both at once.
 pub(super) fn add_folder(files: &mut Files, parent: &str, name: &str, content: Files) -> String {
     let folder = format!("{name:.NAME_CHARS_MAX$}-{}", digest_of(content.iter()));
-    files.extend(content.into_iter().map(|(file, it)| (format!("{parent}/{folder}/{file}"), it)));
+    files.extend(
+        content.into_iter().map(|(file, bytes)| (format!("{parent}/{folder}/{file}"), bytes)),
+    );
     folder
 }
 

@@ -27,7 +27,9 @@ impl Watches {
         let whole = |kind| (kind, context.api.watch(kind, Selection::default()));
         let trimmed = |kind| (kind, trimmed::watch(&context.api, kind));
         let mut kinds = BTreeMap::from([CLASS, POLICY, COMPOSITION].map(whole));
-        while !kinds[&CLASS].is_installed() && kinds.values().all(|it| it.all().is_empty()) {
+        while !kinds[&CLASS].is_installed()
+            && kinds.values().all(|watched| watched.all().is_empty())
+        {
             any_changed(kinds.values_mut()).await;
         }
         kinds.extend([GATEWAY, HTTP_ROUTE, GRPC_ROUTE, GRANT, BACKEND_TLS].map(whole));
@@ -44,19 +46,21 @@ impl Watches {
 
     /// Waits until every watch has listed its objects: a plan from a part of them would take routes away.
     pub(super) async fn snapshot(&self, context: &Context) -> Cluster {
-        let mut all = Vec::from_iter(self.kinds.iter().map(|(kind, it)| (*kind, it)));
+        let mut all = Vec::from_iter(self.kinds.iter().map(|(kind, watched)| (*kind, watched)));
         all.extend(self.referred.watches());
         for (_, watched) in &all {
             watched.synced().await;
         }
         let mut objects = BTreeMap::new();
         for (kind, watched) in all {
-            objects.extend(watched.all().into_iter().map(|it| (Key::of(kind, &it), it)));
+            objects
+                .extend(watched.all().into_iter().map(|object| (Key::of(kind, &object), object)));
         }
-        let served =
-            objects.keys().filter(|it| it.kind == NAMESPACE && self.namespaces.is_served(&it.name));
+        let served = objects
+            .keys()
+            .filter(|key| key.kind == NAMESPACE && self.namespaces.is_served(&key.name));
         Cluster {
-            served: served.map(|it| it.name.clone()).collect(),
+            served: served.map(|key| key.name.clone()).collect(),
             objects,
             has_gateway_api: self.kinds[&CLASS].is_installed(),
             refusals: BTreeMap::new(),

@@ -85,7 +85,7 @@ impl Examined {
             let found = issues.iter().filter(|issue| issue.severity == severity);
             found
                 .take(MESSAGES_MAX)
-                .map(|it| format!("{} ({}). {}", it.message, it.code, it.remedy))
+                .map(|issue| format!("{} ({}). {}", issue.message, issue.code, issue.remedy))
                 .collect()
         };
         examined.errors = messages(Severity::Error);
@@ -140,8 +140,12 @@ impl Examined {
                 drop(resolve_headers(endpoint, &note, &|_| None));
                 drop(resolve_tls(endpoint, &note, &|_| None));
             }
-            Body::Subscription(it) => self.needed_component = Some(it.pubsub_name.clone()),
-            Body::Gateway(it) => issues = it.spec.as_ref().err().cloned().unwrap_or_default(),
+            Body::Subscription(subscription) => {
+                self.needed_component = Some(subscription.pubsub_name.clone())
+            }
+            Body::Gateway(gateway) => {
+                issues = gateway.spec.as_ref().err().cloned().unwrap_or_default()
+            }
             _ => {}
         }
         for [store, name, key] in references.into_inner() {
@@ -162,7 +166,7 @@ pub(super) fn text(document: &Value) -> String {
 
 /// The scopes of a document that the loader has refused, unless they may be the reason.
 fn legible_scopes(document: &Value) -> Option<Vec<String>> {
-    let scope = |it: &Value| it.as_str().filter(|it| is_name(it)).map(str::to_owned);
+    let scope = |scope: &Value| scope.as_str().filter(|name| is_name(name)).map(str::to_owned);
     api::items(&document["scopes"]).iter().map(scope).collect()
 }
 
@@ -171,6 +175,6 @@ fn legible_scopes(document: &Value) -> Option<Vec<String>> {
 fn ineffective_protections(resources: &[Resource]) -> Vec<Issue> {
     let group = AppGroup { resources, components: ComponentSource::Unknown, ..AppGroup::default() };
     let findings = System { groups: vec![group], ..System::default() }.findings();
-    let errors = findings.into_iter().filter(|it| it.severity == Severity::Error);
+    let errors = findings.into_iter().filter(|issue| issue.severity == Severity::Error);
     errors.map(|issue| Issue { severity: Severity::Warning, ..issue }).collect()
 }

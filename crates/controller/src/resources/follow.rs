@@ -71,9 +71,9 @@ fn publish(
     skipped: BTreeSet<String>,
 ) {
     let mut entries = BTreeMap::<String, Vec<_>>::new();
-    let own = standings.iter().map(|it| (api::namespace(&it.object), &it.entry));
+    let own = standings.iter().map(|standing| (api::namespace(&standing.object), &standing.entry));
     for (namespace, entry) in
-        own.chain(of_gateways.iter().map(|(namespace, it)| (&**namespace, it)))
+        own.chain(of_gateways.iter().map(|(namespace, entry)| (&**namespace, entry)))
     {
         entries.entry(namespace.to_owned()).or_default().push(Arc::clone(entry));
     }

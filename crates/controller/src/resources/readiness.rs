@@ -48,7 +48,8 @@ impl Readiness {
 
     fn change(&self, subscriber: &Subscriber) -> Option<bool> {
         let watched = self.pods.get(&subscriber.namespace, &subscriber.pod);
-        let is_ready = watched.and_then(|it| it.as_bool()).or(self.reported).or(self.fetched)?;
+        let is_ready =
+            watched.and_then(|value| value.as_bool()).or(self.reported).or(self.fetched)?;
         (self.reported != Some(is_ready)).then_some(is_ready)
     }
 }

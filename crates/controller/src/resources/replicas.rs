@@ -23,8 +23,8 @@ use outrigger_kubernetes::{
     feed::{self, Client, FeedError, Lines},
     names::TOKEN_DIR,
 };
-use serde_json::Value;
 use parking_lot::Mutex;
+use serde_json::Value;
 use std::{path::Path, sync::Arc, time::Duration};
 
 pub(super) const PATH: &str = "/tallies/v1";
@@ -55,8 +55,9 @@ impl Replicas {
     /// One endpoint of each pod, which is in two slices if it has two addresses.
     fn endpoints(&self) -> Vec<Value> {
         let slices = self.slices.all();
-        let mut endpoints =
-            Vec::from_iter(slices.iter().flat_map(|it| api::items(&it["endpoints"])).cloned());
+        let mut endpoints = Vec::from_iter(
+            slices.iter().flat_map(|slice| api::items(&slice["endpoints"])).cloned(),
+        );
         endpoints.sort_by(|one, other| pod_name(one).cmp(pod_name(other)));
         endpoints.dedup_by(|one, other| pod_name(one) == pod_name(other));
         endpoints
@@ -115,13 +116,12 @@ pub(super) async fn respond(
     if !replicas.trusts(token, context) {
         let pod = stream::pod_of(resources, token).await?;
         if pod.namespace != context.settings.namespace
-            || replicas.endpoints().iter().all(|it| pod_name(it) != pod.name)
+            || replicas.endpoints().iter().all(|endpoint| pod_name(endpoint) != pod.name)
         {
             return Err(Denial::NoReplica);
         }
         let until = Deadline::after(&*context.world, TRUSTED_FOR);
-        *replicas.trusted.lock() =
-            Some((token.to_owned(), until));
+        *replicas.trusted.lock() = Some((token.to_owned(), until));
     }
     // Closing a connection with unread data resets it, which could cut the response off.
     Lines::new(body).read_up_to::<()>(QUESTION.len(), &*context.world).await?;

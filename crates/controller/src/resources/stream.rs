@@ -64,8 +64,9 @@ impl Denial {
 }
 
 pub(super) fn token(headers: &HeaderMap) -> Result<&str, Denial> {
-    let token = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
-    token.filter(|it| it.len() <= review::TOKEN_BYTES_MAX).ok_or(Denial::NoToken)
+    let token =
+        headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok()?.strip_prefix("Bearer "));
+    token.filter(|token| token.len() <= review::TOKEN_BYTES_MAX).ok_or(Denial::NoToken)
 }
 
 /// The pod that `token` belongs to.
@@ -96,7 +97,7 @@ pub(super) async fn open(
     let app_id = pod.app_id(object.as_ref())?;
     let readiness = resources.readiness.for_pod(object.as_ref());
     let is_gateway =
-        object.is_some_and(|it| it["metadata"]["labels"][feed::GATEWAY_LABEL].is_string());
+        object.is_some_and(|object| object["metadata"]["labels"][feed::GATEWAY_LABEL].is_string());
     let mut lines = Lines::new(body);
     let hello = within(
         world,
@@ -178,8 +179,9 @@ async fn send(
         if let Some(is_ready) = readiness.take_change(subscriber) {
             sender.send(feed::line(&Frame::PodReady(is_ready))).await?;
         }
-        let view = views.borrow_and_update().as_ref().and_then(|it| it.of(&subscriber.namespace));
-        if let Some(view) = view.filter(|it| it.is_complete_for(subscriber)) {
+        let view =
+            views.borrow_and_update().as_ref().and_then(|views| views.of(&subscriber.namespace));
+        if let Some(view) = view.filter(|view| view.is_complete_for(subscriber)) {
             let mut defaults = Vec::new();
             if namespaces.has_default_components(&subscriber.namespace) {
                 // Even a Component that is invalid, or for other apps, takes the name.

@@ -112,5 +112,5 @@ impl Summary {
 
 /// Whether the tally is about the current generation.
 fn is_offered(standing: &Standing) -> bool {
-    standing.newest.as_ref().is_some_and(|it| it.generation == standing.current.generation)
+    standing.newest.as_ref().is_some_and(|newest| newest.generation == standing.current.generation)
 }

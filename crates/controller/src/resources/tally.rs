@@ -2,9 +2,12 @@
 
 use super::view::{Audience, Listed, Subscriber, Views};
 use outrigger_kubernetes::feed::Report;
-use serde::{Deserialize, Serialize};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How much of a sidecar's message is shown.
@@ -44,13 +47,16 @@ impl Tally {
     fn count(&mut self, listed: &Listed, sidecar: &Sidecar) {
         let Sidecar { subscriber, report, .. } = sidecar;
         self.total += 1;
-        let has_version = listed.entry.versions.first().is_some_and(|it| it.is_for(subscriber));
+        let has_version =
+            listed.entry.versions.first().is_some_and(|version| version.is_for(subscriber));
         if !has_version || report.revision < listed.since {
             return;
         }
         let message = |verb: &str, why: &str| {
             let why = String::from_iter(
-                why.chars().filter(|it| !it.is_control()).take(MESSAGE_CHARACTERS_MAX),
+                why.chars()
+                    .filter(|character| !character.is_control())
+                    .take(MESSAGE_CHARACTERS_MAX),
             );
             format!("pod {}{verb}: {why}", subscriber.pod)
         };
@@ -115,7 +121,7 @@ impl Sidecars {
     }
 
     pub(super) fn dismiss_all(&self) {
-        self.state().connected.values().for_each(|it| it.dismissed.cancel());
+        self.state().connected.values().for_each(|sidecar| sidecar.dismissed.cancel());
     }
 
     pub(super) fn tallies(&self, views: &Views) -> Arc<Tallies> {
@@ -155,7 +161,7 @@ impl State {
     fn own(&mut self, subscriber: &Arc<Subscriber>) -> Option<&mut Sidecar> {
         self.connected
             .get_mut(&place(subscriber))
-            .filter(|it| Arc::ptr_eq(&it.subscriber, subscriber))
+            .filter(|sidecar| Arc::ptr_eq(&sidecar.subscriber, subscriber))
     }
 }
 
@@ -178,7 +184,9 @@ fn count(entries: &BTreeMap<String, Listed>, sidecars: &[Sidecar]) -> BTreeMap<S
                 .flatten()
                 .copied()
                 .collect(),
-            audience => sidecars.iter().filter(|it| audience.includes(&it.subscriber)).collect(),
+            audience => {
+                sidecars.iter().filter(|sidecar| audience.includes(&sidecar.subscriber)).collect()
+            }
         };
         if !audience.is_empty() {
             let mut tally = Tally { id: listed.entry.id().to_owned(), ..Tally::default() };

@@ -96,7 +96,8 @@ impl Tracked {
         }
         self.current = current;
         // `kubectl replace` drops the annotation, and an applied copy of the object brings an old one.
-        if let Some(recorded) = last_good::read(object).map(|it| self.examine(&it, check))
+        if let Some(recorded) =
+            last_good::read(object).map(|last_good| self.examine(&last_good, check))
             && recorded.is_accepted()
             && recorded.generation <= self.current.generation
             && self.last_good.as_ref().is_none_or(|known| known.generation < recorded.generation)
@@ -111,7 +112,7 @@ impl Tracked {
 
     fn examine(&self, document: &Value, check: Check) -> Arc<Examined> {
         let text = examine::text(document);
-        let known = self.all().find(|it| it.text == text).cloned();
+        let known = self.all().find(|examined| examined.text == text).cloned();
         known.unwrap_or_else(|| Arc::new(Examined::new(document, check)))
     }
 
@@ -121,14 +122,14 @@ impl Tracked {
 
     /// The versions that the loader accepts, the newest first.
     fn accepted(&self) -> Vec<&Arc<Examined>> {
-        let mut accepted = Vec::from_iter(self.all().filter(|it| it.is_accepted()));
-        accepted.dedup_by_key(|it| it.generation);
+        let mut accepted = Vec::from_iter(self.all().filter(|examined| examined.is_accepted()));
+        accepted.dedup_by_key(|examined| examined.generation);
         accepted
     }
 
     /// The Secrets that [`Tracked::standing`] needs.
     pub(super) fn secret_names(&self) -> BTreeSet<String> {
-        self.accepted().into_iter().flat_map(|it| it.secrets.keys().cloned()).collect()
+        self.accepted().into_iter().flat_map(|examined| examined.secrets.keys().cloned()).collect()
     }
 
     pub(super) fn standing(&mut self, secrets: Secrets) -> Arc<Standing> {
@@ -181,7 +182,11 @@ impl Tracked {
         let name = api::name(&self.object);
         let key = feed::key(self.kind.name, name);
         // Valid scopes take the resource from an app at once, even if the rest of that change has to wait for a Secret.
-        let scopes = self.accepted().first().map_or(&self.current.scopes, |it| &it.scopes).clone();
+        let scopes = self
+            .accepted()
+            .first()
+            .map_or(&self.current.scopes, |examined| &examined.scopes)
+            .clone();
         if versions.is_empty() && self.kind.name == "WorkflowAccessPolicy" {
             // Without any policy everything is allowed, and one without rules allows nothing.
             versions.push(self.substitute(json!({ "spec": { "rules": [] } }), 0));
@@ -225,10 +230,12 @@ fn offer(examined: &Examined, secrets: &Secrets) -> Result<Offered, Unresolved> 
         let secret = secrets.get(name).ok_or_else(|| Unresolved::Pending(name.clone()))?.clone()?;
         version.secrets.insert(name.clone(), values(name, keys, secret.as_deref())?);
         id.push('/');
-        id.extend(secret.as_ref().and_then(|it| it["metadata"]["resourceVersion"].as_str()));
+        id.extend(
+            secret.as_ref().and_then(|secret| secret["metadata"]["resourceVersion"].as_str()),
+        );
     }
     let bytes: usize =
-        version.secrets.values().flat_map(BTreeMap::values).map(|it| it.0.len()).sum();
+        version.secrets.values().flat_map(BTreeMap::values).map(|value| value.0.len()).sum();
     if bytes > SECRET_BYTES_MAX {
         return Err(Unresolved::TooLarge);
     }

@@ -94,7 +94,7 @@ impl Entry {
 
     /// The id of the newest version.
     pub(super) fn id(&self) -> &str {
-        self.versions.first().map_or("", |it| &it.id)
+        self.versions.first().map_or("", |version| &version.id)
     }
 }
 
@@ -130,7 +130,7 @@ impl View {
     }
 
     pub(super) fn entry(&self, key: &str) -> Option<&Arc<Entry>> {
-        self.entries.get(key).map(|it| &it.entry)
+        self.entries.get(key).map(|listed| &listed.entry)
     }
 
     pub(super) fn has_component(&self, name: &str) -> bool {
@@ -145,7 +145,10 @@ impl View {
 
     fn differing_keys<'a>(&'a self, other: &'a Self) -> Vec<&'a String> {
         let changed = self.entries.iter().filter(|(key, own)| {
-            other.entries.get(*key).is_none_or(|it| it.since != own.since || it.entry != own.entry)
+            other
+                .entries
+                .get(*key)
+                .is_none_or(|listed| listed.since != own.since || listed.entry != own.entry)
         });
         let removed = other.entries.keys().filter(|key| !self.entries.contains_key(*key));
         changed.map(|(key, _)| key).chain(removed).collect()
@@ -165,17 +168,17 @@ impl View {
     /// What `subscriber` is told about the changed resource `key`.
     pub(super) fn lines(&self, key: &str, sent: &Self, subscriber: &Subscriber) -> Vec<Bytes> {
         let entry = self.entry(key);
-        if let Some(entry) = entry.filter(|it| it.audience.includes(subscriber)) {
-            let versions = entry.versions.iter().filter(|it| it.is_for(subscriber));
+        if let Some(entry) = entry.filter(|entry| entry.audience.includes(subscriber)) {
+            let versions = entry.versions.iter().filter(|version| version.is_for(subscriber));
             return std::iter::once(&entry.head)
-                .chain(versions.map(|it| &it.line))
+                .chain(versions.map(|version| &version.line))
                 .cloned()
                 .collect();
         }
-        if sent.entry(key).is_none_or(|it| !it.audience.includes(subscriber)) {
+        if sent.entry(key).is_none_or(|entry| !entry.audience.includes(subscriber)) {
             return Vec::new();
         }
-        match entry.and_then(|it| it.revocation.clone()) {
+        match entry.and_then(|entry| entry.revocation.clone()) {
             Some(version) => vec![
                 feed::line(&Frame::Item(Item { key: key.to_owned(), ..Item::default() })),
                 version,

@@ -50,7 +50,7 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
     while context.is_leader() {
         world.sleep(ROUND_INTERVAL).await;
         let responses = resources.replicas.ask_all(context).await;
-        if let Some(error) = responses.iter().find_map(|it| it.as_ref().err()) {
+        if let Some(error) = responses.iter().find_map(|response| response.as_ref().err()) {
             replica_deadline.get_or_insert_with(|| {
                 tracing::warn!(%error, "another replica does not respond, so its sidecars cannot be counted");
                 Deadline::after(world, RECONNECTED_WITHIN)
@@ -62,7 +62,8 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
         let Some(views) = resources.views.borrow().clone() else { continue };
         let mut tallies = Vec::from_iter(responses.into_iter().flatten().map(Arc::new));
         tallies.push(resources.sidecars.tallies(&views));
-        let awaits_sidecars = replica_deadline.is_some_and(|it| !it.expired(world.mono()));
+        let awaits_sidecars =
+            replica_deadline.is_some_and(|deadline| !deadline.expired(world.mono()));
         if !awaits_sidecars {
             gateways.set_refusals(refusals_of_gateways(&tallies));
         }
@@ -84,7 +85,7 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
 fn refusals_of_gateways(tallies: &[Arc<Tallies>]) -> BTreeMap<(String, String), String> {
     let prefix = outrigger_kubernetes::feed::key("Gateway", "");
     let mut refusals = BTreeMap::new();
-    for (namespace, own) in tallies.iter().flat_map(|it| it.iter()) {
+    for (namespace, own) in tallies.iter().flat_map(|tally| tally.iter()) {
         for (key, tally) in own {
             if let Some(app_id) = key.strip_prefix(&prefix)
                 && let Some(why) = tally.refusal.as_ref().or(tally.wait.as_ref())
@@ -173,7 +174,8 @@ impl Round<'_> {
     fn summarize(&self, standing: &Standing) -> Summary {
         let namespace = api::namespace(&standing.object);
         let mut tally = Tally { id: standing.entry.id().to_owned(), ..Tally::default() };
-        for part in self.tallies.iter().filter_map(|it| it.get(namespace)?.get(&standing.entry.key))
+        for part in
+            self.tallies.iter().filter_map(|tally| tally.get(namespace)?.get(&standing.entry.key))
         {
             tally.add(part);
         }
@@ -199,7 +201,7 @@ impl Round<'_> {
         if self.awaits_sidecars && !matches!(summary.readiness, Readiness::Failed { .. }) {
             return Ok(());
         }
-        if record.reminder.take_if(|it| it.expired(context.world.mono())).is_some() {
+        if record.reminder.take_if(|reminder| reminder.expired(context.world.mono())).is_some() {
             record.announced = None;
             record.written = None;
         }
@@ -235,10 +237,9 @@ impl Round<'_> {
         let Standing { kind, object, .. } = standing;
         let object = &unpack(object);
         let status = summary.status(standing, self.context.world.wall());
-        if status
-            .as_object()
-            .is_some_and(|it| it.iter().all(|(field, value)| object["status"][field] == *value))
-        {
+        if status.as_object().is_some_and(|fields| {
+            fields.iter().all(|(field, value)| object["status"][field] == *value)
+        }) {
             return Ok(());
         }
         let patch = json!({ "status": status });

@@ -55,7 +55,7 @@ impl Assembler {
             Frame::Version(version) => {
                 let offer = self.offers.get_mut(&self.last_key).ok_or(FeedError::Malformed)?;
                 if offer.versions.len() >= VERSIONS_MAX
-                    || !version.files.keys().all(|it| stays_inside(it))
+                    || !version.files.keys().all(|path| stays_inside(path))
                 {
                     return Err(FeedError::Malformed);
                 }
@@ -72,7 +72,8 @@ impl Assembler {
 }
 
 fn stays_inside(path: &str) -> bool {
-    !path.is_empty() && Path::new(path).components().all(|it| matches!(it, Component::Normal(_)))
+    !path.is_empty()
+        && Path::new(path).components().all(|component| matches!(component, Component::Normal(_)))
 }
 
 #[cfg(test)]

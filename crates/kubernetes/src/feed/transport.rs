@@ -145,7 +145,7 @@ impl Client {
         let status = response.status();
         if status != StatusCode::OK {
             let body = Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await;
-            let text = body.map(|it| it.to_bytes()).unwrap_or_default();
+            let text = body.map(|collected| collected.to_bytes()).unwrap_or_default();
             return Err(FeedError::Refused(
                 status,
                 String::from_utf8_lossy(&text).trim().to_owned(),

@@ -338,7 +338,8 @@ impl ResponseActions {
         let parsed: AppResponse<'_> = serde_json::from_slice(content).ok()?;
         let piece = |json: &RawValue| content.slice_ref(json.get().as_bytes());
         let components = host.components.load();
-        let exists = |name: &str| components.registered.iter().any(|it| it.name == name);
+        let exists =
+            |name: &str| components.registered.iter().any(|registered| registered.name == name);
         let save = parsed.store.zip(parsed.state);
         let save =
             save.filter(|(store, state)| exists(store) || state.get().starts_with(['[', '{']));

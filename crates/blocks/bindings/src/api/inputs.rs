@@ -20,7 +20,11 @@ use outrigger_server::{
 };
 use outrigger_work::{Drain, LoopBackoff};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -130,7 +134,8 @@ impl InputBindings {
             let mut state = self.state.lock();
             state.attached = None;
             state.serving.retain(|_, one| {
-                let stays = one.component.input.as_ref().is_some_and(|it| it.source.publishes());
+                let stays =
+                    one.component.input.as_ref().is_some_and(|input| input.source.publishes());
                 if !stays {
                     one.stop.cancel();
                 }

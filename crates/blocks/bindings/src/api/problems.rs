@@ -32,7 +32,8 @@ pub(super) fn note(host: &Host, name: &str, failure: Option<&String>) {
     let mut all = failures(host);
     let before = all.remove(name);
     if let Some(cause) = failure.cloned() {
-        let (since, count) = before.map_or((host.world.wall(), 0), |it| (it.since, it.count));
+        let (since, count) =
+            before.map_or((host.world.wall(), 0), |failing| (failing.since, failing.count));
         all.insert(name.to_owned(), Failing { since, count: count + 1, cause });
     }
 }

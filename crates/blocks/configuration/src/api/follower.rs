@@ -100,8 +100,8 @@ mod tests {
             let waiting = within(&*world, soon(), follower.changed());
             let (changed, _) = tokio::join!(biased; waiting, reload);
             let changed = changed.unwrap_or_default().into_iter();
-            let changed =
-                changed.map(|(key, it)| format!("{key}={}", it.value.unwrap_or_default()));
+            let changed = changed
+                .map(|(key, version)| format!("{key}={}", version.value.unwrap_or_default()));
             assert_eq!(changed.collect::<Vec<_>>().join(" "), expected);
         }
     }

@@ -323,7 +323,7 @@ impl Flags {
             return Err(FlagError::NotFound(name.to_owned()));
         };
         let document = current.value.as_deref().and_then(|text| Document::parse(text).ok());
-        if let Some(rollout) = document.and_then(|it| it.rollout)
+        if let Some(rollout) = document.and_then(|document| document.rollout)
             && rollout.started.is_some()
             && rollout.stopped.is_none()
             && let [current, previous] = &newest[..]

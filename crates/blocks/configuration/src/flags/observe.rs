@@ -9,7 +9,11 @@
 
 use super::{Flags, observed::Observed, rollout::Tally};
 use outrigger_kernel::Deadline;
-use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 /// How often observed outcomes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,10 +66,11 @@ impl Flags {
     pub(crate) fn observe_unanswered(self: &Arc<Self>, trace_id: u128) {
         let mut observed = self.observed.lock();
         let of_call = observed.served.iter().filter(|(id, _)| *id == trace_id);
-        let variants = std::collections::BTreeSet::from_iter(of_call.map(|(_, it)| it.clone()));
+        let variants =
+            std::collections::BTreeSet::from_iter(of_call.map(|(_, variant)| variant.clone()));
         observed.served.retain(|(id, _)| *id != trace_id);
         drop(observed);
-        variants.iter().for_each(|it| self.observe(it, false));
+        variants.iter().for_each(|variant| self.observe(variant, false));
     }
 
     /// Takes the outcomes to report. The reporting task ends when there are none.

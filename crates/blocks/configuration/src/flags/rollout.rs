@@ -148,7 +148,7 @@ impl Tally {
 /// Whether calls with the variant fail significantly more often than the others.
 #[must_use]
 pub fn judge(treated: Tally, others: Tally) -> bool {
-    let sample = |it: Tally| Sample { count: it.count(), bad: it.failed };
+    let sample = |tally: Tally| Sample { count: tally.count(), bad: tally.failed };
     sample(treated).is_worse_than(sample(others))
 }
 

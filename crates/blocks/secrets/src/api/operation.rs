@@ -28,7 +28,8 @@ fn find(all: &Components, name: &str) -> Result<Arc<SecretComponent>, Fault> {
 
 /// Vault 1.x redirects `/db` and `team//db` to the path without empty segments, so a denial covers those spellings too.
 fn may_get(configuration: &Configuration, store: &str, name: &str) -> bool {
-    let scope = configuration.secret_scopes.iter().flatten().find(|it| it.store_name == store);
+    let scope =
+        configuration.secret_scopes.iter().flatten().find(|scope| scope.store_name == store);
     let Some(scope) = scope else { return true };
     let is_same_path = |denied: &String| segments(denied).eq(segments(name));
     let is_denied = scope.allowed.is_empty() && scope.denied.iter().any(is_same_path);
@@ -48,7 +49,8 @@ pub(super) async fn get(
 ) -> Result<Secret, Fault> {
     let components = host.components.load_full();
     let component = find(&components, store)?;
-    if !host.with_configuration_of(&components, |it| may_get(it, store, name)) {
+    if !host.with_configuration_of(&components, |configuration| may_get(configuration, store, name))
+    {
         let message = format!("access denied by policy to get {name:?} from {store:?}");
         return Err(Fault::new(&codes::SECRET_DENIED, message));
     }
@@ -76,7 +78,9 @@ pub(super) async fn get_bulk(
         let message = format!("could not get secrets from secret store {store}: {error}");
         Fault::new(&codes::SECRET_GET, message)
     })?;
-    host.with_configuration_of(&components, |it| all.retain(|name, _| may_get(it, store, name)));
+    host.with_configuration_of(&components, |configuration| {
+        all.retain(|name, _| may_get(configuration, store, name))
+    });
     Ok(all)
 }
 

@@ -138,7 +138,8 @@ pub(in crate::pluggable) fn unsettled_max(
     const OF_MQTT: u32 = 10;
 
     let limit = |name| positive(settings, name);
-    let is_one_of = |types: &[&str]| types.iter().any(|it| it.eq_ignore_ascii_case(type_name));
+    let is_one_of =
+        |types: &[&str]| types.iter().any(|candidate| candidate.eq_ignore_ascii_case(type_name));
     if reads_sessions(type_name, metadata) {
         1
     } else if is_service_bus(type_name) {

@@ -42,8 +42,9 @@ impl Launch {
     ) -> Self {
         let mut environment = BTreeMap::new();
         environment.extend(variables);
-        environment
-            .retain(|name: &String, _| !PRIVATE_VARIABLES.iter().any(|it| name.starts_with(it)));
+        environment.retain(|name: &String, _| {
+            !PRIVATE_VARIABLES.iter().any(|prefix| name.starts_with(prefix))
+        });
         Self { program, environment, folder: Path::new(".").join(folder) }
     }
 
@@ -61,11 +62,12 @@ impl Launch {
         // With a symbolic link, these two differ. The program of the same installation comes first.
         let installed = env::current_exe().ok().map(|own| own.canonicalize().unwrap_or(own));
         let called =
-            env::args_os().next().map(PathBuf::from).filter(|it| it.components().count() > 1);
+            env::args_os().next().map(PathBuf::from).filter(|path| path.components().count() > 1);
         let beside = installed.into_iter().chain(called).map(|own| own.with_file_name(PROGRAM));
         let folders = self.environment.get("PATH").into_iter().flat_map(env::split_paths);
         // A relative entry would run a file of whichever project is the current folder.
-        let in_path = folders.filter(|it| it.is_absolute()).map(|folder| folder.join(PROGRAM));
+        let in_path =
+            folders.filter(|folder| folder.is_absolute()).map(|folder| folder.join(PROGRAM));
         let found = beside.chain(in_path).find(|path| is_executable(path));
         Ok(path::absolute(found.ok_or(CompanionError::NotFound)?)?)
     }

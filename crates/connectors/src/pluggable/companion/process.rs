@@ -11,7 +11,13 @@ use crate::pluggable::channel::Channel;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_work::LoopBackoff;
 use parking_lot::Mutex;
-use std::{future::pending, path::{Path, PathBuf}, process::Stdio, sync::{Arc, Weak}, time::Duration};
+use std::{
+    future::pending,
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::{
     process::Child,
     sync::{oneshot, watch},
@@ -51,7 +57,8 @@ impl Processes {
     ) -> Arc<Process> {
         let mut in_use = self.in_use.lock();
         in_use.retain(|process| process.strong_count() > 0);
-        if let Some(same) = in_use.iter().filter_map(Weak::upgrade).find(|it| it.launch == *launch)
+        if let Some(same) =
+            in_use.iter().filter_map(Weak::upgrade).find(|process| process.launch == *launch)
         {
             return same;
         }

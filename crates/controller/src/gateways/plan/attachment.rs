@@ -34,7 +34,7 @@ impl Planner<'_> {
             "Selector" => self
                 .cluster
                 .get(&Key::new(NAMESPACE, "", namespace))
-                .is_some_and(|it| selects(&allowed["selector"], &it["metadata"]["labels"])),
+                .is_some_and(|object| selects(&allowed["selector"], &object["metadata"]["labels"])),
             _ => false,
         }
     }
@@ -55,21 +55,28 @@ impl Planner<'_> {
         };
         let section = &parent["sectionName"];
         let port = &parent["port"];
-        narrow(Reason::NoMatchingParent, "the Gateway has no such listener in force", &|it| {
-            (section.is_null() || *section == it.spec["name"])
-                && (port.is_null() || *port == it.spec["port"])
-        })?;
+        narrow(
+            Reason::NoMatchingParent,
+            "the Gateway has no such listener in force",
+            &|listener| {
+                (section.is_null() || *section == listener.spec["name"])
+                    && (port.is_null() || *port == listener.spec["port"])
+            },
+        )?;
         narrow(
             Reason::NotAllowedByListeners,
             "the allowedRoutes of the listeners exclude this namespace or kind",
-            &|it| it.kinds.contains(&route.kind) && self.admits(gateway, it, &route.namespace),
+            &|listener| {
+                listener.kinds.contains(&route.kind)
+                    && self.admits(gateway, listener, &route.namespace)
+            },
         )?;
         let hostnames = items(&spec["hostnames"]);
         narrow(
             Reason::NoMatchingListenerHostname,
             "no listener has one of the hostnames",
-            &|it| {
-                let own = text(&it.spec["hostname"]);
+            &|listener| {
+                let own = text(&listener.spec["hostname"]);
                 hostnames.is_empty()
                     || hostnames.iter().map(text).any(|name| covers(own, name) || covers(name, own))
             },
@@ -78,7 +85,7 @@ impl Planner<'_> {
         // The other listeners would be a way around the certificates.
         let is_guarded = |index: &usize| all[*index].needs_client_certificates();
         let has_backends =
-            items(&spec["rules"]).iter().any(|it| !items(&it["backendRefs"]).is_empty());
+            items(&spec["rules"]).iter().any(|rule| !items(&rule["backendRefs"]).is_empty());
         if has_backends && listeners.iter().any(is_guarded) && !listeners.iter().all(is_guarded) {
             listeners.retain(is_guarded);
             let note = "only the listeners that require client certificates serve it; name others with sectionName";

@@ -78,7 +78,7 @@ impl Planner<'_> {
                 cluster.get(&Key::new(SERVICE, namespace, &format!("{id}{SIDECARS_SUFFIX}")));
             sidecars.is_some_and(is_headless) || !cluster.templates_of_app(namespace, id).is_empty()
         };
-        if let Some(id) = key.name.strip_suffix(SIDECARS_SUFFIX).filter(|it| exists(it)) {
+        if let Some(id) = key.name.strip_suffix(SIDECARS_SUFFIX).filter(|id| exists(id)) {
             return Some(id);
         }
         let is_app = match cluster.get(key) {
@@ -88,7 +88,7 @@ impl Planner<'_> {
                 cluster
                     .templates_of_app(namespace, &key.name)
                     .iter()
-                    .any(|it| is_app_port(it, target))
+                    .any(|template| is_app_port(template, target))
             }
         };
         is_app.then_some(key.name.as_str())
@@ -116,13 +116,14 @@ impl Planner<'_> {
         let port = port_of(service, number).ok_or_else(|| {
             Reason::BackendNotFound.because(format!("{key} has no TCP port {number}"))
         })?;
-        let is_target = |it: &Value| {
-            names_kind(it, SERVICE)
-                && it["name"] == key.name
-                && (it["sectionName"].is_null() || it["sectionName"] == port["name"])
+        let is_target = |reference: &Value| {
+            names_kind(reference, SERVICE)
+                && reference["name"] == key.name
+                && (reference["sectionName"].is_null() || reference["sectionName"] == port["name"])
         };
         let policies = self.cluster.in_namespace(BACKEND_TLS, &key.namespace);
-        if policies.iter().any(|it| items(&it["spec"]["targetRefs"]).iter().any(is_target)) {
+        if policies.iter().any(|policy| items(&policy["spec"]["targetRefs"]).iter().any(is_target))
+        {
             return Err(Reason::UnsupportedProtocol
                 .because(format!("{key} has a BackendTLSPolicy, which is not supported")));
         }
@@ -157,7 +158,8 @@ fn is_headless(service: &Value) -> bool {
 
 fn port_of<'a>(service: &'a Value, number: &Value) -> Option<&'a Value> {
     let mut ports = items(&service["spec"]["ports"]).iter();
-    ports.find(|it| it["port"] == *number && it["protocol"].as_str().unwrap_or("TCP") == "TCP")
+    ports
+        .find(|port| port["port"] == *number && port["protocol"].as_str().unwrap_or("TCP") == "TCP")
 }
 
 fn target_of(port: &Value) -> &Value {
@@ -166,9 +168,11 @@ fn target_of(port: &Value) -> &Value {
 
 /// `target` is the number or the name of a container's port.
 fn is_app_port(template: &Value, target: &Value) -> bool {
-    let mut ports =
-        items(&template["spec"]["containers"]).iter().flat_map(|it| items(&it["ports"]));
-    let number = ports.find(|it| it["name"] == *target).map_or(target, |it| &it["containerPort"]);
+    let mut ports = items(&template["spec"]["containers"])
+        .iter()
+        .flat_map(|container| items(&container["ports"]));
+    let number =
+        ports.find(|port| port["name"] == *target).map_or(target, |port| &port["containerPort"]);
     let of_app = text(&template["metadata"]["annotations"]["dapr.io/app-port"]).trim();
-    of_app.parse::<u16>().is_ok_and(|it| *number == it)
+    of_app.parse::<u16>().is_ok_and(|app_port| *number == app_port)
 }

@@ -10,7 +10,7 @@ pub(super) const GATEWAY_BYTES_MAX: usize = 4 << 20;
 const FILE_BYTES_MIN: usize = 1 << 10;
 
 pub(super) fn size_of_files(files: &Files) -> usize {
-    files.values().map(|it| it.len().max(FILE_BYTES_MIN)).sum()
+    files.values().map(|file| file.len().max(FILE_BYTES_MIN)).sum()
 }
 
 pub(super) struct Budget {

@@ -32,11 +32,11 @@ pub(super) fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {
     let mut found = Vec::new();
     for rule in &route.rules {
         let owners = items(&rule["backendRefs"]).iter().chain([rule]);
-        let mut filters = owners.flat_map(|it| items(&it["filters"]));
-        if filters.any(|it| matches!(text(&it["type"]), "ExtensionRef" | "ExternalAuth")) {
+        let mut filters = owners.flat_map(|owner| items(&owner["filters"]));
+        if filters.any(|filter| matches!(text(&filter["type"]), "ExtensionRef" | "ExternalAuth")) {
             let matches = items(&rule["matches"]);
             let everything = matches.is_empty().then_some(&Value::Null);
-            found.extend(matches.iter().chain(everything).map(|it| (it, rule)));
+            found.extend(matches.iter().chain(everything).map(|condition| (condition, rule)));
         }
     }
     found
@@ -55,8 +55,9 @@ impl Planner<'_> {
             needs: Files::new(),
             ..invalid.clone()
         });
-        let in_force =
-            Vec::from_iter(guarded_matches(&route).into_iter().map(|(it, _)| it.clone()));
+        let in_force = Vec::from_iter(
+            guarded_matches(&route).into_iter().map(|(condition, _)| condition.clone()),
+        );
         for (one, rule) in guarded_matches(&invalid) {
             if in_force.contains(one) {
                 continue;
@@ -88,7 +89,7 @@ impl Planner<'_> {
             let bypasses = self.compiler.check(&files_of(gateway, &*routes))?;
             let mut has_changed = false;
             for Bypass { guarded, open, path } in bypasses {
-                let find = |path: &str| routes.iter().position(|it| it.path() == path);
+                let find = |path: &str| routes.iter().position(|route| route.path() == path);
                 let (Some(guard), Some(rival)) = (find(&guarded.0), find(&open.0)) else {
                     continue;
                 };
@@ -131,7 +132,7 @@ impl Planner<'_> {
             .because(format!("Dropped Rule: a rule responds with 500, since {why}"));
         for (index, conditions) in self.parents.get_mut(&route.key).into_iter().flatten() {
             if route.parents.contains(index)
-                && conditions.iter().all(|it| it.kind != "PartiallyInvalid")
+                && conditions.iter().all(|condition| condition.kind != "PartiallyInvalid")
             {
                 conditions.push(refusal.as_condition("PartiallyInvalid", true));
             }

@@ -79,8 +79,10 @@ fn encode(files: &Files) -> Option<Value> {
     if paths.len() + files.values().map(bytes::Bytes::len).sum::<usize>() > BYTES_MAX {
         return None;
     }
-    let contents =
-        files.values().enumerate().map(|(index, it)| (index.to_string(), STANDARD.encode(it)));
+    let contents = files
+        .values()
+        .enumerate()
+        .map(|(index, content)| (index.to_string(), STANDARD.encode(content)));
     Some(contents.chain([(PATHS.to_owned(), STANDARD.encode(paths))]).collect())
 }
 

@@ -44,8 +44,9 @@ impl Planner<'_> {
             let (mut files, refusal) = self.version_in_force(key, object, Self::check_policy);
             // A file that has become invalid keeps its last good content. One that is deleted does not.
             let has_files =
-                files.iter().flat_map(Files::keys).any(|it| !documents::is_document(it));
-            let is_invalid = refusal.as_ref().is_some_and(|it| it.reason != Reason::FileNotFound);
+                files.iter().flat_map(Files::keys).any(|file| !documents::is_document(file));
+            let is_invalid =
+                refusal.as_ref().is_some_and(|refusal| refusal.reason != Reason::FileNotFound);
             if has_files || files.is_none() && is_invalid {
                 files = self.good_or_kept(object, POLICY.name, files);
             }
@@ -58,7 +59,7 @@ impl Planner<'_> {
         for (key, object) in cluster.all(COMPOSITION) {
             let (spec, refusal) = self.version_in_force(key, object, Self::check_composition);
             self.report_extension(key, object, refusal, spec.is_some());
-            self.compositions.extend(spec.map(|it| (key.clone(), it)));
+            self.compositions.extend(spec.map(|spec| (key.clone(), spec)));
         }
     }
 
@@ -75,7 +76,8 @@ impl Planner<'_> {
                 (Some(checked), None)
             }
             Err(refusal) => (
-                last_good::read(object).and_then(|it| check(self, key, &it["spec"]).ok()),
+                last_good::read(object)
+                    .and_then(|last_good| check(self, key, &last_good["spec"]).ok()),
                 Some(refusal),
             ),
         }
@@ -93,14 +95,17 @@ impl Planner<'_> {
         }
         let refusal = refusal.as_ref();
         let wanted = [
-            condition("Accepted", refusal.filter(|it| it.reason != Reason::FileNotFound)),
-            condition("ResolvedRefs", refusal.filter(|it| it.reason == Reason::FileNotFound)),
+            condition("Accepted", refusal.filter(|refusal| refusal.reason != Reason::FileNotFound)),
+            condition(
+                "ResolvedRefs",
+                refusal.filter(|refusal| refusal.reason == Reason::FileNotFound),
+            ),
             condition("Ready", refusal),
         ];
         let status = json!({
             "conditions": self.conditions(&wanted, object, &object["status"]),
             "observedGeneration": object["metadata"]["generation"],
-            "error": refusal.map(|it| &it.message),
+            "error": refusal.map(|refusal| &refusal.message),
         });
         self.set_status(key, object, &status);
     }
@@ -138,8 +143,9 @@ impl Planner<'_> {
                     "cannot have apiKey: it would accept the keys of that namespace",
                 ));
             }
-            let of_login = document.policy_options().external_auth.map(|it| it.url);
-            let of_keys = policy.jwt.as_ref().map(|it| it.jwks_url.as_ref().unwrap_or(&it.issuer));
+            let of_login = document.policy_options().external_auth.map(|auth| auth.url);
+            let of_keys =
+                policy.jwt.as_ref().map(|jwt| jwt.jwks_url.as_ref().unwrap_or(&jwt.issuer));
             if !of_login.iter().chain(of_keys).all(|url| self.is_open_to(key, url)) {
                 return Err(refused(
                     "can name only https URLs, and its own or granted Services as http://NAME.NAMESPACE.svc",
@@ -164,7 +170,10 @@ impl Planner<'_> {
         // Parsers differ on where a login ends, and so on the host.
         !url.to_string().contains('@')
             && self.cluster.permits(policy, &service)
-            && self.cluster.get(&service).is_some_and(|it| it["spec"]["type"] != "ExternalName")
+            && self
+                .cluster
+                .get(&service)
+                .is_some_and(|object| object["spec"]["type"] != "ExternalName")
     }
 
     /// Adds the policy that `reference` names to what `route` needs, and returns its name there.
@@ -212,7 +221,7 @@ impl Planner<'_> {
         self.compiler.check(&document_of(key, spec))?;
         // The loader would take other spellings, in which the names would not be resolved.
         if !spec["parts"].is_object()
-            || !members(&spec["parts"]).all(|(_, it)| it["app"].is_string())
+            || !members(&spec["parts"]).all(|(_, part)| part["app"].is_string())
         {
             return Err(Reason::UnsupportedValue
                 .because("write parts, and the app of each part, in lowercase"));

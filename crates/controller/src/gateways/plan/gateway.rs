@@ -39,8 +39,11 @@ impl Planner<'_> {
         let files = self.routes(&mut gateway);
         let pods = (key.namespace.clone(), gateway.id.clone());
         let of_pod = self.cluster.refusals.get(&pods).map(|why| Reason::Invalid.because(why));
-        let mut obstacle =
-            files.as_ref().err().map(|it| Reason::Invalid.because(it.to_string())).or(of_pod);
+        let mut obstacle = files
+            .as_ref()
+            .err()
+            .map(|mistake| Reason::Invalid.because(mistake.to_string()))
+            .or(of_pod);
         if let Some(settings) = settings {
             let objects = workload::objects(&gateway, &settings, &self.cluster.connection);
             obstacle = self.maintain(&gateway, objects).err().or(obstacle);
@@ -49,7 +52,7 @@ impl Planner<'_> {
         let deployment = Key::new(DEPLOYMENT, &key.namespace, &gateway.id);
         if self.cluster.get(&deployment).is_none() || self.owned(&gateway, DEPLOYMENT).is_some() {
             // Without files, pods keep those that they have.
-            self.plan.files.extend(files.ok().map(|it| (pods, it)));
+            self.plan.files.extend(files.ok().map(|files| (pods, files)));
         }
         self.report_gateway(&gateway, refusal.as_ref(), obstacle);
     }
@@ -88,8 +91,8 @@ impl Planner<'_> {
                 (Some(settings), None)
             }
             Err(mut refusal) => {
-                let earlier =
-                    last_good::read(gateway.object).and_then(|it| Some((check(&it).ok()?, it)));
+                let earlier = last_good::read(gateway.object)
+                    .and_then(|last_good| Some((check(&last_good).ok()?, last_good)));
                 let Some((settings, version)) = earlier else { return (None, Some(refusal)) };
                 refusal.note_last_good();
                 gateway.version = version;
@@ -105,7 +108,7 @@ impl Planner<'_> {
         obstacle: Option<Refusal>,
     ) {
         let object = gateway.object;
-        let refused = gateway.listeners.iter().filter(|it| it.refusal.is_some());
+        let refused = gateway.listeners.iter().filter(|listener| listener.refusal.is_some());
         let refused = Vec::from_iter(refused.map(Listener::name));
         let accepted = if refusal.is_some() || refused.is_empty() {
             condition("Accepted", refusal)
@@ -115,8 +118,8 @@ impl Planner<'_> {
                 .as_condition("Accepted", refused.len() < gateway.listeners.len())
         };
         let deployment = self.owned(gateway, DEPLOYMENT);
-        let has_pod =
-            deployment.is_some_and(|it| it["status"]["availableReplicas"].as_u64() > Some(0));
+        let has_pod = deployment
+            .is_some_and(|deployment| deployment["status"]["availableReplicas"].as_u64() > Some(0));
         let pending = (!has_pod).then(|| {
             Reason::Pending.because(format!("the Deployment {} has no ready pod", gateway.id))
         });
@@ -132,8 +135,9 @@ impl Planner<'_> {
         };
         let wanted = [accepted, condition("Programmed", unprogrammed.as_ref())];
         let listeners = gateway.listeners.iter();
-        let listeners: Value =
-            listeners.map(|it| self.listener_status(object, it, pending.as_ref())).collect();
+        let listeners: Value = listeners
+            .map(|listener| self.listener_status(object, listener, pending.as_ref()))
+            .collect();
         let conditions = self.conditions(&wanted, object, &object["status"]);
         let status =
             json!({"conditions": conditions, "addresses": addresses, "listeners": listeners});
@@ -155,7 +159,7 @@ fn check(version: &Value) -> Result<Settings, Refusal> {
         ("defaultScope", &spec["defaultScope"]),
     ];
     if let Some((field, _)) =
-        unsupported.into_iter().find(|(_, it)| !it.is_null() && text(it) != "None")
+        unsupported.into_iter().find(|(_, value)| !value.is_null() && text(value) != "None")
     {
         return Err(Reason::Invalid.because(format!("{field} is not supported")));
     }
@@ -164,7 +168,7 @@ fn check(version: &Value) -> Result<Settings, Refusal> {
         let port = &entry["port"];
         let is_used = items(&spec["listeners"])
             .iter()
-            .any(|it| it["port"] == *port && it["protocol"] == "HTTPS");
+            .any(|listener| listener["port"] == *port && listener["protocol"] == "HTTPS");
         if !is_used && !entry["tls"]["validation"].is_null() {
             let why = format!(
                 "tls asks for client certificates at port {port}, which has no HTTPS listener"
@@ -182,8 +186,9 @@ fn addresses(service: &Value) -> Vec<Value> {
     }
     items(&service["status"]["loadBalancer"]["ingress"])
         .iter()
-        .filter_map(|it| {
-            address("IPAddress", &it["ip"]).or_else(|| address("Hostname", &it["hostname"]))
+        .filter_map(|ingress| {
+            address("IPAddress", &ingress["ip"])
+                .or_else(|| address("Hostname", &ingress["hostname"]))
         })
         .take(ADDRESSES_MAX)
         .collect()

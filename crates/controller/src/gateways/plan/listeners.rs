@@ -38,7 +38,7 @@ const CERTIFICATE: Material = Material {
     what: "a certificate in tls.crt and its key in tls.key",
     kinds: &[SECRET],
     entries: &["tls.crt", "tls.key"],
-    is_valid: |it| is_certificate(&it["tls.crt"], &it["tls.key"]),
+    is_valid: |entries| is_certificate(&entries["tls.crt"], &entries["tls.key"]),
     wrong_kind: Reason::InvalidCertificateRef,
     invalid: Reason::InvalidCertificateRef,
 };
@@ -47,7 +47,7 @@ const AUTHORITY: Material = Material {
     what: "a certificate in ca.crt, and no ca.crl",
     kinds: &[CONFIG_MAP, SECRET],
     entries: &["ca.crt"],
-    is_valid: |it| is_authority(&it["ca.crt"]),
+    is_valid: |entries| is_authority(&entries["ca.crt"]),
     wrong_kind: Reason::InvalidCACertificateKind,
     invalid: Reason::InvalidCACertificateRef,
 };
@@ -61,12 +61,13 @@ fn check(listener: &Value, all: &[Value]) -> Result<(), Refusal> {
     let tls = &listener["tls"];
     let has_certificate =
         !items(&tls["certificateRefs"]).is_empty() || !text(&tls["options"][ACME]).is_empty();
-    let is_rival =
-        |it: &Value| is_http(it) && it["port"] == *port && it["protocol"] != listener["protocol"];
+    let is_rival = |other: &Value| {
+        is_http(other) && other["port"] == *port && other["protocol"] != listener["protocol"]
+    };
     let unknown = members(&tls["options"]).find(|(name, _)| !TLS_OPTIONS.contains(&name.as_str()));
     if !is_http(listener) {
         Err(Reason::UnsupportedProtocol.because("only HTTP and HTTPS are supported"))
-    } else if [HEALTH_PORT, METRICS_PORT, DIRECT_PORT].iter().any(|it| *port == *it) {
+    } else if [HEALTH_PORT, METRICS_PORT, DIRECT_PORT].iter().any(|reserved| *port == *reserved) {
         Err(Reason::PortUnavailable
             .because(format!("the gateway's pods need port {port} for themselves")))
     } else if all.iter().any(is_rival) {
@@ -85,11 +86,13 @@ fn check(listener: &Value, all: &[Value]) -> Result<(), Refusal> {
 impl Planner<'_> {
     pub(super) fn add_listeners(&mut self, gateway: &mut Gateway<'_>) {
         let spec = &gateway.version["spec"];
-        let mut listeners =
-            Vec::from_iter(items(&spec["listeners"]).iter().map(|it| Listener::new(it, spec)));
-        let mut accepted = Vec::from_iter(listeners.iter_mut().filter(|it| it.refusal.is_none()));
+        let mut listeners = Vec::from_iter(
+            items(&spec["listeners"]).iter().map(|listener| Listener::new(listener, spec)),
+        );
+        let mut accepted =
+            Vec::from_iter(listeners.iter_mut().filter(|listener| listener.refusal.is_none()));
         // Each is checked with those before it, and ACME needs one for HTTP.
-        accepted.sort_by_key(|it| it.spec["protocol"] != "HTTP");
+        accepted.sort_by_key(|listener| listener.spec["protocol"] != "HTTP");
         let mut served = Vec::new();
         for listener in accepted {
             let mut files = Files::new();
@@ -129,7 +132,8 @@ impl Planner<'_> {
         let mut tls = pick(&spec["tls"], &["mode", "options"]);
         if !validation.is_null() {
             let references = items(&validation["caCertificateRefs"]).iter();
-            let authorities = Vec::from_iter(references.filter_map(|it| folder(it, &AUTHORITY)));
+            let authorities =
+                Vec::from_iter(references.filter_map(|reference| folder(reference, &AUTHORITY)));
             if authorities.is_empty() {
                 *refusal = Some(
                     Reason::NoValidCACertificate.because("client certificates cannot be checked"),
@@ -140,13 +144,16 @@ impl Planner<'_> {
             tls["frontendValidation"]["caCertificateRefs"] = authorities.into();
         }
         let references = items(&spec["tls"]["certificateRefs"]);
-        let certificates =
-            Vec::from_iter(references.iter().filter_map(|it| folder(it, &CERTIFICATE)));
+        let certificates = Vec::from_iter(
+            references.iter().filter_map(|reference| folder(reference, &CERTIFICATE)),
+        );
         if certificates.is_empty() && !references.is_empty() {
             return None;
         }
         tls["certificateRefs"] = certificates.into();
-        if let Some(name) = tls.get_mut("options").and_then(|it| it.get_mut(ACME_AUTHORITY)) {
+        if let Some(name) =
+            tls.get_mut("options").and_then(|options| options.get_mut(ACME_AUTHORITY))
+        {
             *name = folder(&json!({"name": name}), &AUTHORITY)?["name"].take();
         }
         translated["tls"] = tls;
@@ -163,7 +170,7 @@ impl Planner<'_> {
         unresolved: &mut Option<Refusal>,
     ) -> Option<Files> {
         let found = match gateway.target(reference, material.kinds) {
-            Some(key) => self.referred(gateway, &key, material.invalid).map(|it| (key, it)),
+            Some(key) => self.referred(gateway, &key, material.invalid).map(|object| (key, object)),
             None => Err(material
                 .wrong_kind
                 .because(format!("{reference} is not of a kind that has certificates"))),
@@ -197,10 +204,11 @@ impl Planner<'_> {
     ) -> Value {
         let refusal = listener.refusal.as_ref();
         let unresolved = listener.unresolved.as_ref();
-        let invalid = refusal.or(unresolved).map(|it| Reason::Invalid.because(&it.message));
+        let invalid =
+            refusal.or(unresolved).map(|refusal| Reason::Invalid.because(&refusal.message));
         let conflicted = match refusal {
-            Some(it) if it.reason == Reason::ProtocolConflict => {
-                it.as_condition("Conflicted", true)
+            Some(conflict) if conflict.reason == Reason::ProtocolConflict => {
+                conflict.as_condition("Conflicted", true)
             }
             _ => Condition::new("Conflicted", false, "NoConflicts", ""),
         };
@@ -210,10 +218,11 @@ impl Planner<'_> {
             condition("ResolvedRefs", unresolved),
             condition("Programmed", if listener.is_served { pending } else { invalid.as_ref() }),
         ];
-        let before =
-            items(&gateway["status"]["listeners"]).iter().find(|it| it["name"] == listener.name());
+        let before = items(&gateway["status"]["listeners"])
+            .iter()
+            .find(|status| status["name"] == listener.name());
         let kinds: Value =
-            listener.kinds.iter().map(|it| json!({"group": GROUP, "kind": it.name})).collect();
+            listener.kinds.iter().map(|kind| json!({"group": GROUP, "kind": kind.name})).collect();
         json!({
             "name": listener.name(),
             "supportedKinds": kinds,
@@ -226,7 +235,8 @@ impl Planner<'_> {
     fn gateway_document(&self, gateway: &Gateway<'_>, listeners: &[Value]) -> Files {
         // A new Service gets the same address family as that of the API server.
         let api_server = self.cluster.get(&Key::new(SERVICE, "default", "kubernetes"));
-        let is_ipv6 = api_server.is_some_and(|it| text(&it["spec"]["clusterIP"]).contains(':'));
+        let is_ipv6 =
+            api_server.is_some_and(|service| text(&service["spec"]["clusterIP"]).contains(':'));
         let address = if is_ipv6 { "::" } else { "0.0.0.0" };
         let annotations = pick(&gateway.version["annotations"], &[PROXY_PROTOCOL]);
         let spec = json!({"addresses": [{"value": address}], "listeners": listeners});
@@ -237,18 +247,23 @@ impl Planner<'_> {
 impl Listener {
     fn new(spec: &Value, gateway: &Value) -> Self {
         let asked = items(&spec["allowedRoutes"]["kinds"]);
-        let is_kind = |it: &Value, kind: &Kind| {
-            it["kind"] == kind.name && it["group"].as_str().unwrap_or(GROUP) == GROUP
+        let is_kind = |reference: &Value, kind: &Kind| {
+            reference["kind"] == kind.name && reference["group"].as_str().unwrap_or(GROUP) == GROUP
         };
         let mut kinds = if is_http(spec) { vec![HTTP_ROUTE, GRPC_ROUTE] } else { Vec::new() };
-        kinds.retain(|kind| asked.is_empty() || asked.iter().any(|it| is_kind(it, kind)));
-        let unknown = asked.iter().find(|it| !kinds.iter().any(|kind| is_kind(it, kind)));
-        let unresolved = unknown.map(|it| {
-            Reason::InvalidRouteKinds.because(format!("the kind {} is not supported", it["kind"]))
+        kinds.retain(|kind| {
+            asked.is_empty() || asked.iter().any(|reference| is_kind(reference, kind))
+        });
+        let unknown =
+            asked.iter().find(|reference| !kinds.iter().any(|kind| is_kind(reference, kind)));
+        let unresolved = unknown.map(|reference| {
+            Reason::InvalidRouteKinds
+                .because(format!("the kind {} is not supported", reference["kind"]))
         });
         let frontend = &gateway["tls"]["frontend"];
-        let of_port = items(&frontend["perPort"]).iter().find(|it| it["port"] == spec["port"]);
-        let inherited = &of_port.map_or(&frontend["default"], |it| &it["tls"])["validation"];
+        let of_port =
+            items(&frontend["perPort"]).iter().find(|entry| entry["port"] == spec["port"]);
+        let inherited = &of_port.map_or(&frontend["default"], |entry| &entry["tls"])["validation"];
         let validation = spec["tls"].get("frontendValidation").unwrap_or(inherited);
         Self {
             spec: spec.clone(),

@@ -159,7 +159,9 @@ impl<'a> Planner<'a> {
         self.permit(from, key)?;
         let referred = &mut self.plan.referred;
         if is_name(&key.name) && !referred.contains(key) {
-            if referred.iter().filter(|it| it.namespace == key.namespace).count() >= REFERRED_MAX {
+            if referred.iter().filter(|other| other.namespace == key.namespace).count()
+                >= REFERRED_MAX
+            {
                 return Err(missing.because(format!(
                     "gateways can use {REFERRED_MAX} Secrets and ConfigMaps of a namespace"
                 )));

@@ -29,7 +29,7 @@ impl Gateway<'_> {
         scopes.is_null()
             || scopes
                 .as_array()
-                .is_some_and(|all| all.is_empty() || all.iter().any(|it| *it == self.id))
+                .is_some_and(|all| all.is_empty() || all.iter().any(|scope| *scope == self.id))
     }
 }
 

@@ -31,7 +31,7 @@ impl<'a> Planner<'a> {
         // Another controller's objects for the same Gateway have that owner too.
         let is_ours = metadata["labels"][OWN_LABEL].is_string()
             || metadata["annotations"][APPLIED].is_string();
-        (is_ours && items(&metadata["ownerReferences"]).iter().any(|it| it["uid"] == *uid))
+        (is_ours && items(&metadata["ownerReferences"]).iter().any(|owner| owner["uid"] == *uid))
             .then_some(object)
     }
 
@@ -98,11 +98,11 @@ fn change(kind: Kind, mut wanted: Value, existing: Option<&Value>) -> Option<Cha
 fn contains(existing: &Value, wanted: &Value) -> bool {
     match wanted {
         // It also rewrites quantities, as 1000m to 1. A change of the wanted ones shows in the annotation.
-        Value::Object(fields) => {
-            fields.iter().all(|(name, it)| name == "resources" || contains(&existing[name], it))
-        }
+        Value::Object(fields) => fields
+            .iter()
+            .all(|(name, value)| name == "resources" || contains(&existing[name], value)),
         Value::Array(all) => {
-            all.iter().all(|it| items(existing).iter().any(|other| contains(other, it)))
+            all.iter().all(|item| items(existing).iter().any(|other| contains(other, item)))
         }
         _ => existing == wanted || existing.is_null() && wanted.as_str() == Some(""),
     }

@@ -25,7 +25,8 @@ pub(super) fn closing_policy() -> Files {
 
 /// The backends stay, with no weight, so that other ways to them are still found.
 pub(super) fn closed(rule: &Value) -> Value {
-    let names = items(&rule["backendRefs"]).iter().map(|it| text(&it["name"])).chain([CLOSED]);
+    let names =
+        items(&rule["backendRefs"]).iter().map(|backend| text(&backend["name"])).chain([CLOSED]);
     let backends: Value = names.map(|name| json!({"name": name, "weight": 0})).collect();
     json!({
         "matches": rule["matches"],
@@ -67,8 +68,9 @@ impl Route {
         // Without parents it would belong to all listeners.
         let none = self.listeners.is_empty().then_some(NO_LISTENER);
         let listeners = self.listeners.iter().map(String::as_str).chain(none);
-        let parents: Value =
-            listeners.map(|it| json!({"name": gateway.key.name, "sectionName": it})).collect();
+        let parents: Value = listeners
+            .map(|listener| json!({"name": gateway.key.name, "sectionName": listener}))
+            .collect();
         let rules: Value = self.rules.iter().map(without_empty_fields).collect();
         let spec = json!({"parentRefs": parents, "hostnames": self.hostnames, "rules": rules});
         let mut files = documents::document(
@@ -95,7 +97,7 @@ impl Route {
 /// In a file these look like the remains of a template, and are refused. In Kubernetes they mean the same as no field.
 pub(super) fn without_empty_fields(object: &Value) -> Value {
     let filled = members(object)
-        .filter(|(_, it)| !it.is_null() && !it.as_array().is_some_and(Vec::is_empty));
+        .filter(|(_, value)| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty));
     filled.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
@@ -105,6 +107,6 @@ pub(super) fn files_of<'r>(
     routes: impl IntoIterator<Item = &'r Route>,
 ) -> Files {
     let mut files = gateway.files.clone();
-    files.extend(routes.into_iter().flat_map(|it| it.files(gateway)));
+    files.extend(routes.into_iter().flat_map(|route| route.files(gateway)));
     files
 }

@@ -39,7 +39,10 @@ impl<'a> Planner<'a> {
         // Each namespace gets an equal share of what the smaller ones have left.
         let mut namespaces = Vec::from_iter(self.candidates(gateway).into_values());
         namespaces.sort_by_cached_key(|all| {
-            let admitted = all.iter().map(|it| &it.route).filter(|it| !it.rules.is_empty());
+            let admitted = all
+                .iter()
+                .map(|candidate| &candidate.route)
+                .filter(|route| !route.rules.is_empty());
             Reverse(size_of_files(&files_of(gateway, admitted)))
         });
         let mut bytes_left = GATEWAY_BYTES_MAX;
@@ -50,12 +53,15 @@ impl<'a> Planner<'a> {
             let share = bytes_left / (namespaces.len() + 1);
             let mut budget = Budget::new(share);
             let mut own = Vec::from_iter(
-                candidates.into_iter().filter_map(|it| self.route(gateway, it, &mut budget)),
+                candidates
+                    .into_iter()
+                    .filter_map(|candidate| self.route(gateway, candidate, &mut budget)),
             );
-            let mut bytes = size_of_files(&own.iter().flat_map(|it| it.files(gateway)).collect());
+            let mut bytes =
+                size_of_files(&own.iter().flat_map(|route| route.files(gateway)).collect());
             // Closed rules may exceed the share by half. They cannot be left out, except together with the open ones.
             if bytes > share + share / 2 {
-                own.iter_mut().for_each(|it| self.withdraw(it));
+                own.iter_mut().for_each(|route| self.withdraw(route));
                 bytes = 0;
             }
             bytes_left -= bytes.min(share);
@@ -65,7 +71,7 @@ impl<'a> Planner<'a> {
             return Ok(Files::new());
         }
         self.close_bypasses(gateway, &mut routes)?;
-        Ok(files_of(gateway, routes.iter().filter(|it| !it.listeners.is_empty())))
+        Ok(files_of(gateway, routes.iter().filter(|route| !route.listeners.is_empty())))
     }
 
     /// By namespace. A guarded route none of whose Gateways exists may have been meant for this one.
@@ -76,10 +82,13 @@ impl<'a> Planner<'a> {
             let all = items(&object["spec"]["parentRefs"]);
             let target = |parent: &Value| key.target(parent, &[GATEWAY]);
             let parents = BTreeMap::from_iter(
-                all.iter().enumerate().filter(|(_, it)| target(it).as_ref() == Some(gateway.key)),
+                all.iter()
+                    .enumerate()
+                    .filter(|(_, parent)| target(parent).as_ref() == Some(gateway.key)),
             );
-            let is_orphan =
-                all.iter().all(|it| target(it).is_some_and(|it| cluster.get(&it).is_none()));
+            let is_orphan = all.iter().all(|parent| {
+                target(parent).is_some_and(|target_key| cluster.get(&target_key).is_none())
+            });
             if parents.is_empty() && !is_orphan {
                 continue;
             }
@@ -99,14 +108,14 @@ impl<'a> Planner<'a> {
     }
 
     fn is_admitted(&self, gateway: &Gateway<'_>, route: &Key) -> bool {
-        gateway.listeners.iter().any(|it| self.admits(gateway, it, &route.namespace))
+        gateway.listeners.iter().any(|listener| self.admits(gateway, listener, &route.namespace))
     }
 
     fn withdraw(&mut self, route: &mut Route) {
         route.listeners.clear();
         for (index, conditions) in self.parents.get_mut(&route.key).into_iter().flatten() {
             if route.parents.contains(index) {
-                conditions.retain(|it| it.kind != "Accepted");
+                conditions.retain(|condition| condition.kind != "Accepted");
                 conditions.push(condition("Accepted", Some(&budget::exceeded())));
             }
         }
@@ -134,8 +143,8 @@ impl<'a> Planner<'a> {
         }
         if let Some(refusal) = &mut refusal {
             let earlier = last_good::read(object)
-                .map(|it| self.translate_route(gateway, key, object, &it["spec"]))
-                .filter(|it| self.fit(gateway, it, budget).is_ok());
+                .map(|last_good| self.translate_route(gateway, key, object, &last_good["spec"]))
+                .filter(|route| self.fit(gateway, route, budget).is_ok());
             if earlier.is_some() {
                 refusal.note_last_good();
             }
@@ -145,7 +154,8 @@ impl<'a> Planner<'a> {
         let mut listeners = BTreeSet::new();
         for (index, parent) in &parents {
             let attachment = self.attach(gateway, key, &spec, parent);
-            listeners.extend(attachment.iter().flat_map(|it| &it.listeners).copied());
+            listeners
+                .extend(attachment.iter().flat_map(|attachment| &attachment.listeners).copied());
             let accepted = match (&attachment, &refusal) {
                 (_, Some(refusal)) | (Err(refusal), None) => condition("Accepted", Some(refusal)),
                 (Ok(attachment), None) => {
@@ -176,7 +186,8 @@ impl<'a> Planner<'a> {
         budget: &mut Budget,
     ) -> Result<(), Refusal> {
         // With all listeners, so that the document which pods get is not larger than the one that was checked.
-        let listeners = gateway.listeners.iter().map(|it| it.name().to_owned()).collect();
+        let listeners =
+            gateway.listeners.iter().map(|listener| listener.name().to_owned()).collect();
         let route = Route { listeners, ..route.clone() };
         self.compiler.check(&files_of(gateway, [&route]))?;
         budget.take(route.files(gateway))

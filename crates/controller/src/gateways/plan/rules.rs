@@ -135,7 +135,7 @@ impl Planner<'_> {
 
 /// A copy of `object` without any spelling of `fields`.
 fn without(object: &Value, fields: &[&str]) -> Value {
-    let others =
-        members(object).filter(|(name, _)| !fields.iter().any(|it| it.eq_ignore_ascii_case(name)));
+    let others = members(object)
+        .filter(|(name, _)| !fields.iter().any(|field| field.eq_ignore_ascii_case(name)));
     others.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

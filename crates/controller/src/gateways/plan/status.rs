@@ -81,7 +81,10 @@ impl From<Mistake> for Refusal {
 
 /// A condition that holds unless there is a refusal.
 pub(super) fn condition(kind: &'static str, refusal: Option<&Refusal>) -> Condition {
-    refusal.map_or_else(|| Condition::new(kind, true, kind, ""), |it| it.as_condition(kind, false))
+    refusal.map_or_else(
+        || Condition::new(kind, true, kind, ""),
+        |refusal| refusal.as_condition(kind, false),
+    )
 }
 
 impl Planner<'_> {
@@ -90,7 +93,7 @@ impl Planner<'_> {
         let previous = &part["conditions"];
         let generation = object["metadata"]["generation"].as_i64().unwrap_or_default();
         let own = conditions(wanted, previous, generation, self.cluster.now);
-        let is_own = |it: &Value| OWN_CONDITIONS.contains(&text(&it["type"]));
+        let is_own = |condition: &Value| OWN_CONDITIONS.contains(&text(&condition["type"]));
         replace_own(previous, items(&own), is_own)
     }
 
@@ -110,12 +113,13 @@ impl Planner<'_> {
                 self.keep_as_last_good(key, route, document(route));
             }
             let previous = &route["status"]["parents"];
-            let is_own = |it: &Value| it["controllerName"] == CONTROLLER;
+            let is_own = |entry: &Value| entry["controllerName"] == CONTROLLER;
             let mut own = Vec::new();
             for (index, wanted) in self.parents.get(key).into_iter().flatten() {
                 let parent = &route["spec"]["parentRefs"][*index];
-                let before =
-                    items(previous).iter().find(|it| is_own(it) && it["parentRef"] == *parent);
+                let before = items(previous)
+                    .iter()
+                    .find(|entry| is_own(entry) && entry["parentRef"] == *parent);
                 let conditions = self.conditions(wanted, route, before.unwrap_or(&Value::Null));
                 own.push(json!({"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}));
             }
@@ -127,8 +131,9 @@ impl Planner<'_> {
 /// The list `previous` with `own` in place of our entries. If those are the same, so is the order: two controllers that each moved
 /// their entries to the end would never stop.
 fn replace_own(previous: &Value, own: &[Value], is_own: impl Fn(&Value) -> bool) -> Value {
-    let (before, others): (Vec<_>, Vec<_>) = items(previous).iter().partition(|it| is_own(it));
-    if before.len() == own.len() && own.iter().all(|it| before.contains(&it)) {
+    let (before, others): (Vec<_>, Vec<_>) =
+        items(previous).iter().partition(|entry| is_own(entry));
+    if before.len() == own.len() && own.iter().all(|entry| before.contains(&entry)) {
         return previous.clone();
     }
     others.into_iter().chain(own).cloned().collect()

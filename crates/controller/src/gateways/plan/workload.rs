@@ -55,7 +55,7 @@ pub(super) fn id_of(name: &str) -> String {
     let id = format!("{name}{ID_SUFFIX}");
     if id.len() <= LABEL_BYTES_MAX
         && !id.contains('.')
-        && id.starts_with(|it: char| it.is_ascii_lowercase())
+        && id.starts_with(|first: char| first.is_ascii_lowercase())
     {
         return id;
     }
@@ -144,13 +144,13 @@ pub(super) fn objects(
     settings: &Settings,
     connection: &Connection,
 ) -> Vec<(Kind, Value)> {
-    let accepted = gateway.listeners.iter().filter(|it| it.refusal.is_none());
-    let ports = BTreeSet::from_iter(accepted.filter_map(|it| it.spec["port"].as_u64()));
+    let accepted = gateway.listeners.iter().filter(|listener| listener.refusal.is_none());
+    let ports = BTreeSet::from_iter(accepted.filter_map(|listener| listener.spec["port"].as_u64()));
     if ports.is_empty() {
         return Vec::new();
     }
     let selector = json!({"matchLabels": {OWN_LABEL: gateway.id}});
-    let port = |it: u64| json!({"name": format!("port-{it}"), "port": it, "targetPort": it});
+    let port = |number: u64| json!({"name": format!("port-{number}"), "port": number, "targetPort": number});
     let ports: Value = ports.into_iter().map(port).collect();
     let mut service =
         json!({"type": settings.service_type, "selector": selector["matchLabels"], "ports": ports});
