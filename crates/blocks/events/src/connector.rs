@@ -12,7 +12,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_work::Streak;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
 /// A broker that another system runs.
 pub trait ExternalBroker: Send + Sync + 'static {
@@ -93,7 +93,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
     fn for_subscription(
         &self,
         _metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
         Ok(None)
     }
 
@@ -104,7 +104,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
     fn for_options(
         &self,
         options: &SubscribeOptions,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
         self.for_subscription(&options.metadata)
     }
 
@@ -156,7 +156,11 @@ pub trait ExternalBroker: Send + Sync + 'static {
     ///
     /// # Errors
     /// The system's error message.
-    fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn forget<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<(), ConnectorError>> {
         let _ = (topic, group);
         Box::pin(async { Ok(()) })
     }
@@ -190,7 +194,7 @@ pub trait Reader: Send + Sync + 'static {
     ///
     /// # Errors
     /// The system's error message. The reader is then discarded, and a new one is opened after a backoff.
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>>;
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>>;
 
     /// Whether the reader owns its lanes, and itself limits the unsettled messages of each. It is then read regardless of
     /// how many messages wait, since the next ones may be of a lane that has none.
@@ -219,14 +223,14 @@ pub trait Reader: Send + Sync + 'static {
     ///
     /// # Errors
     /// As for [`Reader::next`]. The messages may be read again.
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>>;
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>>;
 
     /// Extends the lease of messages in flight. Called every [`Reader::lease`], for systems that would otherwise
     /// redeliver them.
     ///
     /// # Errors
     /// As for [`Reader::next`].
-    fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         drop(receipts);
         Box::pin(async { Ok(()) })
     }
@@ -316,6 +320,19 @@ impl Redelivery {
     pub(crate) fn pause(&self, failed: u32) -> Option<Duration> {
         let pause = self.pauses.iter().take(failed as usize).next_back();
         self.attempts_max.is_none_or(|max| failed < max).then(|| pause.copied().unwrap_or_default())
+    }
+}
+
+/// Why a connector has failed. The block treats all causes alike, and shows the text, which contains no secrets.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConnectorError(Box<dyn Error + Send + Sync>);
+
+impl ConnectorError {
+    /// Wraps the connector's own error.
+    #[must_use]
+    pub fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        Self(error.into())
     }
 }
 

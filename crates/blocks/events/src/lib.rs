@@ -170,7 +170,9 @@ pub use claim_check::{
     BlobError, BlobStore, ClaimCheck, TopicGrants,
     collector::{all_blobs, stored_blobs},
 };
-pub use connector::{DeleteGroupError, ExternalBroker, Reader, Receipt, Received, Redelivery};
+pub use connector::{
+    ConnectorError, DeleteGroupError, ExternalBroker, Reader, Receipt, Received, Redelivery,
+};
 pub use consumer::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
 pub use counters::DispatchStats;
 pub use delivery::SubscriptionHandle;

@@ -1,6 +1,7 @@
 //! The blob store of a broker: its interface, what the apps have configured, and uploads and downloads.
 
 use crate::{
+    connector::ConnectorError,
     error::PublishError,
     tables::{BLOBS, Blob, Upload},
 };
@@ -21,16 +22,16 @@ pub(super) const CONCURRENCY: usize = 8;
 /// How long the uploads of one publish may take.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// Stores immutable blobs. Names are hexadecimal digits; errors are messages without secrets.
+/// Stores immutable blobs. Names are hexadecimal digits.
 pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// Stores a new blob durably.
-    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), String>>;
+    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), ConnectorError>>;
 
     /// Reads a blob; `None` if it does not exist.
-    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, String>>;
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, ConnectorError>>;
 
     /// Deletes a blob, if it exists.
-    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), String>>;
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ConnectorError>>;
 
     /// The folder or URL at which a backup finds the blobs; empty if there is none.
     fn location(&self) -> String {
@@ -143,7 +144,7 @@ impl ClaimChecks {
             self.space.write(names).await?;
             for chunk in payloads.chunks(CONCURRENCY) {
                 let puts = chunk.iter().map(|(name, data)| store.put(name, data.clone()));
-                try_join_all(puts).await.map_err(failed)?;
+                try_join_all(puts).await.map_err(|error| failed(error.to_string()))?;
             }
             Ok(())
         };
@@ -154,7 +155,11 @@ impl ClaimChecks {
 
     /// Downloads and verifies a payload.
     pub(crate) async fn download(&self, blob: &Blob) -> Result<Bytes, BlobError> {
-        let data = self.store()?.get(&blob.name).await.map_err(BlobError::Unavailable)?;
+        let data = self
+            .store()?
+            .get(&blob.name)
+            .await
+            .map_err(|error| BlobError::Unavailable(error.to_string()))?;
         let intact = data.filter(|data| xxh3_64(data) == blob.checksum);
         intact.ok_or_else(|| BlobError::Lost(blob.name.clone()))
     }

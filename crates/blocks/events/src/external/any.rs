@@ -198,9 +198,9 @@ pub enum ForgetError {
     /// Our store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The external broker's error message.
+    /// The external broker's error.
     #[error("{0}")]
-    External(String),
+    External(crate::ConnectorError),
 }
 
 impl External {
@@ -411,7 +411,7 @@ impl External {
                 options.retry.max_retries = None;
             }
             let own = self.broker.for_options(&options);
-            let own = own.map_err(SubscribeError::External)?;
+            let own = own.map_err(|error| SubscribeError::External(error.to_string()))?;
             let broker = own.as_ref().unwrap_or(&self.broker);
             let world = &self.world;
             if let Some(batch) = &mut options.batch

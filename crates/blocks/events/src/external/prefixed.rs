@@ -2,7 +2,7 @@
 
 use crate::{
     NewMessage, PublishError, SubscribeError, SubscribeOptions,
-    connector::{DeleteGroupError, ExternalBroker, Reader},
+    connector::{ConnectorError, DeleteGroupError, ExternalBroker, Reader},
     dead_letter::Cause,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -79,9 +79,13 @@ impl ExternalBroker for PrefixedTopics {
         })
     }
 
-    fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn forget<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<(), ConnectorError>> {
         Box::pin(async move {
-            let name = self.name(topic).map_err(|why| why.to_string())?;
+            let name = self.name(topic).map_err(ConnectorError::new)?;
             self.broker.forget(&name, group).await
         })
     }
@@ -104,7 +108,7 @@ impl ExternalBroker for PrefixedTopics {
     fn for_subscription(
         &self,
         metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
         let own = self.broker.for_subscription(metadata)?;
         Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
     }
@@ -112,7 +116,7 @@ impl ExternalBroker for PrefixedTopics {
     fn for_options(
         &self,
         options: &SubscribeOptions,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
         let own = self.broker.for_options(options)?;
         Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
     }

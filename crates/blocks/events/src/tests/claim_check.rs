@@ -2,8 +2,8 @@
 
 use super::{LONG, Recorder, Setup, message, options, subscribe};
 use crate::{
-    Batch, BlobStore, Broker, ClaimCheck, DeadLetterAction, Filter, KeepHandled, NewMessage, Once,
-    PublishError, SubscribeOptions, TopicGrants, Verdict,
+    Batch, BlobStore, Broker, ClaimCheck, ConnectorError, DeadLetterAction, Filter, KeepHandled,
+    NewMessage, Once, PublishError, SubscribeOptions, TopicGrants, Verdict,
     tables::{BLOBS, REFERRERS},
 };
 use bytes::Bytes;
@@ -45,23 +45,23 @@ impl Blobs {
     fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
-    ) -> BoxFuture<'_, Result<T, String>> {
+    ) -> BoxFuture<'_, Result<T, ConnectorError>> {
         let done =
             (!self.down.load(Ordering::Relaxed)).then(|| work(&mut self.stored.lock().unwrap()));
-        Box::pin(async { done.ok_or_else(|| "down".to_owned()) })
+        Box::pin(async { done.ok_or_else(|| ConnectorError::new("down")) })
     }
 }
 
 impl BlobStore for Blobs {
-    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), String>> {
+    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), ConnectorError>> {
         self.with(|stored| drop(stored.insert(name.to_owned(), data)))
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, ConnectorError>> {
         self.with(|stored| stored.get(name).cloned())
     }
 
-    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ConnectorError>> {
         self.with(|stored| drop(stored.remove(name)))
     }
 }

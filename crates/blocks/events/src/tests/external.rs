@@ -8,9 +8,9 @@ mod redrives;
 
 use super::{LONG, Recorder, Setup, message, numbers, options};
 use crate::{
-    AnyBroker, Batch, External, ExternalBroker, Left, NewMessage, Once, PublishError, Reader,
-    Receipt, Received, Redelivery, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict,
-    dead_letter,
+    AnyBroker, Batch, ConnectorError, External, ExternalBroker, Left, NewMessage, Once,
+    PublishError, Reader, Receipt, Received, Redelivery, SubscribeError, SubscribeOptions,
+    SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_sim::SimWorld;
@@ -200,12 +200,12 @@ impl Hand {
 }
 
 impl Reader for Hand {
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
         Box::pin(async move {
             let mut changes = self.log.up.subscribe();
             loop {
                 if !changes.borrow_and_update().0 {
-                    return Err("it went down".to_owned());
+                    return Err(ConnectorError::new("it went down"));
                 }
                 let messages = self.take(max);
                 if !messages.is_empty() {
@@ -230,12 +230,12 @@ impl Reader for Hand {
         holder.is_none_or(|holder| holder != "successor")
     }
 
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         Box::pin(async move {
             // So that it can go down meanwhile.
             self.log.world.sleep(Duration::from_millis(1)).await;
             if !self.log.is_up() {
-                return Err("it is down".to_owned());
+                return Err(ConnectorError::new("it is down"));
             }
             let mut topics = self.log.topics.lock().unwrap();
             let topic = topics.get_mut(&self.topic).unwrap();

@@ -12,7 +12,7 @@ use super::{
     messages::{Item, Messages},
 };
 use crate::{
-    connector::{ExternalBroker, Reader, Receipt, Received},
+    connector::{ConnectorError, ExternalBroker, Reader, Receipt, Received},
     delivery::{Command, CommandSender, Machine, Next, Outcome, Runner, Source, Subscriber},
     error::SubscribeError,
     peers::{PAUSE_MAX, TICK},
@@ -43,7 +43,7 @@ const HELD_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Most messages asked for at once.
 const READ_MAX: usize = 1_000;
 
-type Settled = (Vec<Arc<str>>, Result<(), String>);
+type Settled = (Vec<Arc<str>>, Result<(), ConnectorError>);
 
 /// The inputs of a driver.
 pub(super) struct DriverStart {
@@ -73,9 +73,9 @@ pub(super) struct Driver {
     listed_deliveries: HashMap<u64, Tracked<Held>>,
     /// The entry of the latest reader in `held`.
     listed_reader: Option<Tracked<Held>>,
-    reading: Running<Result<Vec<Received>, String>>,
+    reading: Running<Result<Vec<Received>, ConnectorError>>,
     settling: Running<Settled>,
-    heartbeat: Running<Result<(), String>>,
+    heartbeat: Running<Result<(), ConnectorError>>,
     /// When the next heartbeat for messages in flight is due.
     heartbeat_at: Option<Mono>,
     connecting: Running<Result<Arc<dyn Reader>, SubscribeError>>,
@@ -303,7 +303,7 @@ impl Driver {
         }
     }
 
-    fn on_read(&mut self, result: Result<Vec<Received>, String>) {
+    fn on_read(&mut self, result: Result<Vec<Received>, ConnectorError>) {
         match result {
             Ok(messages) => {
                 self.failures = 0;
@@ -359,10 +359,10 @@ impl Driver {
     }
 
     /// Discards a failed reader, and schedules a reconnect.
-    fn lost(&mut self, error: &str) {
+    fn lost(&mut self, error: &ConnectorError) {
         self.must_rejoin = self.source.reader.as_ref().is_some_and(|reader| !reader.may_leave());
         self.drop_reader();
-        self.pause_after(error);
+        self.pause_after(&error.to_string());
     }
 
     fn pause_after(&mut self, error: &str) {
@@ -486,8 +486,8 @@ async fn give_back(reader: Arc<dyn Reader>, receipts: Vec<Receipt>, world: Arc<d
 
 async fn with_timeout(
     world: &dyn World,
-    work: BoxFuture<'_, Result<(), String>>,
-) -> Result<(), String> {
+    work: BoxFuture<'_, Result<(), ConnectorError>>,
+) -> Result<(), ConnectorError> {
     let deadline = Deadline::after(world, REQUEST_TIMEOUT);
-    within(world, deadline, work).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()))
+    within(world, deadline, work).await.unwrap_or_else(|elapsed| Err(ConnectorError::new(elapsed)))
 }

@@ -6,8 +6,8 @@ use super::{
     route,
 };
 use crate::{
-    AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received,
-    SubscribeError,
+    AnyBroker, ConnectorError, External, ExternalBroker, NewMessage, PublishError, Reader, Receipt,
+    Received, SubscribeError,
 };
 use outrigger_calls::{AppProtocol, Health};
 use outrigger_kernel::{BoxFuture, Deadline, World};
@@ -53,7 +53,7 @@ impl ExternalBroker for Group {
 }
 
 impl Reader for Member {
-    fn next(&self, _: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
+    fn next(&self, _: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
         Box::pin(async {
             drop(self.0.filled.subscribe().wait_for(|filled| *filled).await);
             if self.1.swap(true, Ordering::Relaxed) {
@@ -63,7 +63,7 @@ impl Reader for Member {
         })
     }
 
-    fn settle(&self, _: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn settle(&self, _: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         Box::pin(async { Ok(()) })
     }
 }
