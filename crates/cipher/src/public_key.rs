@@ -3,7 +3,7 @@
 //! Each key has an X25519 key pair, which is derived from it. A sender agrees on a secret between a new key pair and the public
 //! key, derives an AES key from that secret and both public keys, and puts its own public key before the ciphertext (ECIES).
 
-use crate::key::Cipher;
+use crate::aes::Cipher;
 use aws_lc_rs::{
     agreement::{PrivateKey, UnparsedPublicKey, X25519, agree},
     hmac,
