@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
-use outrigger_bindings::{Event, Handler, Request};
+use outrigger_bindings::{Event, Handler, Request, Unhandled};
 use outrigger_connectors::{bindings, kafka::KafkaBroker};
 use outrigger_events::{
     DeadLetterAction, ExternalBroker, Filter, NewMessage, PublishError, Reader, Received,
@@ -331,7 +331,7 @@ async fn a_recreated_topic_does_not_inherit_the_offsets_of_a_backlog() {
     // The new topic ends where the reader is, so no fetch fails.
     server.delete(topic).await.unwrap();
     publish("third").await;
-    let error = soon("the end of the reader", reader.next(5)).await.unwrap_err();
+    let error = soon("the end of the reader", reader.next(5)).await.unwrap_err().to_string();
     assert!(error.contains("created it again"), "{error}");
     assert_eq!(texts(&*reader_with(topic, &entries).await.unwrap(), 5).await, ["third"; 5]);
 }
@@ -583,7 +583,7 @@ async fn a_name_that_no_topic_can_have_is_refused() {
 struct Gone;
 
 impl Handler for Gone {
-    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<Bytes>, Unhandled>> {
         unreachable!("it is never ready")
     }
 
@@ -624,10 +624,11 @@ async fn a_binding_whose_app_is_gone_leaves_its_partitions_to_others() {
 struct App(Mutex<Vec<Event>>);
 
 impl Handler for App {
-    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, Unhandled>> {
         let mut events = self.0.lock().unwrap();
         events.push(event);
-        let answer = if events.len() == 1 { Err("not yet".to_owned()) } else { Ok(None) };
+        let answer =
+            if events.len() == 1 { Err(Unhandled::Failed("not yet".to_owned())) } else { Ok(None) };
         Box::pin(async { answer })
     }
 }

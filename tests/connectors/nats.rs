@@ -134,10 +134,13 @@ async fn a_missing_permission_is_reported_without_a_timeout() {
     let pull = user("pull");
     let ack = user("ack");
     let reader = pull.read("shop.open", "pull", "m").await.unwrap();
-    denies(&reader.next(1).await.err().unwrap(), "publish to $JS.API.CONSUMER.MSG.NEXT.shop");
+    denies(
+        &reader.next(1).await.err().unwrap().to_string(),
+        "publish to $JS.API.CONSUMER.MSG.NEXT.shop",
+    );
     let reader = ack.read("shop.open", "ack", "m").await.unwrap();
     let receipt = reader.next(1).await.unwrap()[0].receipt;
-    denies(&reader.settle(vec![receipt]).await.unwrap_err(), "publish to $JS.ACK.");
+    denies(&reader.settle(vec![receipt]).await.unwrap_err().to_string(), "publish to $JS.ACK.");
 }
 
 #[tokio::test(flavor = "multi_thread")]

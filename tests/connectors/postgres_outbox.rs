@@ -1,7 +1,7 @@
 //! The outbox table of PostgreSQL, with a broker that the tests control.
 
 use crate::component::{component, world};
-use outrigger_bindings::{Event, Handler, Input, Topic, Unpublished};
+use outrigger_bindings::{Event, Handler, Input, Topic, Unhandled, Unpublished};
 use outrigger_connectors::postgres::Outbox;
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_tests::{eventually, servers::Postgres, wait::within};
@@ -28,7 +28,7 @@ struct Broker {
 }
 
 impl Handler for Broker {
-    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<bytes::Bytes>, String>> {
+    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<bytes::Bytes>, Unhandled>> {
         unreachable!("an outbox calls no app")
     }
 

@@ -182,13 +182,24 @@ async fn a_branch_that_a_failover_has_lost_does_not_count_as_committed() -> Resu
     for _ in 0..3 {
         standby.sql("postgres", "select txid_current()")?;
     }
-    assert!(promoted.finish(("lost", &token), true).await.unwrap_err().contains("failover"));
-    assert!(stranger.finish(("lost", &token), false).await.unwrap_err().contains("not the server"));
+    assert!(
+        promoted.finish(("lost", &token), true).await.unwrap_err().to_string().contains("failover")
+    );
+    assert!(
+        stranger
+            .finish(("lost", &token), false)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("not the server")
+    );
     assert_eq!(promoted.finish(("lost", &token), false).await, Ok(()));
     for _ in 0..2 {
         assert_eq!(first.finish(("lost", &token), true).await, Ok(()));
     }
-    assert!(first.finish(("lost", &token), false).await.unwrap_err().contains("by hand"));
+    assert!(
+        first.finish(("lost", &token), false).await.unwrap_err().to_string().contains("by hand")
+    );
     Ok(())
 }
 

@@ -19,6 +19,19 @@ const THROTTLED_BACKOFF: LoopBackoff =
 /// Limit of a response body.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Why a request has got no complete response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServiceError {
+    #[error("the token has characters that are not valid in a header")]
+    InvalidToken,
+    #[error("{0} is not a valid request path")]
+    InvalidPath(String),
+    #[error("{}{}", .0, remedy(.0))]
+    Call(Box<CallError>),
+    #[error("{url}: {error}")]
+    Body { url: String, error: Box<body::CollectError> },
+}
+
 /// A base URL with its TLS configuration.
 pub(crate) struct JsonService {
     base: Base,
@@ -63,12 +76,12 @@ impl JsonService {
     /// Sends `GET target`, with the credentials in the given header unless they are empty.
     ///
     /// # Errors
-    /// A message, if no complete response is received.
+    /// If no complete response is received.
     pub(crate) async fn get(
         &self,
         target: &str,
         credentials: (HeaderName, &str),
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(StatusCode, Bytes), ServiceError> {
         let request = || {
             let mut request = Request::new(body::empty());
             request.extensions_mut().insert(self.redirects);
@@ -84,7 +97,7 @@ impl JsonService {
         target: &str,
         headers: HeaderMap,
         content: Bytes,
-    ) -> Result<http::Response<Bytes>, String> {
+    ) -> Result<http::Response<Bytes>, ServiceError> {
         let mut request = Request::new(body::full(content));
         *request.method_mut() = http::Method::POST;
         *request.headers_mut() = headers;
@@ -99,7 +112,7 @@ impl JsonService {
         target: &str,
         credentials: (HeaderName, &str),
         content: &serde_json::Value,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(StatusCode, Bytes), ServiceError> {
         let request = || {
             let mut request = Request::new(body::full(Bytes::from(content.to_string())));
             *request.method_mut() = http::Method::POST;
@@ -116,7 +129,7 @@ impl JsonService {
         request: impl Fn() -> Request<Body>,
         target: &str,
         credentials: (HeaderName, &str),
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(StatusCode, Bytes), ServiceError> {
         let due = Deadline::after(&*self.world, THROTTLED_FOR);
         let mut backoff = THROTTLED_BACKOFF;
         loop {
@@ -145,12 +158,11 @@ impl JsonService {
         mut request: Request<Body>,
         target: &str,
         (name, token): (HeaderName, &str),
-    ) -> Result<(Parts, Bytes), String> {
-        let mut token = HeaderValue::from_str(token)
-            .map_err(|_| "the token has characters that are not valid in a header")?;
+    ) -> Result<(Parts, Bytes), ServiceError> {
+        let mut token = HeaderValue::from_str(token).map_err(|_| ServiceError::InvalidToken)?;
         token.set_sensitive(true);
         *request.uri_mut() =
-            target.parse::<Uri>().map_err(|_| format!("{target} is not a valid request path"))?;
+            target.parse::<Uri>().map_err(|_| ServiceError::InvalidPath(target.to_owned()))?;
         request.headers_mut().extend(self.headers.clone());
         if !token.is_empty() {
             request.headers_mut().insert(name, token);
@@ -158,23 +170,26 @@ impl JsonService {
         let due = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         let timeouts = Timeouts::until(due).end_by(due);
         let response = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;
-        let response = response.map_err(|error| with_remedy(&error))?;
+        let response = response.map_err(|error| ServiceError::Call(Box::new(error)))?;
         let (head, content) = response.into_parts();
         let content = body::collect(content, RESPONSE_BYTES_MAX).await;
-        Ok((head, content.map_err(|error| format!("{}: {error}", self.url()))?))
+        let content = content.map_err(|error| ServiceError::Body {
+            url: self.url().to_owned(),
+            error: Box::new(error),
+        })?;
+        Ok((head, content))
     }
 }
 
-/// A connection error with its remedy, where one is known.
-fn with_remedy(error: &CallError) -> String {
-    let remedy = if error.to_string().contains("not valid for name") {
+/// The remedy for a connection error, to follow its text; empty if none is known.
+fn remedy(error: &CallError) -> &'static str {
+    if error.to_string().contains("not valid for name") {
         "; use an address with a name that the certificate has"
     } else if matches!(error, CallError::Connect { .. }) {
         "; check the address, and that the server runs"
     } else {
         ""
-    };
-    format!("{error}{remedy}")
+    }
 }
 
 /// Escapes `text` for a URL path, and keeps its slashes. `None` if it has a `.` or `..` segment.

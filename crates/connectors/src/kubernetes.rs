@@ -5,8 +5,11 @@ mod api_server;
 
 pub use api_server::ApiServer;
 
-use crate::{ConnectorContext, json_service::path};
-use access::Access;
+use crate::{
+    ConnectorContext,
+    json_service::{ServiceError, path},
+};
+use access::{Access, AccessError};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{StatusCode, header::AUTHORIZATION};
 use outrigger_kernel::BoxFuture;
@@ -25,6 +28,52 @@ pub(crate) struct KubernetesSecrets {
     access: Access,
     origin: String,
     namespace: Option<String>,
+}
+
+/// Why secrets cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(
+        "no namespace is known: set defaultNamespace of the component, or the variable NAMESPACE"
+    )]
+    NoNamespace,
+    #[error("{0:?} is not a valid namespace")]
+    InvalidNamespace(String),
+    #[error("{error} {origin}")]
+    Request { error: RequestError, origin: String },
+    #[error("there is nothing at {0}")]
+    NoList(String),
+    #[error("there are more than {SECRETS_MAX}; ask for secrets by name")]
+    TooMany,
+    #[error("{key} of the secret {name} is not base64")]
+    NotBase64 { key: String, name: String },
+}
+
+impl From<ReadError> for SecretError {
+    fn from(error: ReadError) -> Self {
+        Self::Unreadable(error.to_string())
+    }
+}
+
+/// Why a request to the API server has failed.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    #[error("the response of {url} is not a Kubernetes secret: {error}")]
+    Malformed { url: String, error: serde_json::Error },
+    #[error("Kubernetes at {url} answered {status}: {message}{}", remedy(*.status))]
+    Refused { url: String, status: StatusCode, message: String },
+}
+
+/// The remedy for a refusal, to follow its text; empty if none is known.
+fn remedy(status: StatusCode) -> &'static str {
+    match status {
+        StatusCode::FORBIDDEN => "; the service account needs a role that may get and list secrets",
+        _ => "",
+    }
 }
 
 #[derive(Deserialize)]
@@ -75,64 +124,57 @@ impl KubernetesSecrets {
     }
 
     /// The API path of the secrets in the namespace that `metadata` selects.
-    fn secrets_path(&self, metadata: &Metadata) -> Result<String, String> {
+    fn secrets_path(&self, metadata: &Metadata) -> Result<String, ReadError> {
         let requested = metadata.get("namespace").filter(|name| !name.is_empty());
-        let namespace = requested.or(self.namespace.as_ref()).ok_or(
-            "no namespace is known: set defaultNamespace of the component, or the variable NAMESPACE",
-        )?;
+        let namespace = requested.or(self.namespace.as_ref()).ok_or(ReadError::NoNamespace)?;
         let escaped = path(namespace).filter(|name| !name.contains('/'));
-        let escaped = escaped.ok_or_else(|| format!("{namespace:?} is not a valid namespace"))?;
+        let escaped = escaped.ok_or_else(|| ReadError::InvalidNamespace(namespace.clone()))?;
         Ok(format!("/api/v1/namespaces/{escaped}/secrets"))
     }
 
-    async fn read<T: DeserializeOwned>(&self, target: &str) -> Result<Option<T>, String> {
-        self.request(target).await.map_err(|why| format!("{why} {}", self.origin))
+    async fn read<T: DeserializeOwned>(&self, target: &str) -> Result<Option<T>, ReadError> {
+        let object = self.request(target).await;
+        object.map_err(|error| ReadError::Request { error, origin: self.origin.clone() })
     }
 
-    async fn request<T: DeserializeOwned>(&self, target: &str) -> Result<Option<T>, String> {
+    async fn request<T: DeserializeOwned>(&self, target: &str) -> Result<Option<T>, RequestError> {
         let token = format!("Bearer {}", self.access.token()?);
         let (status, content) = self.access.service.get(target, (AUTHORIZATION, &token)).await?;
         let url = self.access.service.url();
         match status {
-            StatusCode::OK => serde_json::from_slice(&content).map(Some).map_err(|error| {
-                format!("the response of {url} is not a Kubernetes secret: {error}")
-            }),
+            StatusCode::OK => serde_json::from_slice(&content)
+                .map(Some)
+                .map_err(|error| RequestError::Malformed { url: url.to_owned(), error }),
             StatusCode::NOT_FOUND => Ok(None),
             status => {
                 let body: StatusBody = serde_json::from_slice(&content).unwrap_or_default();
-                let remedy = match status {
-                    StatusCode::FORBIDDEN => {
-                        "; the service account needs a role that may get and list secrets"
-                    }
-                    _ => "",
-                };
-                Err(format!("Kubernetes at {url} answered {status}: {}{remedy}", body.message))
+                Err(RequestError::Refused { url: url.to_owned(), status, message: body.message })
             }
         }
     }
 
     async fn get_one(&self, name: &str, metadata: &Metadata) -> Result<Secret, SecretError> {
         let not_found = || SecretError::NotFound(name.to_owned());
-        let secrets_path = self.secrets_path(metadata).map_err(SecretError::Unreadable)?;
+        let secrets_path = self.secrets_path(metadata)?;
         let escaped = path(name).filter(|name| !name.contains('/') && !name.is_empty());
         let target = format!("{secrets_path}/{}", escaped.ok_or_else(not_found)?);
-        let found = self.read::<SecretObject>(&target).await.map_err(SecretError::Unreadable)?;
-        values(found.ok_or_else(not_found)?).map_err(SecretError::Unreadable)
+        let stored = self.read::<SecretObject>(&target).await?;
+        Ok(values(stored.ok_or_else(not_found)?)?)
     }
 
-    async fn all(&self, metadata: &Metadata) -> Result<BTreeMap<String, Secret>, String> {
+    async fn all(&self, metadata: &Metadata) -> Result<BTreeMap<String, Secret>, ReadError> {
         let secrets_path = self.secrets_path(metadata)?;
         let mut all = BTreeMap::new();
         let mut next = String::new();
         loop {
             let target = format!("{secrets_path}?limit={PAGE}&continue={}", query_value(&next));
             let list = self.read::<SecretList>(&target).await?;
-            let list = list.ok_or_else(|| format!("there is nothing at {secrets_path}"))?;
+            let list = list.ok_or_else(|| ReadError::NoList(secrets_path.clone()))?;
             for stored in list.items {
                 all.insert(stored.metadata.name.clone(), values(stored)?);
             }
             if all.len() > SECRETS_MAX {
-                return Err(format!("there are more than {SECRETS_MAX}; ask for secrets by name"));
+                return Err(ReadError::TooMany);
             }
             next = list.metadata.next;
             if next.is_empty() {
@@ -155,16 +197,17 @@ impl SecretStore for KubernetesSecrets {
         &'a self,
         metadata: &'a Metadata,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Secret>, SecretError>> {
-        Box::pin(async { self.all(metadata).await.map_err(SecretError::Unreadable) })
+        Box::pin(async { self.all(metadata).await.map_err(SecretError::from) })
     }
 }
 
 /// The values of a secret as text; invalid UTF-8 becomes replacement characters, as in Dapr.
-fn values(stored: SecretObject) -> Result<Secret, String> {
+fn values(stored: SecretObject) -> Result<Secret, ReadError> {
     let name = stored.metadata.name;
     let text = |(key, value): (String, String)| {
-        let bytes = BASE64_STANDARD.decode(value);
-        let bytes = bytes.map_err(|_| format!("{key} of the secret {name} is not base64"))?;
+        let Ok(bytes) = BASE64_STANDARD.decode(value) else {
+            return Err(ReadError::NotBase64 { key, name: name.clone() });
+        };
         Ok((key, String::from_utf8_lossy(&bytes).into_owned()))
     };
     stored.data.unwrap_or_default().into_iter().map(text).collect()

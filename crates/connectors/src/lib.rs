@@ -119,14 +119,20 @@ impl ConnectorContext {
     }
 
     /// Offers `ping`, which is given a clone of `client` for each call.
-    pub fn offer_ping<C, F>(&self, client: &C, ping: impl Fn(C) -> F + Send + Sync + 'static)
+    pub fn offer_ping<C, E, F>(&self, client: &C, ping: impl Fn(C) -> F + Send + Sync + 'static)
     where
         C: Clone + Send + Sync + 'static,
-        F: Future<Output = Result<(), String>> + Send + 'static,
+        E: std::error::Error + 'static,
+        F: Future<Output = Result<(), E>> + Send + 'static,
     {
         if let Some(slot) = self.ping.upgrade() {
             let client = client.clone();
-            slot.get_or_init(|| Arc::new(move || Box::pin(ping(client.clone()))));
+            slot.get_or_init(|| {
+                Arc::new(move || {
+                    let answer = ping(client.clone());
+                    Box::pin(async move { answer.await.map_err(|error| error.to_string()) })
+                })
+            });
         }
     }
 

@@ -21,29 +21,36 @@ pub(crate) struct Source {
 /// A reader's place in a group, which lasts until it is dropped.
 pub(crate) struct Membership {
     source: Source,
-    app: Arc<str>,
-    /// The component, and the group that its subscriber has asked for.
-    subscriber: (Arc<str>, String),
+    app_id: Arc<str>,
+    subscriber: Subscriber,
+}
+
+#[derive(PartialEq, Eq)]
+struct Subscriber {
+    component: Arc<str>,
+    /// The group that it has asked for.
+    group: String,
 }
 
 impl Membership {
     /// Registers a reader for a subscriber that has `asked` for a group, and warns if it takes events from another.
     pub(crate) fn join(context: &ConnectorContext, source: Source, asked: &str) -> Arc<Self> {
-        let subscriber = (Arc::clone(&context.component), asked.to_owned());
-        let own = Arc::new(Self { source, app: Arc::clone(&context.app_id), subscriber });
-        if let Some(rival) = own.register() {
-            let Source { topic, group, .. } = &own.source;
-            let other = &rival.subscriber.0;
-            let theirs = &rival.subscriber.1;
+        let subscriber =
+            Subscriber { component: Arc::clone(&context.component), group: asked.to_owned() };
+        let membership = Arc::new(Self { source, app_id: Arc::clone(&context.app_id), subscriber });
+        if let Some(rival) = membership.register() {
+            let Source { topic, group, .. } = &membership.source;
+            let other = &rival.subscriber.component;
+            let theirs = &rival.subscriber.group;
             tracing::warn!(
-                app_id = &*own.app,
+                app_id = &*membership.app_id,
                 subscribers = format!("{theirs}, {asked}"),
                 "subscribers of the components {other} and {} read the topic {topic} as the same group {group}, so each gets only a part of its events: give each a consumerID of its own (or a component with its own consumerGroup or durableName, where that is set) {}",
                 context.component,
                 context.origin()
             );
         }
-        own
+        membership
     }
 
     /// Returns another subscriber of the app that has the same source.
@@ -52,7 +59,7 @@ impl Membership {
         all.retain(|reader| reader.strong_count() > 0);
         all.push(Arc::downgrade(self));
         all.iter().filter_map(Weak::upgrade).find(|other| {
-            other.app == self.app
+            other.app_id == self.app_id
                 && other.source == self.source
                 && other.subscriber != self.subscriber
         })
@@ -67,8 +74,8 @@ fn only_another_subscriber_of_the_same_app_group_and_topic_is_a_rival() {
         let topic = topic.to_owned();
         let group = group.to_owned();
         let source = Source { system, topic, group };
-        let subscriber = (component.into(), String::new());
-        Arc::new(Membership { source, app: app.into(), subscriber })
+        let subscriber = Subscriber { component: component.into(), group: String::new() };
+        Arc::new(Membership { source, app_id: app.into(), subscriber })
     };
     let first = reader(["shop", "audit", "t", "g"]);
     assert!(first.register().is_none());

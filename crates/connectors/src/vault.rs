@@ -2,7 +2,7 @@
 
 use crate::{
     ConnectorContext,
-    json_service::{JsonService, path},
+    json_service::{JsonService, ServiceError, path},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -12,7 +12,7 @@ use outrigger_resources::{Issue, Settings, json::Json};
 use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
-use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 /// Metadata key for the version of a secret; the default is the latest.
@@ -34,19 +34,42 @@ pub(crate) struct Vault {
     as_text: bool,
 }
 
+/// Why a request to Vault has failed.
+#[derive(Debug, thiserror::Error)]
+enum VaultError {
+    #[error("the token file {path} cannot be read: {error}")]
+    TokenFile { path: String, error: io::Error },
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    #[error("Vault at {url} answered {status} for {target}: {errors}{}", remedy(*.status))]
+    Refused { url: String, status: StatusCode, target: String, errors: String },
+    #[error("Vault at {url} sent a response that is not a secret of a key-value engine: {error}")]
+    Malformed { url: String, error: serde_json::Error },
+}
+
+/// The remedy for a refusal, to follow its text; empty if none is known.
+fn remedy(status: StatusCode) -> &'static str {
+    match status {
+        StatusCode::FORBIDDEN => {
+            "; the token has to be valid, and its policy to allow reading this path"
+        }
+        _ => "",
+    }
+}
+
 enum VaultToken {
-    Given(String),
+    Inline(String),
     /// Read on every use: another program may renew the token.
     File(String),
 }
 
 impl VaultToken {
-    fn read(&self) -> Result<String, String> {
+    fn read(&self) -> Result<String, VaultError> {
         match self {
-            Self::Given(token) => Ok(token.clone()),
+            Self::Inline(token) => Ok(token.clone()),
             Self::File(path) => fs::read_to_string(path)
                 .map(|token| token.trim().to_owned())
-                .map_err(|error| format!("the token file {path} cannot be read: {error}")),
+                .map_err(|error| VaultError::TokenFile { path: path.clone(), error }),
         }
     }
 }
@@ -75,7 +98,7 @@ struct ErrorBody {
 impl Vault {
     pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let token = match (settings.text("vaultToken"), settings.text("vaultTokenMountPath")) {
-            (Some(token), None) => VaultToken::Given(token.trim().to_owned()),
+            (Some(token), None) => VaultToken::Inline(token.trim().to_owned()),
             (None, Some(path)) => VaultToken::File(path.to_owned()),
             (None, None) => {
                 return Err(settings
@@ -86,8 +109,7 @@ impl Vault {
                     .malformed("vaultTokenMountPath", "to be left out if vaultToken is given"));
             }
         };
-        let unread = token.read().err();
-        if let Some(why) = unread {
+        if let Err(why) = token.read() {
             return Err(
                 settings.malformed("vaultTokenMountPath", &format!("the path of a file: {why}"))
             );
@@ -126,11 +148,12 @@ impl Vault {
     }
 
     /// The document at `path`; `None` if there is none.
-    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
-        self.request(path).await.map_err(|why| format!("{why} {}", self.origin))
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, SecretError> {
+        let document = self.request(path).await;
+        document.map_err(|error| SecretError::Unreadable(format!("{error} {}", self.origin)))
     }
 
-    async fn request<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
+    async fn request<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, VaultError> {
         let token = self.token.read()?;
         let target = format!("/v1/{}/{path}", self.engine);
         let (status, content) = self.service.get(&target, (TOKEN, &token)).await?;
@@ -144,21 +167,11 @@ impl Vault {
             if status == StatusCode::NOT_FOUND && body.is_some() && errors.is_empty() {
                 return Ok(None);
             }
-            let remedy = match status {
-                StatusCode::FORBIDDEN => {
-                    "; the token has to be valid, and its policy to allow reading this path"
-                }
-                _ => "",
-            };
-            return Err(format!("Vault at {url} answered {status} for {target}: {errors}{remedy}"));
+            return Err(VaultError::Refused { url: url.to_owned(), status, target, errors });
         }
-        let response = serde_json::from_slice::<DataResponse<T>>(&content);
-        let response = response.map_err(|error| {
-            format!(
-                "Vault at {url} sent a response that is not a secret of a key-value engine: {error}"
-            )
-        });
-        response.map(|response| Some(response.data))
+        let response: DataResponse<T> = serde_json::from_slice(&content)
+            .map_err(|error| VaultError::Malformed { url: url.to_owned(), error })?;
+        Ok(Some(response.data))
     }
 
     async fn secret(&self, name: &str, metadata: &Metadata) -> Result<Secret, SecretError> {
@@ -170,8 +183,8 @@ impl Vault {
         }
         let location = path(name).ok_or_else(not_found)?;
         let location = format!("data/{}{location}?version={version}", self.prefix);
-        let found = self.read::<SecretVersion>(&location).await.map_err(SecretError::Unreadable)?;
-        let content = found.and_then(|stored| stored.data).ok_or_else(not_found)?;
+        let stored = self.read::<SecretVersion>(&location).await?;
+        let content = stored.and_then(|stored| stored.data).ok_or_else(not_found)?;
         if self.as_text {
             return Ok(Secret::from([(name.to_owned(), content.get().to_owned())]));
         }
@@ -203,23 +216,23 @@ impl Vault {
     }
 
     /// The names of all secrets, with the paths of their folders.
-    async fn names(&self) -> Result<Vec<String>, String> {
+    async fn names(&self) -> Result<Vec<String>, SecretError> {
         let mut folders = vec![String::new()];
         let mut names = Vec::new();
-        let mut read = 0;
+        let mut folders_read = 0;
         while let Some(folder) = folders.pop() {
-            read += 1;
+            folders_read += 1;
             let Some(location) = path(&folder) else { continue };
             let location = format!("metadata/{}{location}?list=true", self.prefix);
-            let found = self.read::<Names>(&location).await?;
-            for name in found.map(|found| found.keys).unwrap_or_default() {
+            let listing = self.read::<Names>(&location).await?;
+            for name in listing.map(|listing| listing.keys).unwrap_or_default() {
                 let name = format!("{folder}{name}");
                 if name.ends_with('/') { folders.push(name) } else { names.push(name) }
             }
-            if names.len() > SECRETS_MAX || read + folders.len() > FOLDERS_MAX {
-                return Err(format!(
+            if names.len() > SECRETS_MAX || folders_read + folders.len() > FOLDERS_MAX {
+                return Err(SecretError::Unreadable(format!(
                     "there are more than {SECRETS_MAX} secrets or {FOLDERS_MAX} folders; ask for secrets by name"
-                ));
+                )));
             }
         }
         Ok(names)
@@ -246,7 +259,7 @@ impl SecretStore for Vault {
         metadata: &'a Metadata,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Secret>, SecretError>> {
         Box::pin(async move {
-            let names = self.names().await.map_err(SecretError::Unreadable)?;
+            let names = self.names().await?;
             if names.is_empty() {
                 self.check_engine().await?;
             }
@@ -258,8 +271,8 @@ impl SecretStore for Vault {
                     Err(error) => Err(error),
                 }
             });
-            let found: Vec<_> = stream::iter(reading).buffered(CONCURRENCY).try_collect().await?;
-            Ok(found.into_iter().flatten().collect())
+            let secrets: Vec<_> = stream::iter(reading).buffered(CONCURRENCY).try_collect().await?;
+            Ok(secrets.into_iter().flatten().collect())
         })
     }
 }
@@ -269,7 +282,7 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
     let pem = settings.text("caPem").map(|pem| Ok(("caPem", pem.as_bytes().to_vec())));
     let folder = settings.text("caPath").map(|path| Ok(("caPath", certificates(path)?)));
     let file = settings.text("caCert").map(|path| Ok(("caCert", fs::read(path)?)));
-    let roots = pem.or(folder).or(file).transpose().map_err(|error: std::io::Error| {
+    let roots = pem.or(folder).or(file).transpose().map_err(|error: io::Error| {
         let name = if settings.text("caPath").is_some() { "caPath" } else { "caCert" };
         settings.malformed(name, &format!("the path of certificates in PEM form ({error})"))
     })?;
@@ -293,7 +306,7 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
 }
 
 /// The concatenated files of a folder.
-fn certificates(folder: &str) -> std::io::Result<Vec<u8>> {
+fn certificates(folder: &str) -> io::Result<Vec<u8>> {
     if Path::new(folder).is_file() {
         return fs::read(folder);
     }

@@ -14,7 +14,7 @@ mod local_files;
 mod metrics;
 
 pub use block::BindingsBlock;
-pub use local_files::LocalFiles;
+pub use local_files::{LocalFiles, RootError};
 
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -126,13 +126,13 @@ pub trait TwoPhase: Send + Sync + 'static {
         &'a self,
         transaction: (&'a str, &'a str),
         commits: bool,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), BindingError>>;
 
     /// The names of the prepared transactions that begin with `prefix`.
     ///
     /// # Errors
     /// The system's error message.
-    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<String>, String>>;
+    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<String>, BindingError>>;
 }
 
 /// An event of an input binding.
@@ -166,6 +166,17 @@ pub enum Unpublished {
     Closed,
 }
 
+/// Why the app has not handled an event, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unhandled {
+    /// It has not received the event, and was not waited for.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The delivery or the app's handler has failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// Whether an event is still to be sent. It is asked before each attempt, after all waits for limits and policies.
 pub type IsWanted<'a> = &'a (dyn Fn() -> bool + Sync);
 
@@ -176,7 +187,7 @@ pub trait Handler: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why the app did not handle the event. The source redelivers it, if it can.
-    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
+    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, Unhandled>>;
 
     /// Like [`Handler::handle`], but does not wait for an app that is unavailable: for an event that another instance can be
     /// given instead. Returns `false` if the app has not received it, which is also the end if it is no longer wanted.
@@ -195,7 +206,7 @@ pub trait Handler: Send + Sync + 'static {
     }
 
     /// Like [`Handler::handle`], but returns `None` instead of waiting for an app that is unavailable.
-    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), String>>> {
+    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), Unhandled>>> {
         Box::pin(async move { Some(self.handle(event).await.map(drop)) })
     }
 

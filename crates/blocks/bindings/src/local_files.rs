@@ -45,6 +45,24 @@ pub struct LocalFiles {
     world: Arc<dyn World>,
 }
 
+/// Why a folder cannot be the root of [`LocalFiles`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RootError {
+    /// Its absolute path cannot be found.
+    #[error("{0}")]
+    InvalidPath(io::Error),
+    /// Neither it nor a folder above it can be resolved.
+    #[error("no part of it can be opened")]
+    Unreachable,
+    /// It is in a folder of the system.
+    #[error("{} is a folder of the system", .0.display())]
+    OfSystem(PathBuf),
+    /// It cannot be created or opened.
+    #[error("{}: {}", .0.display(), .1)]
+    Unopened(PathBuf, io::Error),
+}
+
 struct Root {
     path: PathBuf,
     folder: OwnedFd,
@@ -62,16 +80,16 @@ impl LocalFiles {
     ///
     /// # Errors
     /// Why the folder cannot be used.
-    pub fn open(path: &Path, world: Arc<dyn World>) -> Result<Self, String> {
-        let path = std::path::absolute(path).map_err(|error| error.to_string())?;
+    pub fn open(path: &Path, world: Arc<dyn World>) -> Result<Self, RootError> {
+        let path = std::path::absolute(path).map_err(RootError::InvalidPath)?;
         let existing = path.ancestors().find_map(|part| Some((part, part.canonicalize().ok()?)));
-        let (part, real) = existing.ok_or("no part of it can be opened")?;
+        let (part, real) = existing.ok_or(RootError::Unreachable)?;
         let path = real.join(path.strip_prefix(part).unwrap_or(Path::new("")));
         if FORBIDDEN.iter().any(|forbidden| path.starts_with(forbidden)) {
-            return Err(format!("{} is a folder of the system", path.display()));
+            return Err(RootError::OfSystem(path));
         }
         let opened = fs::create_dir_all(&path).and_then(|()| File::open(&path));
-        let folder = opened.map_err(|error| format!("{}: {error}", path.display()))?.into();
+        let folder = opened.map_err(|error| RootError::Unopened(path.clone(), error))?.into();
         Ok(Self { root: Arc::new(Root { path, folder }), world })
     }
 

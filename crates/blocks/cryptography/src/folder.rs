@@ -15,14 +15,22 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 #[derive(Clone, Debug)]
 pub struct KeyFolder(PathBuf);
 
+/// A folder of keys cannot be listed.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {error}", path.display())]
+pub struct UnreadableFolder {
+    path: PathBuf,
+    error: std::io::Error,
+}
+
 impl KeyFolder {
     /// The keys in `path`.
     ///
     /// # Errors
     /// Why `path` is not a readable folder.
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path) -> Result<Self, UnreadableFolder> {
         let opened = path.read_dir().map(|_| Self(path.to_owned()));
-        opened.map_err(|error| format!("{}: {error}", path.display()))
+        opened.map_err(|error| UnreadableFolder { path: path.to_owned(), error })
     }
 }
 
@@ -39,10 +47,11 @@ impl Keys for KeyFolder {
             let path = folder.join(name.trim_start_matches('/'));
             let mut content = Vec::new();
             let file = File::open(&path).and_then(|file| {
-                file.metadata()?
-                    .is_file()
-                    .then_some(file)
-                    .ok_or_else(|| std::io::ErrorKind::NotFound.into())
+                if file.metadata()?.is_file() {
+                    Ok(file)
+                } else {
+                    Err(std::io::ErrorKind::NotFound.into())
+                }
             });
             let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content));
             read.map_err(|error| missing(&format!("cannot be read: {error}")))?;

@@ -4,7 +4,7 @@ use crate::{CryptoError, Key, Keys, key::Jwk};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use serde::Deserialize;
-use std::{fmt, sync::Arc, time::Duration};
+use std::{error::Error, fmt, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, watch};
 
 /// How soon the key set is fetched again after a failure, or when it lacks the requested key.
@@ -12,8 +12,26 @@ const REFETCH_AFTER: Duration = Duration::from_secs(5);
 /// Requests for a cached key wait for a fetch, which may replace the key, until that fetch has taken this long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Fetches the JWKS document, or returns an error message.
-pub type Fetch = Arc<dyn Fn() -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
+/// Fetches the JWKS document.
+pub type Fetch = Arc<dyn Fn() -> BoxFuture<'static, Result<Bytes, KeySetError>> + Send + Sync>;
+
+/// Why a key set cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum KeySetError {
+    /// Its file cannot be read.
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, io::Error),
+    /// Its server has not answered.
+    #[error("{0}")]
+    Unreachable(Box<dyn Error + Send + Sync>),
+    /// The server at this URL has answered with another status than 200.
+    #[error("{0} answered {1}")]
+    Status(String, http::StatusCode),
+    /// The document has another form.
+    #[error("it is not a JSON Web Key Set: {0}")]
+    Malformed(serde_json::Error),
+}
 
 /// A cached JSON Web Key Set.
 pub struct KeySet {
@@ -33,7 +51,7 @@ struct CachedSet {
     /// When the running attempt began.
     fetching_since: Option<Mono>,
     /// Why the last attempt failed.
-    failure: Option<String>,
+    failure: Option<KeySetError>,
 }
 
 #[derive(Deserialize)]
@@ -52,7 +70,7 @@ impl KeySet {
     ///
     /// # Errors
     /// Why the document cannot be parsed.
-    pub fn check(document: &[u8]) -> Result<(), String> {
+    pub fn check(document: &[u8]) -> Result<(), KeySetError> {
         read(document).map(drop)
     }
 
@@ -113,7 +131,7 @@ impl CachedSet {
         self.keys.iter().find(|key| key.kid == name)
     }
 
-    fn update(&mut self, fetched: Result<Vec<Jwk>, String>, now: Mono) {
+    fn update(&mut self, fetched: Result<Vec<Jwk>, KeySetError>, now: Mono) {
         self.since = Some(now);
         self.fetching_since = None;
         match fetched {
@@ -123,7 +141,7 @@ impl CachedSet {
             }
             // Stale keys are better than none.
             Err(reason) => {
-                tracing::warn!(reason, "a set of keys cannot be read");
+                tracing::warn!(%reason, "a set of keys cannot be read");
                 self.failure = Some(reason);
             }
         }
@@ -142,8 +160,8 @@ impl fmt::Debug for KeySet {
     }
 }
 
-fn read(document: &[u8]) -> Result<Vec<Jwk>, String> {
+fn read(document: &[u8]) -> Result<Vec<Jwk>, KeySetError> {
     let document = document.strip_prefix(b"\xef\xbb\xbf").unwrap_or(document);
     let read = serde_json::from_slice(document).map(|Document { keys }| keys);
-    read.map_err(|error| format!("it is not a JSON Web Key Set: {error}"))
+    read.map_err(KeySetError::Malformed)
 }

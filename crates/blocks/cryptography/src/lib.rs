@@ -25,9 +25,9 @@ mod tests;
 
 pub use block::CryptographyBlock;
 pub use document::{Cipher, Head, Segments, seal};
-pub use folder::KeyFolder;
+pub use folder::{KeyFolder, UnreadableFolder};
 pub use key::{Key, Wrapping};
-pub use key_set::{Fetch, KeySet};
+pub use key_set::{Fetch, KeySet, KeySetError};
 
 use outrigger_kernel::BoxFuture;
 

@@ -29,8 +29,9 @@ use tokio::sync::Mutex;
 
 pub(super) const LEVELS: &str =
     "Any, One, Two, Three, Quorum, All, LocalOne, LocalQuorum or EachQuorum";
-/// The timeout of a request, and that of the first, which may create the table.
-const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout of the first use, which may create the table.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time a request is also sent to another node, since the first may have vanished.
 const HEDGE_AFTER: Duration = Duration::from_millis(750);
 /// How long a failed connect is remembered.
@@ -78,12 +79,21 @@ pub(super) struct Open {
     pub(super) delete: PreparedStatement,
 }
 
+/// Why a ping has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PingError {
+    #[error(transparent)]
+    Connect(#[from] StoreFault),
+    #[error("{cluster}: {error}")]
+    Query { cluster: String, error: Box<ExecutionError> },
+}
+
 impl Cluster {
     pub(super) fn read(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        let given = settings.required("hosts")?;
+        let host_list = settings.required("hosts")?;
         let port = settings.integer("port", 1..=65_535)?;
         let setting = |name: &str| match name {
-            "hosts" => Some(given.to_owned()),
+            "hosts" => Some(host_list.to_owned()),
             "port" => port.map(|port| port.to_string()),
             _ => None,
         };
@@ -102,7 +112,7 @@ impl Cluster {
         let table = identifier("table", "items")?;
         let hedge =
             SimpleSpeculativeExecutionPolicy { max_retry_count: 2, retry_interval: HEDGE_AFTER };
-        let profile = ExecutionProfile::builder().request_timeout(Some(TIMEOUTS.0));
+        let profile = ExecutionProfile::builder().request_timeout(Some(REQUEST_TIMEOUT));
         let profile = profile.speculative_execution_policy(Some(Arc::new(hedge))).build();
         let mut builder = SessionBuilder::new()
             .known_nodes(&hosts)
@@ -149,18 +159,20 @@ impl Cluster {
         let mut failure = self.failure.lock().await;
         if let Some(open) = self.open.get() {
             return Ok(open);
-        } else if let Some((_, fault)) =
-            failure.as_ref().filter(|failure| self.world.mono() < failure.0)
+        }
+        if let Some((until, fault)) = &*failure
+            && self.world.mono() < *until
         {
             return Err(fault.clone());
         }
-        let deadline = Deadline::after(&*self.world, TIMEOUTS.1);
+        let deadline = Deadline::after(&*self.world, OPEN_TIMEOUT);
         let fault = match within(&*self.world, deadline, Box::pin(self.connect())).await {
             Ok(Ok(open)) => return Ok(self.open.get_or_init(|| open)),
             Ok(Err(error)) => self.unread(&error),
             Err(_) => self.unread(&"it did not answer in time"),
         };
-        Err(failure.insert((self.world.mono().plus(FAILURE_TTL), fault)).1.clone())
+        *failure = Some((self.world.mono().plus(FAILURE_TTL), fault.clone()));
+        Err(fault)
     }
 
     async fn connect(&self) -> Result<Open, Box<dyn Error + Send + Sync>> {
@@ -203,11 +215,14 @@ impl Cluster {
         })
     }
 
-    pub(super) async fn ping(&self) -> Result<(), String> {
-        let session = &self.open().await.map_err(|fault| fault.to_string())?.session;
+    pub(super) async fn ping(&self) -> Result<(), PingError> {
+        let session = &self.open().await?.session;
         let answer =
             session.query_unpaged("SELECT key FROM system.local WHERE key = 'local'", ()).await;
-        answer.map(drop).map_err(|error| format!("{}: {error}", self.name))
+        answer.map(drop).map_err(|error| PingError::Query {
+            cluster: self.name.clone(),
+            error: Box::new(error),
+        })
     }
 
     /// The time of a write in microseconds, later than all before it.

@@ -1,7 +1,7 @@
 //! Blobs as files in a folder, readable only by their owner.
 
 use bytes::Bytes;
-use outrigger_events::{BlobStore, limits::MESSAGE_BYTES_MAX};
+use outrigger_events::{BlobStore, ConnectorError, limits::MESSAGE_BYTES_MAX};
 use outrigger_kernel::BoxFuture;
 use std::{
     fs::{self, File},
@@ -12,6 +12,13 @@ use std::{
 
 #[derive(Debug)]
 pub(super) struct Folder(PathBuf);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {error}", folder.display())]
+struct FolderError {
+    folder: PathBuf,
+    error: io::Error,
+}
 
 impl Folder {
     pub(super) fn create(path: &Path) -> io::Result<Self> {
@@ -29,13 +36,13 @@ impl Folder {
         &self,
         name: &str,
         work: impl FnOnce(File, PathBuf) -> io::Result<T> + Send + 'static,
-    ) -> BoxFuture<'_, Result<T, String>> {
+    ) -> BoxFuture<'_, Result<T, ConnectorError>> {
         let folder = self.0.clone();
         let path = self.0.join(name);
         Box::pin(async move {
             let done = tokio::task::spawn_blocking(move || work(File::open(folder)?, path)).await;
             let done = done.unwrap_or_else(|error| Err(error.into()));
-            done.map_err(|error| format!("{}: {error}", self.0.display()))
+            done.map_err(|error| ConnectorError::new(FolderError { folder: self.0.clone(), error }))
         })
     }
 }
@@ -45,7 +52,7 @@ impl BlobStore for Folder {
         self.0.to_string_lossy().into_owned()
     }
 
-    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), String>> {
+    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), ConnectorError>> {
         self.run(name, move |folder, path| {
             let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
             file.write_all(&data)?;
@@ -54,7 +61,7 @@ impl BlobStore for Folder {
         })
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, ConnectorError>> {
         self.run(name, |_, path| {
             let Some(file) = if_found(File::open(path))? else { return Ok(None) };
             let mut data = Vec::new();
@@ -63,7 +70,7 @@ impl BlobStore for Folder {
         })
     }
 
-    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ConnectorError>> {
         self.run(name, |_, path| if_found(fs::remove_file(path)).map(drop))
     }
 }

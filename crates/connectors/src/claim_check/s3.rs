@@ -5,7 +5,7 @@ use crate::ConnectorContext;
 use bytes::Bytes;
 use object_store::{Error, ObjectStore, ObjectStoreExt};
 use outrigger_buckets::{Buckets, OpenError};
-use outrigger_events::BlobStore;
+use outrigger_events::{BlobStore, ConnectorError};
 use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Issue, Settings};
 use std::{fmt, sync::Arc, time::Duration};
@@ -57,32 +57,28 @@ fn buckets(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Bucket
 }
 
 /// `None` for an object that does not exist. A missing bucket has the same status, but is an outage.
-fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, String> {
+fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, ConnectorError> {
     match result {
         Err(Error::NotFound { source, .. }) if source.to_string().ends_with("NoSuchKey") => {
             Ok(None)
         }
-        result => result.map(Some).map_err(|error| error.to_string()),
+        result => result.map(Some).map_err(ConnectorError::new),
     }
 }
 
 impl BlobStore for Bucket {
-    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), String>> {
+    fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), ConnectorError>> {
         Box::pin(async move {
-            self.objects
-                .put(&name.into(), data.into())
-                .await
-                .map(drop)
-                .map_err(|error| error.to_string())
+            self.objects.put(&name.into(), data.into()).await.map(drop).map_err(ConnectorError::new)
         })
     }
 
-    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, ConnectorError>> {
         let reading = async move { self.objects.get(&name.into()).await?.bytes().await };
         Box::pin(async { if_found(reading.await) })
     }
 
-    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ConnectorError>> {
         Box::pin(async move { if_found(self.objects.delete(&name.into()).await).map(drop) })
     }
 

@@ -10,7 +10,7 @@
 
 use super::{
     avro_decimal::{DecimalError, DecimalType, Decimals, rounded_numbers},
-    avro_schema::{BRANCHES, DECIMAL, DEFAULT, library_schema, real_name},
+    avro_schema::{BRANCHES, DECIMAL, DEFAULT, InvalidSchema, library_schema, real_name},
 };
 use apache_avro::{
     Schema,
@@ -75,13 +75,44 @@ struct Effort {
     rounded_in_parsing: Vec<u64>,
 }
 
-fn text(error: impl ToString) -> String {
-    error.to_string()
+/// Why a schema cannot be used, or a value does not fit it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AvroError {
+    #[error(transparent)]
+    Schema(#[from] InvalidSchema),
+    #[error(transparent)]
+    Library(#[from] apache_avro::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Decimal(#[from] DecimalError),
+    #[error(
+        "its references define a type twice, and readers differ in which they take: move them to one version"
+    )]
+    DefinitionsDiffer,
+    #[error("the references of its schema define a type twice, and it fits neither definition")]
+    FitsNeitherDefinition,
+    #[error("it is too large or nested too deeply")]
+    TooComplex,
+    #[error("{0}: no such field")]
+    UnknownField(String),
+    #[error("missing")]
+    Missing,
+    #[error("{field}: {error}")]
+    InField { field: String, error: Box<Self> },
+    #[error("expected {0}")]
+    WrongType(String),
+    #[error(r#"a decimal is the bytes of its unscaled value, not its digits, unless the component has "avroDecimals: number"; if these are the bytes, put \u0000 before them"#)]
+    DecimalAsText,
 }
 
 impl Codec {
     /// `references` are the schemas that `schema` refers to, directly or not.
-    pub(super) fn new(schema: &str, references: &[String], form: JsonForm) -> Result<Self, String> {
+    pub(super) fn new(
+        schema: &str,
+        references: &[String],
+        form: JsonForm,
+    ) -> Result<Self, AvroError> {
         apache_avro::util::max_allocation_bytes(DECODED_BYTES_MAX);
         let reversed: Vec<_> = references.iter().rev().cloned().collect();
         let first = library_schema(schema, references)?;
@@ -90,27 +121,30 @@ impl Codec {
         Ok(Self { alternative, ..Self::of(first, form)? })
     }
 
-    fn of(mut field: Json, form: JsonForm) -> Result<Self, String> {
+    fn of(mut field: Json, form: JsonForm) -> Result<Self, AvroError> {
         let has_decimals = field.to_string().contains(DECIMAL);
-        let schema = Schema::parse(field["type"].take()).map_err(text)?;
-        let root = serde_json::from_value(field).map_err(text)?;
-        let resolved = ResolvedSchema::new(&schema).map_err(text)?;
+        let schema = Schema::parse(field["type"].take())?;
+        let root = serde_json::from_value(field)?;
+        let resolved = ResolvedSchema::new(&schema)?;
         let names = resolved.get_names().iter();
         let names = names.map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
         Ok(Self { schema, names, root, form, has_decimals, alternative: None })
     }
 
-    pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, AvroError> {
         let datum = self.write(json)?;
-        if self.alternative.as_ref().is_some_and(|other| other.write(json).as_ref() != Ok(&datum)) {
-            let why = "its references define a type twice, and readers differ in which they take: move them to one version";
-            return Err(why.to_owned());
+        if self
+            .alternative
+            .as_ref()
+            .is_some_and(|other| !other.write(json).is_ok_and(|written| written == datum))
+        {
+            return Err(AvroError::DefinitionsDiffer);
         }
         Ok(datum)
     }
 
-    fn write(&self, document: &[u8]) -> Result<Vec<u8>, String> {
-        let json = serde_json::from_slice(document).map_err(text)?;
+    fn write(&self, document: &[u8]) -> Result<Vec<u8>, AvroError> {
+        let json = serde_json::from_slice(document)?;
         let mut effort = Effort::default();
         if self.has_decimals && self.form.decimals != Decimals::Bytes {
             effort.rounded_in_parsing = rounded_numbers(document);
@@ -121,29 +155,29 @@ impl Codec {
         if let (Schema::Bytes, Avro::Bytes(bytes)) = (&self.schema, &value) {
             return Ok(bytes.clone());
         }
-        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(text)?;
-        writer.write_value_to_vec(value).map_err(text)
+        let writer = GenericDatumWriter::builder(&self.schema).build()?;
+        Ok(writer.write_value_to_vec(value)?)
     }
 
-    pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, AvroError> {
         let Some(alternative) = &self.alternative else { return self.read(&mut datum) };
         let whole = |codec: &Self| {
             let mut rest = datum;
-            codec.read(&mut rest).ok().filter(|_| rest.is_empty())
+            let json = codec.read(&mut rest).ok()?;
+            rest.is_empty().then_some(json)
         };
-        let misfit =
-            "the references of its schema define a type twice, and it fits neither definition";
-        whole(self).or_else(|| whole(alternative)).ok_or_else(|| misfit.to_owned())
+
+        whole(self).or_else(|| whole(alternative)).ok_or(AvroError::FitsNeitherDefinition)
     }
 
-    fn read(&self, datum: &mut &[u8]) -> Result<Vec<u8>, String> {
+    fn read(&self, datum: &mut &[u8]) -> Result<Vec<u8>, AvroError> {
         let value = if matches!(self.schema, Schema::Bytes) {
             Avro::Bytes(std::mem::take(datum).to_vec())
         } else {
-            let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
-            reader.read_value(datum).map_err(text)?
+            let reader = GenericDatumReader::builder(&self.schema).build()?;
+            reader.read_value(datum)?
         };
-        Ok(self.json(&self.root, &self.schema, value).map_err(text)?.to_string().into_bytes())
+        Ok(self.json(&self.root, &self.schema, value)?.to_string().into_bytes())
     }
 
     fn resolved<'a>(&'a self, schema: &'a Schema) -> &'a Schema {
@@ -174,15 +208,15 @@ impl Codec {
         json: &Json,
         place: Place<'_>,
         effort: &mut Effort,
-    ) -> Result<Avro, String> {
+    ) -> Result<Avro, AvroError> {
         effort.steps += 1;
         let form = place.form;
         let depth = place.depth + usize::from(matches!(schema, Schema::Ref { .. }));
         if depth > DEPTH_MAX || effort.steps > STEPS_MAX {
-            return Err("it is too large or nested too deeply".to_owned());
+            return Err(AvroError::TooComplex);
         }
         if let Some(decimal) = self.amount_type(place.holder, schema, form) {
-            let bytes = decimal.encode(json, &effort.rounded_in_parsing).map_err(text)?;
+            let bytes = decimal.encode(json, &effort.rounded_in_parsing)?;
             let is_fixed = !matches!(schema, Schema::Bytes);
             return Ok(if is_fixed { Avro::Fixed(bytes.len(), bytes) } else { Avro::Bytes(bytes) });
         }
@@ -198,29 +232,33 @@ impl Codec {
                 Some(Avro::Array(items.collect::<Result<_, _>>()?))
             }
             (Schema::Map(map), Json::Object(members)) => {
-                let members = members.iter().map(|(key, one)| {
-                    Ok((key.clone(), inner(&map.attributes, &map.types, one, form)?))
+                let members = members.iter().map(|(key, member)| {
+                    Ok((key.clone(), inner(&map.attributes, &map.types, member, form)?))
                 });
-                Some(Avro::Map(members.collect::<Result<_, String>>()?))
+                Some(Avro::Map(members.collect::<Result<_, AvroError>>()?))
             }
             (Schema::Record(record), Json::Object(members)) => {
                 if let Some(key) =
                     members.keys().find(|key| record.fields.iter().all(|field| field.name != **key))
                 {
-                    return Err(format!("{key:.100}: no such field"));
+                    return Err(AvroError::UnknownField(format!("{key:.100}")));
                 }
                 let fields = record.fields.iter().map(|field| {
                     let holder = &field.custom_attributes;
                     let value = match (members.get(&field.name), holder.get(DEFAULT)) {
-                        (Some(given), _) => inner(holder, &field.schema, given, form),
+                        (Some(member), _) => inner(holder, &field.schema, member, form),
                         (None, Some(default)) => {
                             inner(holder, &field.schema, default, JsonForm::default())
                         }
-                        (None, None) => Err("missing".to_owned()),
+                        (None, None) => Err(AvroError::Missing),
                     };
-                    Ok((field.name.clone(), value.map_err(|why| format!("{}: {why}", field.name))?))
+                    let value = value.map_err(|error| AvroError::InField {
+                        field: field.name.clone(),
+                        error: Box::new(error),
+                    })?;
+                    Ok((field.name.clone(), value))
                 });
-                Some(Avro::Record(fields.collect::<Result<_, String>>()?))
+                Some(Avro::Record(fields.collect::<Result<_, AvroError>>()?))
             }
             (Schema::Union(union), _) => {
                 self.branch(union, json, Place { depth: depth + 1, ..place }, effort)?
@@ -228,7 +266,7 @@ impl Codec {
             (other, _) => scalar(other, json),
         };
         effort.rounded += usize::from(value.as_ref().is_some_and(|value| is_rounded(value, json)));
-        value.ok_or_else(|| format!("expected {}", type_name(schema)))
+        value.ok_or_else(|| AvroError::WrongType(type_name(schema)))
     }
 
     /// `json` in the first branch of `union` that rounds the fewest of its numbers.
@@ -238,7 +276,7 @@ impl Codec {
         json: &Json,
         place: Place<'_>,
         effort: &mut Effort,
-    ) -> Result<Option<Avro>, String> {
+    ) -> Result<Option<Avro>, AvroError> {
         let is_wrapped = place.form.is_avro_json && !json.is_null();
         let is_amount =
             |branch: &Schema| self.amount_type(place.holder, branch, place.form).is_some();
@@ -250,7 +288,7 @@ impl Codec {
             let (amounts, others): (Vec<_>, Vec<_>) =
                 fitting.partition(|variant| is_amount(variant));
             if !amounts.is_empty() && !others.is_empty() {
-                return Err(text(DecimalError::Ambiguous));
+                return Err(DecimalError::Ambiguous.into());
             }
         }
         let before = effort.rounded;
@@ -293,8 +331,10 @@ impl Codec {
         value: Avro,
     ) -> Result<Json, DecimalError> {
         let mut json = self.json(holder, schema, padded(holder, value))?;
-        let names =
-            holder.get(BRANCHES).and_then(Json::as_array).filter(|_| self.form.is_avro_json);
+        if !self.form.is_avro_json {
+            return Ok(json);
+        }
+        let names = holder.get(BRANCHES).and_then(Json::as_array);
         for name in names.into_iter().flatten().filter_map(Json::as_str) {
             let (plain, _) = name.split_once('.').unwrap_or_default();
             if let Some(inner) = json.get_mut(plain) {
@@ -325,13 +365,13 @@ impl Codec {
                 .collect(),
             (Schema::Map(map), Avro::Map(members)) => members
                 .into_iter()
-                .map(|(key, one)| Ok((key, self.held(&map.attributes, &map.types, one)?)))
+                .map(|(key, value)| Ok((key, self.held(&map.attributes, &map.types, value)?)))
                 .collect(),
             (Schema::Record(record), Avro::Record(values)) => {
                 let fields = record.fields.iter().zip(values);
                 fields
-                    .map(|(field, (name, one))| {
-                        Ok((name, self.held(&field.custom_attributes, &field.schema, one)?))
+                    .map(|(field, (name, value))| {
+                        Ok((name, self.held(&field.custom_attributes, &field.schema, value)?))
                     })
                     .collect()
             }
@@ -348,8 +388,9 @@ impl Codec {
 
 /// `json` as a value of a `schema` that contains no other values.
 fn scalar(schema: &Schema, json: &Json) -> Option<Avro> {
-    let bytes =
-        |text: &str| text.chars().map(|one| u8::try_from(one).ok()).collect::<Option<Vec<u8>>>();
+    let bytes = |text: &str| {
+        text.chars().map(|character| u8::try_from(character).ok()).collect::<Option<Vec<u8>>>()
+    };
     match (schema, json) {
         (Schema::Null, Json::Null) => Some(Avro::Null),
         (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
@@ -423,9 +464,9 @@ fn like_text<'a>(holder: &Attributes, value: &'a mut Avro) -> Option<&'a mut Vec
 }
 
 /// Refuses a decimal that was probably meant as text.
-fn unmistakable(holder: &Attributes, mut value: Avro) -> Result<Avro, String> {
+fn unmistakable(holder: &Attributes, mut value: Avro) -> Result<Avro, AvroError> {
     if like_text(holder, &mut value).is_some() {
-        return Err(r#"a decimal is the bytes of its unscaled value, not its digits, unless the component has "avroDecimals: number"; if these are the bytes, put \u0000 before them"#.to_owned());
+        return Err(AvroError::DecimalAsText);
     }
     Ok(value)
 }
@@ -442,7 +483,9 @@ fn padded(holder: &Attributes, mut value: Avro) -> Avro {
 /// of its digits.
 fn branches(union: &UnionSchema) -> impl Iterator<Item = (u32, &Schema)> {
     let mut all: Vec<_> = (0..).zip(union.variants()).collect();
-    all.sort_by_key(|(_, one)| (matches!(one, Schema::Float), matches!(one, Schema::Double)));
+    all.sort_by_key(|(_, branch)| {
+        (matches!(branch, Schema::Float), matches!(branch, Schema::Double))
+    });
     all.into_iter()
 }
 

@@ -32,6 +32,11 @@ pub(super) const DEFAULT: &str = "outrigger.default";
 const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
+/// A schema that cannot be joined with its references.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct InvalidSchema(Box<dyn std::error::Error + Send + Sync>);
+
 struct AnyName;
 
 impl EnumSymbolNameValidator for AnyName {
@@ -47,11 +52,12 @@ impl RecordFieldNameValidator for AnyName {
 }
 
 /// `schema` with the types of its `references`, for the library. It is the `type` of a field without a name.
-pub(super) fn library_schema(schema: &str, references: &[String]) -> Result<Json, String> {
+pub(super) fn library_schema(schema: &str, references: &[String]) -> Result<Json, InvalidSchema> {
     // Only the first call sets them.
     drop(set_enum_symbol_name_validator(Box::new(AnyName)));
     drop(set_record_field_name_validator(Box::new(AnyName)));
-    let field = Json::from_iter([("type", flatten_avro(schema, references)?)]);
+    let flat = flatten_avro(schema, references).map_err(|error| InvalidSchema(error.into()))?;
+    let field = Json::from_iter([("type", flat)]);
     Ok(holder(&field, "type", std::iter::empty()))
 }
 

@@ -101,7 +101,7 @@ fn values_that_do_not_match_the_schema_are_rejected() {
         (r#"{"at": 1, "other": 1}"#, "other: no such field"),
         (r#"{"at": 1, "next": 1}"#, "next: expected null or string or shop.Order"),
     ] {
-        assert_eq!(codec.encode(json.as_bytes()).unwrap_err(), why);
+        assert_eq!(codec.encode(json.as_bytes()).unwrap_err().to_string(), why);
     }
     for datum in [&b"\x36"[..], b"\0\xfe\xff\xff\xff\x0f", &b"\0\0\0\0\x04".repeat(10_000)] {
         codec.decode(datum).unwrap_err();
@@ -128,7 +128,8 @@ fn the_digits_of_a_decimal_are_not_taken_for_its_bytes() {
         (json!({"type": "array", "items": decimal}), json!(["12.34"])),
         (json!({"type": "map", "values": decimal}), json!({"k": "12.34"})),
     ] {
-        let why = codec(kind).encode(json!({"a": value}).to_string().as_bytes()).unwrap_err();
+        let why =
+            codec(kind).encode(json!({"a": value}).to_string().as_bytes()).unwrap_err().to_string();
         assert!(why.starts_with("a: a decimal is the bytes"), "{why}");
     }
     codec(json!("bytes")).encode(br#"{"a": "12.34"}"#).unwrap();
@@ -217,12 +218,12 @@ fn an_amount_is_never_rounded_or_guessed() {
         (r#""1e999999999""#, "expected a decimal"),
         (r#""\u0004\u00d2""#, "expected a decimal"),
     ] {
-        let refusal = codec.encode(sent.as_bytes()).unwrap_err();
+        let refusal = codec.encode(sent.as_bytes()).unwrap_err().to_string();
         assert!(refusal.contains(why), "{sent}: {refusal}");
     }
     let either = json!(["string", money()]);
     let codec = amounts(&either, Decimals::Number);
-    assert!(codec.encode(br#""12""#).unwrap_err().contains("useAvroJSON"));
+    assert!(codec.encode(br#""12""#).unwrap_err().to_string().contains("useAvroJSON"));
     assert_eq!(codec.encode(b"12").unwrap(), b"\x02\x04\x04\xb0");
     assert_eq!(codec.encode(br#""x""#).unwrap(), b"\0\x02x");
     let wrapped = JsonForm { decimals: Decimals::String, ..WRAPPED };

@@ -9,7 +9,9 @@ use super::{
 use crate::{ConnectorContext, absence::until_gone};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
-use outrigger_events::{NewMessage, PublishError, Reader, Received, dead_letter::REDRIVE_GROUP};
+use outrigger_events::{
+    ConnectorError, NewMessage, PublishError, Reader, Received, dead_letter::REDRIVE_GROUP,
+};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
 use outrigger_work::LoopBackoff;
@@ -42,7 +44,7 @@ const MESSAGE_BYTES_MIN: usize = 1024;
 pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Binding, Issue> {
     let cluster = Cluster::open(settings, context)?;
     let registry = cluster.registry(settings.text(SCHEMA_TYPE));
-    let registry = registry.map_err(|why| settings.unusable(SCHEMA_TYPE, &why))?;
+    let registry = registry.map_err(|why| settings.unusable(SCHEMA_TYPE, &why.to_string()))?;
     let group = cluster.options.group.as_deref().or(settings.text("consumerID"));
     let group = group.unwrap_or(&context.app_id).to_owned();
     let retries = settings.switch("consumeRetryEnabled")?.unwrap_or(true);
@@ -50,8 +52,8 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
     let names = settings.text("topics").unwrap_or_default().split(',').map(str::trim);
     let topics: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
     let output = settings.text("publishTopic").map(|topic| {
-        let to = Writer { cluster: Arc::clone(&cluster), topic: topic.trim().to_owned() };
-        Arc::new(to) as Arc<dyn Output>
+        let writer = Writer { cluster: Arc::clone(&cluster), topic: topic.trim().to_owned() };
+        Arc::new(writer) as Arc<dyn Output>
     });
     let input = (!topics.is_empty()).then(|| {
         let retry_delay = retries.then_some(retry_delay.unwrap_or(RETRY_DELAY));
@@ -142,7 +144,7 @@ impl Topics {
                 self.tried.fetch_add(1, Ordering::Release);
             }
             let why = match opened {
-                Ok(reader) => self.deliver(&reader, handler).await,
+                Ok(reader) => self.deliver(&reader, handler).await.map(|error| error.to_string()),
                 Err(fault) => Some(fault.to_string()),
             };
             let component = &*self.cluster.context.component;
@@ -163,7 +165,7 @@ impl Topics {
 
     /// Delivers messages, partitions concurrently and each in order. Returns why the reader has failed, or `None` if the app
     /// is gone.
-    async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> Option<String> {
+    async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> Option<ConnectorError> {
         let ending = &CancellationToken::new();
         let mut gone = Box::pin(until_gone(&*self.cluster.context.world, handler));
         // The messages that wait, for each partition that has one in `handling`.
@@ -176,7 +178,7 @@ impl Topics {
         };
         let world = &*self.cluster.context.world;
         let mut reading = reader.next(READ_MAX);
-        let mut look = world.sleep(STALL_INTERVAL);
+        let mut stall_check = world.sleep(STALL_INTERVAL);
         let why = loop {
             tokio::select! {
                 biased;
@@ -191,8 +193,8 @@ impl Topics {
                     }
                 }
                 () = &mut gone => break None,
-                () = &mut look => {
-                    look = world.sleep(STALL_INTERVAL);
+                () = &mut stall_check => {
+                    stall_check = world.sleep(STALL_INTERVAL);
                     if let Some((_, why)) = reader.stall().lasting(world.wall()) {
                         handler.report_stall(why);
                     }
@@ -227,7 +229,7 @@ impl Topics {
         reader: &dyn Reader,
         handler: &dyn Handler,
         ending: &CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), ConnectorError> {
         let world = &*self.cluster.context.world;
         let receipt = message.receipt;
         let is_for_others =
@@ -278,7 +280,7 @@ impl Topics {
             && message.damage.take().is_some()
             && let Err(why) = Box::pin(registry.decode(message)).await
         {
-            message.damage = Some(why);
+            message.damage = Some(why.to_string());
         }
     }
 }

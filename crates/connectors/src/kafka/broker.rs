@@ -8,7 +8,9 @@ use super::{
     registry::{Registry, SCHEMA_TYPE, Versions},
 };
 use crate::ConnectorContext;
-use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
+use outrigger_events::{
+    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
 use std::{
@@ -135,8 +137,9 @@ impl ExternalBroker for KafkaBroker {
     fn for_subscription(
         &self,
         metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
-        let registry = self.cluster.registry(entry(metadata, SCHEMA_TYPE))?;
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
+        let registry =
+            self.cluster.registry(entry(metadata, SCHEMA_TYPE)).map_err(ConnectorError::new)?;
         Ok(Some(Arc::new(Self { cluster: Arc::clone(&self.cluster), registry })))
     }
 

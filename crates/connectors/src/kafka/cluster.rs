@@ -37,6 +37,15 @@ pub(super) struct History {
     pub(super) failure: Option<(Mono, KafkaFault)>,
 }
 
+/// Why a `valueSchemaType` cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SchemaTypeError {
+    #[error("{SCHEMA_TYPE} needs the setting schemaRegistryURL {origin}")]
+    NoRegistry { origin: String },
+    #[error("{SCHEMA_TYPE} is Avro or None, not {0:?}")]
+    Unknown(String),
+}
+
 /// A Kafka cluster.
 pub(super) struct Cluster {
     pub(super) options: Options,
@@ -46,15 +55,15 @@ pub(super) struct Cluster {
     registry: Option<Arc<Registry>>,
     producer: Mutex<Option<Arc<Producer>>>,
     /// The client for pings: it knows no topics, and needs no permission to write.
-    pinged: Mutex<Option<Arc<Producer>>>,
+    ping_client: Mutex<Option<Arc<Producer>>>,
 }
 
 impl Cluster {
     /// Whether a reader has chosen where its group begins, and has yet to store that.
     pub(super) fn is_storing_first_position(&self) -> bool {
-        self.histories
-            .iter()
-            .any(|(_, start)| !start.ends.is_empty() && !start.has_begun && start.failure.is_none())
+        self.histories.iter().any(|(_, history)| {
+            !history.ends.is_empty() && !history.has_begun && history.failure.is_none()
+        })
     }
 
     pub(super) fn open(
@@ -67,42 +76,44 @@ impl Cluster {
             histories: Cache::new(HISTORIES_MAX),
             registry: Registry::open(settings, context)?.map(Arc::new),
             producer: Mutex::default(),
-            pinged: Mutex::default(),
+            ping_client: Mutex::default(),
         });
         context.offer_ping(&cluster, Self::ping);
         Ok(cluster)
     }
 
     /// Succeeds if any broker answers.
-    async fn ping(self: Arc<Self>) -> Result<(), String> {
+    async fn ping(self: Arc<Self>) -> Result<(), KafkaFault> {
         let pinging =
-            async { self.client(&self.pinged, Options::for_pings)?.ping(PING_TIMEOUT).await };
-        pinging.await.map_err(|fault| self.locate(fault).to_string())
+            async { self.client(&self.ping_client, Options::for_pings)?.ping(PING_TIMEOUT).await };
+        pinging.await.map_err(|fault| self.locate(fault))
     }
 
     /// Whether the brokers say that they compact `topic`.
     pub(super) async fn is_compacted(&self, topic: &str) -> bool {
-        let asking = async {
+        let setting = async {
             let client = self.client(&self.producer, Options::for_producer)?;
             client.topic_setting(topic, c"cleanup.policy", SETTING_TIMEOUT).await
         };
-        let policy = asking.await.inspect_err(|fault| {
+        let policy = setting.await.inspect_err(|fault| {
             tracing::warn!(topic, %fault, "it is not known whether the topic is compacted");
         });
         policy.is_ok_and(|policy| policy.contains("compact"))
     }
 
     /// The schema registry, if this `valueSchemaType` asks for one.
-    pub(super) fn registry(&self, kind: Option<&str>) -> Result<Option<Arc<Registry>>, String> {
+    pub(super) fn registry(
+        &self,
+        kind: Option<&str>,
+    ) -> Result<Option<Arc<Registry>>, SchemaTypeError> {
         match kind.map(str::to_ascii_lowercase).as_deref() {
             None | Some("none") => Ok(None),
-            Some("avro") => self.registry.clone().map(Some).ok_or_else(|| {
-                format!(
-                    "{SCHEMA_TYPE} needs the setting schemaRegistryURL {}",
-                    self.context.origin()
-                )
-            }),
-            Some(other) => Err(format!("{SCHEMA_TYPE} is Avro or None, not {other:?}")),
+            Some("avro") => self
+                .registry
+                .clone()
+                .map(Some)
+                .ok_or_else(|| SchemaTypeError::NoRegistry { origin: self.context.origin() }),
+            Some(other) => Err(SchemaTypeError::Unknown(other.to_owned())),
         }
     }
 
@@ -118,7 +129,7 @@ impl Cluster {
                 Some(fault) => Err(fault),
                 None => producer.enqueue(topic, record, timeout).await,
             };
-            let is_outage = |fault: &KafkaFault| !PublishError::from(fault.clone()).is_refusal();
+
             outage = outcome.as_ref().err().cloned().filter(is_outage);
             queued.push(outcome);
         }
@@ -129,10 +140,7 @@ impl Cluster {
         for at in to_send_alone(records, &results) {
             let queued = producer.enqueue(topic, &records[at], timeout).await;
             results[at] = async { producer.written(&records[at], queued?).await }.await;
-            if results[at]
-                .as_ref()
-                .is_err_and(|fault| !PublishError::from(fault.clone()).is_refusal())
-            {
+            if results[at].as_ref().is_err_and(is_outage) {
                 break;
             }
         }
@@ -159,6 +167,11 @@ impl Cluster {
         let client = Producer::start(&config(&self.options), link)?;
         Ok(Arc::clone(slot.insert(Arc::new(client))))
     }
+}
+
+/// Whether `fault` is about the brokers, and not about one record.
+fn is_outage(fault: &KafkaFault) -> bool {
+    !PublishError::from(fault.clone()).is_refusal()
 }
 
 /// The places of the records that may have failed only because Kafka refuses a batch as a whole. One that a later record of its

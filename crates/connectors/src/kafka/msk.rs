@@ -22,8 +22,17 @@ const TEMPORARY_LIFETIME: Duration = Duration::from_secs(300);
 /// The login at a cluster of MSK.
 pub(super) struct Msk {
     /// Their lack is reported as a failed login, so that files can be checked where the credentials are not.
-    credentials: Result<AwsCredentialProvider, OpenError>,
+    credentials: Result<AwsCredentialProvider, Arc<OpenError>>,
     region: String,
+}
+
+/// Why no token can be signed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MskError {
+    #[error("{0}; or set accessKey and secretKey")]
+    NoCredentials(Arc<OpenError>),
+    #[error("AWS gives no credentials: {0}")]
+    Provider(object_store::Error),
 }
 
 impl Msk {
@@ -41,25 +50,21 @@ impl Msk {
         let credentials = match keys {
             Some((key_id, secret_key)) => {
                 let token = either("sessionToken", "awsSessionToken");
-                let given =
+                let provider =
                     StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token });
-                Ok(Arc::new(given) as AwsCredentialProvider)
+                Ok(Arc::new(provider) as AwsCredentialProvider)
             }
-            None => {
-                Buckets::from_environment(CONNECT_WITHIN, &context.world).aws_credentials(&region)
-            }
+            None => Buckets::from_environment(CONNECT_WITHIN, &context.world)
+                .aws_credentials(&region)
+                .map_err(Arc::new),
         };
         Ok(Self { credentials, region })
     }
 
     /// A new token and its lifetime.
-    pub(super) async fn token(&self, world: &dyn World) -> Result<(String, Duration), String> {
-        let credentials = self.credentials.as_ref();
-        let credentials =
-            credentials.map_err(|error| format!("{error}; or set accessKey and secretKey"))?;
-        let credential = credentials.get_credential().await;
-        let credential =
-            credential.map_err(|error| format!("AWS gives no credentials: {error}"))?;
+    pub(super) async fn token(&self, world: &dyn World) -> Result<(String, Duration), MskError> {
+        let provider = self.credentials.clone().map_err(MskError::NoCredentials)?;
+        let credential = provider.get_credential().await.map_err(MskError::Provider)?;
         let signer = Signer {
             access_key: credential.key_id.clone(),
             secret_key: credential.secret_key.clone(),
@@ -106,8 +111,9 @@ mod tests {
         let with = |variables: &[(&str, &str)]| {
             let variables =
                 variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
-            let credentials =
-                Buckets::new(variables, Duration::MAX, &world).aws_credentials("eu-west-1");
+            let credentials = Buckets::new(variables, Duration::MAX, &world)
+                .aws_credentials("eu-west-1")
+                .map_err(Arc::new);
             Msk { credentials, region: "eu-west-1".to_owned() }
         };
         let session = [
@@ -122,7 +128,7 @@ mod tests {
             "{url}"
         );
         assert_eq!(lifetime, TEMPORARY_LIFETIME);
-        assert!(with(&[]).token(&*world).await.unwrap_err().contains("no credentials"));
+        assert!(with(&[]).token(&*world).await.unwrap_err().to_string().contains("no credentials"));
     }
 
     /// The signature is what Amazon's `aws-msk-iam-sasl-signer-python` 1.0.2 makes of the same input.

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::sharing::{Membership, Source};
 use futures_util::{FutureExt, future::Shared};
-use outrigger_events::{Reader, Receipt, Received, Streak};
+use outrigger_events::{ConnectorError, Reader, Receipt, Received, Streak};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use std::{sync::Arc, time::Duration};
 
@@ -21,22 +21,27 @@ const REGISTRY_DELAY: Duration = Duration::from_secs(1);
 /// How many times its size a value is taken to have as JSON.
 const AVRO_GROWTH: usize = 4;
 
-/// Joins the group that was `asked` for, unless the component names another, and reads `topic`. With a `registry`, values
+/// Joins the `requested_group`, unless the component names another, and reads `topic`. With a `registry`, values
 /// are decoded.
 pub(super) async fn open(
     cluster: &Arc<Cluster>,
     topic: &str,
-    asked: &str,
+    requested_group: &str,
     registry: Option<Arc<Registry>>,
 ) -> Result<KafkaReader, KafkaFault> {
-    let group = cluster.options.group.as_deref().unwrap_or(asked);
+    let group = cluster.options.group.as_deref().unwrap_or(requested_group);
     let system = cluster.options.brokers.clone();
     let source = Source { system, topic: topic.to_owned(), group: group.to_owned() };
     let inbox = Arc::new(Inbox::default());
-    let own = (Arc::clone(cluster), topic.to_owned(), group.to_owned(), Arc::clone(&inbox));
-    let running = on_thread("kafka member", move || {
-        member::run(&own.0, own.1, own.2, &own.3);
-        Ok(())
+    let running = on_thread("kafka member", {
+        let cluster = Arc::clone(cluster);
+        let topic = topic.to_owned();
+        let group = group.to_owned();
+        let inbox = Arc::clone(&inbox);
+        move || {
+            member::run(&cluster, topic, group, &inbox);
+            Ok(())
+        }
     });
     let left = running.map_err(|fault| cluster.locate(fault))?.map(drop).boxed().shared();
     let reader = KafkaReader {
@@ -45,7 +50,7 @@ pub(super) async fn open(
         inbox,
         registry,
         left,
-        _membership: Membership::join(&cluster.context, source, asked),
+        _membership: Membership::join(&cluster.context, source, requested_group),
     };
     loop {
         reader.inbox.take(0, 1).map_err(|fault| cluster.locate(fault))?;
@@ -73,7 +78,7 @@ impl KafkaReader {
         let mut has_warned = false;
         while let Err(why) = registry.decode(message).await {
             if !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(why, "a subscription waits for a schema");
+                tracing::warn!(%why, "a subscription waits for a schema");
             }
             let world = &self.cluster.context.world;
             self.inbox.state().stall.fail(world.wall(), format!("it waits for a schema: {why}"));
@@ -83,12 +88,13 @@ impl KafkaReader {
 }
 
 impl Reader for KafkaReader {
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
         Box::pin(async move {
             let growth = if self.registry.is_some() { AVRO_GROWTH } else { 1 };
             let records = loop {
                 let taken = self.inbox.take(max, growth);
-                let taken = taken.map_err(|fault| self.cluster.locate(fault).to_string())?;
+                let taken =
+                    taken.map_err(|fault| ConnectorError::new(self.cluster.locate(fault)))?;
                 if !taken.is_empty() {
                     break taken;
                 }
@@ -126,7 +132,7 @@ impl Reader for KafkaReader {
         self.inbox.handled(|offsets| offsets.put_off(partition, offset));
     }
 
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         self.inbox.handled(|offsets| {
             for (partition, offset, epoch) in receipts.into_iter().map(position) {
                 offsets.settle(partition, offset, epoch);

@@ -79,6 +79,15 @@ impl Fetched {
     }
 }
 
+/// Why a message cannot be a record.
+#[derive(Debug, thiserror::Error)]
+enum RecordError {
+    #[error("a message of {size} bytes is larger than maxMessageBytes ({max})")]
+    TooLarge { size: usize, max: usize },
+    #[error("{PARTITION} is a number from 0, not {0:?}")]
+    InvalidPartition(String),
+}
+
 /// The record for a message.
 pub(super) async fn outgoing(
     cluster: &Cluster,
@@ -95,23 +104,24 @@ pub(super) async fn outgoing(
     if metadata.contains_key(dead_letter::CAUSE) {
         // These were meant for the original topic.
         metadata.retain(|name, _| {
-            ![SCHEMA_TYPE, PARTITION].iter().any(|own| name.eq_ignore_ascii_case(own))
+            ![SCHEMA_TYPE, PARTITION].iter().any(|reserved| name.eq_ignore_ascii_case(reserved))
         });
     }
     let original = Original::parse(metadata.remove(ORIGINAL).as_ref());
-    let value =
-        match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
-            Some(registry) => {
-                let declared =
-                    entry(&metadata, SCHEMA_VERSION).and_then(|version| version.parse().ok());
-                let versions = (declared, versions);
-                Box::pin(registry.encode(topic, &data, original.as_ref(), versions)).await?
-            }
-            None => Some(data).filter(|data| {
-                data != TOMBSTONE || original.as_ref().is_some_and(|original| original.is_text_null)
-            }),
-        };
-    new(value, key, metadata, original, &cluster.options).map_err(PublishError::Invalid)
+    let registry = cluster.registry(entry(&metadata, SCHEMA_TYPE));
+    let value = match registry.map_err(|error| PublishError::Invalid(error.to_string()))? {
+        Some(registry) => {
+            let declared =
+                entry(&metadata, SCHEMA_VERSION).and_then(|version| version.parse().ok());
+
+            Box::pin(registry.encode(topic, &data, original.as_ref(), declared, versions)).await?
+        }
+        None => Some(data).filter(|data| {
+            data != TOMBSTONE || original.as_ref().is_some_and(|original| original.is_text_null)
+        }),
+    };
+    new(value, key, metadata, original, &cluster.options)
+        .map_err(|error| PublishError::Invalid(error.to_string()))
 }
 
 fn new(
@@ -120,16 +130,15 @@ fn new(
     metadata: BTreeMap<String, String>,
     original: Option<Original>,
     options: &Options,
-) -> Result<Record, String> {
+) -> Result<Record, RecordError> {
     let size = value.as_ref().map_or(0, Bytes::len)
         + metadata.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
     if size > options.message_bytes_max {
-        let max = options.message_bytes_max;
-        return Err(format!("a message of {size} bytes is larger than maxMessageBytes ({max})"));
+        return Err(RecordError::TooLarge { size, max: options.message_bytes_max });
     }
     let partition = entry(&metadata, PARTITION).map(|text| {
         let number = text.parse().ok().filter(|number| *number >= 0);
-        number.ok_or_else(|| format!("{PARTITION} is a number from 0, not {text:?}"))
+        number.ok_or_else(|| RecordError::InvalidPartition(text.to_owned()))
     });
     let partition = partition.transpose()?;
     let bytes = |text: String| text.into_bytes().into_boxed_slice();
@@ -152,7 +161,7 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
     let headers = headers.filter(|(name, _)| {
         // The schema type describes the value as it was published; `Registry::decode` sets it again.
         let mut ours = PLACE.iter().chain(&[SCHEMA_TYPE, ORIGINAL]);
-        !ours.any(|own| name.eq_ignore_ascii_case(own))
+        !ours.any(|reserved| name.eq_ignore_ascii_case(reserved))
             && !options.excludes_header(name)
             && (key.is_none() || name != KEY)
     });
@@ -204,9 +213,14 @@ pub(super) fn incoming(
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
     let lifetime = lifetime.filter(|seconds| *seconds > 0);
     // A dead letter and its redrive do not expire.
-    let lifetime = lifetime.filter(|_| !metadata.keys().any(|name| name.starts_with(NOTES)));
-    let lasts = lifetime.map(Duration::from_secs).zip(published_at);
-    let expires_at = explicit.or_else(|| lasts.map(|(lifetime, at)| at.plus(lifetime)));
+    let is_dead_letter = || metadata.keys().any(|name| name.starts_with(NOTES));
+    let implied = match (lifetime, published_at) {
+        (Some(seconds), Some(at)) if !is_dead_letter() => {
+            Some(at.plus(Duration::from_secs(seconds)))
+        }
+        _ => None,
+    };
+    let expires_at = explicit.or(implied);
     Received {
         receipt,
         id,

@@ -3,7 +3,7 @@
 //! A value is a zero byte, the schema's id (4 bytes, big-endian) and the Avro datum. Apps see JSON; `null` is a tombstone.
 
 use super::{
-    avro::{Codec, JsonForm},
+    avro::{AvroError, Codec, JsonForm},
     avro_decimal::Decimals,
     options::time,
     original::{Original, TOMBSTONE, note_value},
@@ -72,10 +72,25 @@ pub(super) enum Versions {
 }
 
 /// Why the registry has given no schema.
-enum NoSchema {
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoSchema {
+    #[error("{0}")]
     Missing(String),
+    #[error("{0}")]
     Unusable(String),
+    #[error("{0}")]
     Unavailable(String),
+}
+
+/// Why a value cannot be read, however often that is tried.
+#[derive(Debug, thiserror::Error)]
+enum Damage {
+    #[error("it does not begin with the id of a schema")]
+    NoId,
+    #[error(transparent)]
+    Schema(NoSchema),
+    #[error(transparent)]
+    Datum(AvroError),
 }
 
 impl From<NoSchema> for PublishError {
@@ -164,7 +179,8 @@ impl Registry {
         topic: &str,
         json: &[u8],
         original: Option<&Original>,
-        (declared, versions): (Option<u32>, Versions),
+        declared: Option<u32>,
+        versions: Versions,
     ) -> Result<Option<Bytes>, PublishError> {
         if let Some(value) = original.and_then(|original| original.value_of(json)) {
             return Ok(Some(value.into()));
@@ -181,7 +197,8 @@ impl Registry {
         }
         let subject = in_path(&format!("{topic}-value"));
         let path = |version: &str| format!("/subjects/{subject}/versions/{version}");
-        if let Some(version) = declared.filter(|_| self.is_ours)
+        if self.is_ours
+            && let Some(version) = declared
             && let Some(value) = self.encode_at(path(&version.to_string()), json).await?
         {
             return Ok(Some(value));
@@ -199,8 +216,12 @@ impl Registry {
             Ok(datum) => return Ok(Some(framed(latest.id, &datum))),
             Err(why) => why,
         };
-        let recent = (1..latest.version).rev().take(RECENT_MAX);
-        for version in declared.into_iter().chain(recent.filter(|_| versions == Versions::Recent)) {
+        let recent_max = match versions {
+            Versions::Latest => 0,
+            Versions::Recent => RECENT_MAX,
+        };
+        let recent = (1..latest.version).rev().take(recent_max);
+        for version in declared.into_iter().chain(recent) {
             if let Some(value) = self.encode_at(path(&version.to_string()), json).await? {
                 return Ok(Some(value));
             }
@@ -221,7 +242,7 @@ impl Registry {
 
     /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable, or
     /// may not have learnt of the schema yet.
-    pub(super) async fn decode(&self, message: &mut Received) -> Result<(), String> {
+    pub(super) async fn decode(&self, message: &mut Received) -> Result<(), NoSchema> {
         let mut written_with = None;
         let json = match message.data[..] {
             ref value if value.is_empty() || value == TOMBSTONE => Ok(TOMBSTONE.to_vec()),
@@ -229,17 +250,19 @@ impl Registry {
             [0, a @ ..0x80, b, c, d, ref datum @ ..] => {
                 let id = *written_with.insert(u32::from_be_bytes([a, b, c, d]));
                 match self.by_id(id).await {
-                    Ok(schema) => schema.codec.decode(datum),
-                    Err(NoSchema::Missing(why))
+                    Ok(schema) => schema.codec.decode(datum).map_err(Damage::Datum),
+                    Err(error @ NoSchema::Missing(_))
                         if self.missing.is_recent(id, self.context.world.mono()) =>
                     {
-                        return Err(why);
+                        return Err(error);
                     }
-                    Err(NoSchema::Missing(why) | NoSchema::Unusable(why)) => Err(why),
-                    Err(NoSchema::Unavailable(why)) => return Err(why),
+                    Err(error @ (NoSchema::Missing(_) | NoSchema::Unusable(_))) => {
+                        Err(Damage::Schema(error))
+                    }
+                    Err(error @ NoSchema::Unavailable(_)) => return Err(error),
                 }
             }
-            _ => Err("it does not begin with the id of a schema".to_owned()),
+            _ => Err(Damage::NoId),
         };
         match json {
             Ok(json) => {
@@ -287,7 +310,9 @@ impl Registry {
         let codec = codec.map_err(|why| {
             NoSchema::Unusable(self.message(&format!("has no Avro schema at {target}: {why}")))
         })?;
-        if let Some(warning) = self.decimals_warning.as_ref().filter(|_| codec.has_decimals) {
+        if codec.has_decimals
+            && let Some(warning) = &self.decimals_warning
+        {
             warning.call_once(|| tracing::warn!("{}", self.message(DECIMALS_WARNING)));
         }
         Ok(Arc::new(Cached { id, version, codec }))
@@ -313,9 +338,9 @@ impl Registry {
                     ));
                 }
                 if seen.insert(target.clone()) {
-                    let found = self.fetch(&target).await?;
-                    self.follow(found.references, seen, schemas).await?;
-                    schemas.push(found.schema);
+                    let answer = self.fetch(&target).await?;
+                    self.follow(answer.references, seen, schemas).await?;
+                    schemas.push(answer.schema);
                 }
             }
             Ok(())
@@ -327,18 +352,18 @@ impl Registry {
         let response = self.service.get(target, (AUTHORIZATION, &self.authorization)).await;
         let (status, body) =
             response.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
-        let found: SchemaResponse = serde_json::from_slice(&body).unwrap_or_default();
-        if NOT_FOUND.contains(&found.error_code) {
+        let answer: SchemaResponse = serde_json::from_slice(&body).unwrap_or_default();
+        if NOT_FOUND.contains(&answer.error_code) {
             return Err(NoSchema::Missing(
                 self.message(&format!("has nothing at {target}: register the schema")),
             ));
         }
-        if status != StatusCode::OK || found.schema.is_empty() {
+        if status != StatusCode::OK || answer.schema.is_empty() {
             return Err(unavailable(format!(
                 "answered {status} without a schema: check schemaRegistryURL, schemaRegistryAPIKey and schemaRegistryAPISecret"
             )));
         }
-        Ok(found)
+        Ok(answer)
     }
 
     fn message(&self, what: &str) -> String {

@@ -2,9 +2,10 @@
 
 use super::{
     certificates::{SYSTEM_AUTHORITIES, authorities},
-    msk::Msk,
+    msk::{Msk, MskError},
 };
 use crate::{CONNECT_WITHIN, ConnectorContext, json_service::JsonService};
+use futures_util::TryFutureExt;
 use http::Uri;
 use outrigger_calls::ClientTls;
 use outrigger_kernel::{Deadline, Mono, Wall, World, within};
@@ -36,11 +37,22 @@ enum Source {
     Aws(Msk),
 }
 
+/// Why no token was obtained.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    Aws(#[from] MskError),
+    #[error("oidcTokenEndpoint {0}: check oidcClientID, oidcClientSecret and oidcScopes")]
+    Refused(TokenError),
+    #[error("oidcTokenEndpoint {0}")]
+    Endpoint(TokenError),
+}
+
 struct State {
     token: Option<Arc<Token>>,
     /// `None` during a renewal.
     renew_at: Option<Mono>,
-    failure: Option<String>,
+    failure: Option<FetchError>,
 }
 
 impl Tokens {
@@ -53,8 +65,12 @@ impl Tokens {
         let (origin, target) = split_endpoint(endpoint).ok_or_else(malformed)?;
         let tls = match authorities(settings)? {
             _ if settings.switch("skipVerify")? == Some(true) => Some(ClientTls::unchecked(None)),
-            own => own.map(|own| {
-                ClientTls::from_pem(Some((own + &SYSTEM_AUTHORITIES).as_bytes()), None, None)
+            authorities => authorities.map(|authorities| {
+                ClientTls::from_pem(
+                    Some((authorities + &SYSTEM_AUTHORITIES).as_bytes()),
+                    None,
+                    None,
+                )
             }),
         };
         let tls = tls.transpose().map_err(|why| settings.unusable("caCert", &why.to_string()))?;
@@ -103,9 +119,10 @@ impl Tokens {
     /// Why there is no valid token.
     pub(super) fn failure(&self) -> Option<String> {
         let state = self.state.lock();
-        let is_valid = state.token.as_ref().is_some_and(|one| one.expires_at > self.world.wall());
+        let is_valid =
+            state.token.as_ref().is_some_and(|token| token.expires_at > self.world.wall());
         let pending = || "the provider has not answered: check oidcTokenEndpoint".to_owned();
-        (!is_valid).then(|| state.failure.clone().unwrap_or_else(pending))
+        (!is_valid).then(|| state.failure.as_ref().map_or_else(pending, ToString::to_string))
     }
 
     async fn renew(self: Arc<Self>) {
@@ -122,24 +139,24 @@ impl Tokens {
                 delay = delay.max(lifetime / 2);
                 None
             }
-            Ok(Err(why)) => Some(why),
+            Ok(Err(error)) => Some(error),
             Err(_) => None,
         };
         state.renew_at = Some(world.mono().plus(delay));
     }
 
     /// A new token and its lifetime.
-    async fn fetch(&self) -> Result<(String, Duration), String> {
+    async fn fetch(&self) -> Result<(String, Duration), FetchError> {
         match &self.source {
-            Source::Aws(msk) => msk.token(&*self.world).await,
+            Source::Aws(msk) => Ok(msk.token(&*self.world).await?),
             Source::Oidc { service, target, client } => {
-                let post = |headers, form| service.post(target, headers, form);
+                let post = |headers, form| {
+                    service.post(target, headers, form).map_err(|error| error.to_string())
+                };
                 match client.fetch(&*self.world, post).await {
                     Ok(token) => Ok((token.value, token.lifetime)),
-                    Err(error @ TokenError::Refused(_)) => Err(format!(
-                        "oidcTokenEndpoint {error}: check oidcClientID, oidcClientSecret and oidcScopes"
-                    )),
-                    Err(error) => Err(format!("oidcTokenEndpoint {error}")),
+                    Err(error @ TokenError::Refused(_)) => Err(FetchError::Refused(error)),
+                    Err(error) => Err(FetchError::Endpoint(error)),
                 }
             }
         }

@@ -2,7 +2,7 @@
 //! subject has gone to another stream, and remembers where it was in case it is deleted.
 
 use super::{
-    attempts::lifted, fault::error_text, permissions::concerns_consumer, server::NatsConnection,
+    attempts::lifted, fault::NatsError, permissions::concerns_consumer, server::NatsConnection,
     unsettled::Unsettled,
 };
 use async_nats::{
@@ -22,7 +22,7 @@ use std::sync::{
 
 /// A consumer that has been read.
 #[derive(Clone)]
-pub(super) struct Known {
+pub(super) struct KnownConsumer {
     stream: String,
     pub(super) name: String,
     subject: String,
@@ -33,7 +33,7 @@ pub(super) struct Known {
     pub(super) unsettled: Unsettled,
 }
 
-impl Known {
+impl KnownConsumer {
     /// `earlier` is what was known of a consumer of this name.
     pub(super) fn of(info: &Info, connection: &NatsConnection, earlier: Option<&Self>) -> Self {
         // An acknowledgement for a deleted consumer would settle another message of its successor.
@@ -67,11 +67,11 @@ impl Known {
         &self,
         stream: &Stream<()>,
         wanted: DeliverPolicy,
-    ) -> Result<DeliverPolicy, String> {
+    ) -> Result<DeliverPolicy, NatsError> {
         if matches!(wanted, DeliverPolicy::All | DeliverPolicy::ByStartTime { .. }) {
             return Ok(wanted);
         }
-        let info = stream.get_info().await.map_err(|error| error_text(&error))?;
+        let info = stream.get_info().await.map_err(|error| NatsError::client(&error))?;
         let handled = self.handled.load(Ordering::Relaxed).min(info.state.last_sequence);
         Ok(if info.config.name != self.stream || info.created > self.created {
             // All of another stream is new to the group.
@@ -85,14 +85,20 @@ impl Known {
 
     /// The stream that keeps the subject in place of this consumer's, once the consumer has nothing left.
     pub(super) async fn moved_to(&self) -> Option<String> {
-        let asked = json!({ "subject": self.subject });
-        let names: Value = self.jetstream.request("STREAM.NAMES", &asked).await.ok()?;
+        let request = json!({ "subject": self.subject });
+        let names: Value = self.jetstream.request("STREAM.NAMES", &request).await.ok()?;
         let names = names["streams"].as_array()?;
-        let other = names.first().filter(|_| !names.iter().any(|name| *name == *self.stream))?;
+        if names.iter().any(|name| *name == *self.stream) {
+            return None;
+        }
+        let other = names.first()?;
         let stream = self.jetstream.get_stream_no_info(&self.stream).await.ok()?;
         let left = existing(&stream, &self.name).await.ok()?;
         let is_done = left.is_none_or(|left| left.num_pending == 0 && left.num_ack_pending == 0);
-        other.as_str().filter(|_| is_done).map(str::to_owned)
+        if !is_done {
+            return None;
+        }
+        other.as_str().map(str::to_owned)
     }
 }
 
@@ -107,27 +113,27 @@ fn handled(info: &Info) -> u64 {
 }
 
 /// The consumer `name`; `None` only if the server says that there is none.
-pub(super) async fn existing(stream: &Stream<()>, name: &str) -> Result<Option<Info>, String> {
+pub(super) async fn existing(stream: &Stream<()>, name: &str) -> Result<Option<Info>, NatsError> {
     match stream.consumer_info(name).await {
         Ok(info) => Ok(Some(info)),
         Err(error) => match error.kind() {
             ConsumerInfoErrorKind::NotFound | ConsumerInfoErrorKind::StreamNotFound => Ok(None),
-            _ => Err(error_text(&error)),
+            _ => Err(NatsError::client(&error)),
         },
     }
 }
 
-/// Gives the consumer `found` the settings that the component names in `wanted`, as far as they can be changed.
+/// Gives the consumer `current` the settings that the component names in `wanted`, as far as they can be changed.
 pub(super) async fn update(
     stream: &Stream<()>,
-    found: &Info,
+    current: &Info,
     wanted: &Config,
     origin: &str,
-) -> Result<(), String> {
-    fn named<T: Clone + Default + PartialEq>(wanted: &T, found: &T) -> T {
-        if *wanted == T::default() { found } else { wanted }.clone()
+) -> Result<(), NatsError> {
+    fn named<T: Clone + Default + PartialEq>(wanted: &T, current: &T) -> T {
+        if *wanted == T::default() { current } else { wanted }.clone()
     }
-    let Info { name, config: old, .. } = found;
+    let Info { name, config: old, .. } = current;
     let kept = |what: &str| tracing::warn!("the consumer {name} keeps its {what} {origin}");
     // Such a start stands in for `new` or `last` where the consumer was created late, or again.
     let stands_in = skips_backlog(wanted.deliver_policy)
@@ -152,7 +158,7 @@ pub(super) async fn update(
         && let Err(error) = stream.create_consumer(lifted(new, wanted.max_deliver)).await
     {
         let ConsumerErrorKind::JetStream(cause) = error.kind() else {
-            return Err(error_text(&error));
+            return Err(NatsError::client(&error));
         };
         kept(&format!("settings: {cause}"));
     }
@@ -163,21 +169,20 @@ pub(super) async fn update(
 /// consumer stays as it is.
 pub(super) async fn lift(
     connection: &NatsConnection,
-    found: &Info,
+    current: &Info,
     max_deliver: i64,
-) -> Result<Config, String> {
-    let new = lifted(found.config.clone(), max_deliver);
-    if new == found.config {
+) -> Result<Config, NatsError> {
+    let new = lifted(current.config.clone(), max_deliver);
+    if new == current.config {
         return Ok(new);
     }
     if new.deliver_subject.is_some() {
         // Dapr does not subscribe to a consumer whose settings differ from the component's.
-        return Err("it is a push consumer, which Dapr may share".to_owned());
+        return Err(NatsError::PushConsumer);
     }
-    let stream = connection.jetstream.get_stream_no_info(&found.stream_name).await;
-    let stream = stream.map_err(|error| error_text(&error))?;
-    let is_own = |subject: &str| concerns_consumer(subject, &found.name);
-    let changed = connection.permissions.guard(is_own, stream.create_consumer(new)).await;
-    let changed = changed.map_err(|violation| violation.to_string())?;
-    Ok(changed.map_err(|error| error_text(&error))?.cached_info().config.clone())
+    let stream = connection.jetstream.get_stream_no_info(&current.stream_name).await;
+    let stream = stream.map_err(|error| NatsError::client(&error))?;
+    let is_own = |subject: &str| concerns_consumer(subject, &current.name);
+    let changed = connection.permissions.guard(is_own, stream.create_consumer(new)).await?;
+    Ok(changed.map_err(|error| NatsError::client(&error))?.cached_info().config.clone())
 }

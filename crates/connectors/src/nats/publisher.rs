@@ -52,7 +52,11 @@ impl Publisher {
         topic: &str,
         messages: &[NewMessage],
     ) -> Result<(), PublishError> {
-        let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
+        let connection = self
+            .server
+            .connection()
+            .await
+            .map_err(|error| PublishError::Unavailable(error.to_string()))?;
         let mut jetstream = connection.jetstream.clone();
         let bytes: usize = messages.iter().map(|message| message.data.len()).sum();
         jetstream.set_timeout(REQUEST_TIMEOUT + Duration::from_secs((bytes / SLOW_LINK) as u64));

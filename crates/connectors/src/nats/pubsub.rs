@@ -6,8 +6,8 @@
 
 use super::{
     attempts::{deliveries_max, lifted},
-    consumer::{Known, existing, lift, skips_backlog, update},
-    fault::{error_text, no_stream},
+    consumer::{KnownConsumer, existing, lift, skips_backlog, update},
+    fault::{ConsumerName, Mismatch, NatsError},
     message::{header_bytes, headers},
     permissions::concerns_consumer,
     publisher::Publisher,
@@ -27,7 +27,9 @@ use async_nats::{
         stream::{ConsumerCreateStrictErrorKind, Stream},
     },
 };
-use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
+use outrigger_events::{
+    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_resources::{Issue, Settings, spellings};
 use parking_lot::Mutex;
@@ -48,7 +50,7 @@ pub(crate) struct JetStream {
     durable: Option<(String, String)>,
     consumer: consumer::Config,
     /// The consumers that have been read, by name.
-    known: Mutex<BTreeMap<String, Known>>,
+    known: Mutex<BTreeMap<String, KnownConsumer>>,
     /// By name: since when a consumer that is to skip the backlog could not be created. What follows is no backlog.
     wanted_since: Mutex<BTreeMap<String, DateTime>>,
     /// Whether `concurrency` is `parallel`, if the component names it.
@@ -77,8 +79,10 @@ impl JetStream {
             read.map_err(|_| settings.malformed(name, "a time, such as 30s"))
         };
         let backoff = settings.text("backOff").unwrap_or_default().split(',');
-        let backoff: Result<_, _> =
-            backoff.filter(|one| !one.trim().is_empty()).map(|one| time("backOff", one)).collect();
+        let backoff: Result<_, _> = backoff
+            .filter(|text| !text.trim().is_empty())
+            .map(|text| time("backOff", text))
+            .collect();
         let mut consumer = consumer::Config {
             deliver_policy: deliver_policy(settings)?,
             ack_policy: AckPolicy::Explicit,
@@ -124,37 +128,32 @@ impl JetStream {
     }
 
     /// The name of the stream that keeps `topic`.
-    async fn stream(
-        &self,
-        connection: &NatsConnection,
-        topic: &str,
-    ) -> Result<String, ReadFailure> {
+    async fn stream(&self, connection: &NatsConnection, topic: &str) -> Result<String, NatsError> {
         if let Some(name) = &self.stream {
             return Ok(name.clone());
         }
         let found = connection.jetstream.stream_by_subject(topic).await;
         found.map_err(|error| match error.kind() {
-            GetStreamByNameErrorKind::NotFound => {
-                ReadFailure { why: no_stream(topic), lacks_stream: true }
-            }
-            _ => error_text(&error).into(),
+            GetStreamByNameErrorKind::NotFound => NatsError::NoStream { topic: topic.to_owned() },
+            _ => NatsError::client(&error),
         })
     }
 
     /// Notes that an attempt to read `topic`, which began at `began`, has failed.
     fn note_failure(
         &self,
-        (topic, group): (&str, &str),
+        topic: &str,
+        group: &str,
         began: Wall,
-        ReadFailure { why, lacks_stream }: ReadFailure,
+        error: &NatsError,
     ) -> SubscribeError {
         let policy = self.consumer.deliver_policy;
         // `last` asks for an earlier event too, unless there is no stream that could have one.
-        let applies = policy == DeliverPolicy::New || skips_backlog(policy) && lacks_stream;
-        if let (true, Ok(began)) = (applies, from_nanos(i128::from(began.0) * 1_000_000)) {
+        let applies = policy == DeliverPolicy::New || skips_backlog(policy) && error.lacks_stream();
+        if applies && let Ok(began) = from_nanos(i128::from(began.0) * 1_000_000) {
             self.wanted_since.lock().entry(self.name(topic, group)).or_insert(began);
         }
-        SubscribeError::External(why)
+        SubscribeError::External(error.to_string())
     }
 
     /// Binds to the consumer, and creates it if it is missing.
@@ -163,16 +162,22 @@ impl JetStream {
         connection: &NatsConnection,
         topic: &str,
         group: &str,
-    ) -> Result<(Source, consumer::Info), ReadFailure> {
+    ) -> Result<(Source, consumer::Info), NatsError> {
         let stream = self.stream(connection, topic).await?;
         let name = self.name(topic, group);
         let handle = connection.jetstream.get_stream_no_info(&stream).await;
-        let handle = handle.map_err(|error| error_text(&error))?;
-        let which = format!("the consumer {name} of the stream {stream}");
-        let find = async || existing(&handle, &name).await.map_err(|why| format!("{which}: {why}"));
+        let handle = handle.map_err(|error| NatsError::client(&error))?;
+        let which = ConsumerName { name: name.clone(), stream };
+        let find = async || {
+            existing(&handle, &name).await.map_err(|error| NatsError::OfConsumer {
+                consumer: which.clone(),
+                error: Box::new(error),
+            })
+        };
+        let unsuitable = |mismatch| NatsError::Unsuitable { consumer: which.clone(), mismatch };
         let mut found = find().await?;
         if found.is_none()
-            && let Err(why) = self.create(&handle, (&stream, &name), topic).await
+            && let Err(why) = self.create(&handle, &which, topic).await
         {
             // Another subscription may have been faster.
             found = Some(find().await?.ok_or(why)?);
@@ -180,15 +185,10 @@ impl JetStream {
         match found {
             None => {}
             Some(found) if found.config.filter_subject.is_empty() => {
-                return Err(format!(
-                    "{which} must have the one filter subject {topic:?}: set that, or choose another durableName"
-                ).into());
+                return Err(unsuitable(Mismatch::NoFilter(topic.to_owned())));
             }
             Some(found) if found.config.filter_subject != topic => {
-                let reads = &found.config.filter_subject;
-                return Err(format!(
-                    "{which} reads the subject {reads:?}: one durableName serves one topic; leave it out to have a consumer for each"
-                ).into());
+                return Err(unsuitable(Mismatch::OtherSubject(found.config.filter_subject)));
             }
             Some(found) if found.config.deliver_subject.is_some() => {
                 if found.config.ack_policy != AckPolicy::Explicit || found.config.headers_only {
@@ -197,31 +197,36 @@ impl JetStream {
                     );
                 }
                 let pushed: Consumer<push::Config> =
-                    handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
-                let messages = pushed.messages().await.map_err(|error| error_text(&error))?;
+                    handle.get_consumer(&name).await.map_err(|error| NatsError::client(&*error))?;
+                let messages =
+                    pushed.messages().await.map_err(|error| NatsError::client(&error))?;
                 return Ok((Source::Push(Box::new(messages)), found));
             }
             Some(found) if found.config.ack_policy != AckPolicy::Explicit => {
-                return Err(format!(
-                    "{which} does not acknowledge each event by itself: delete it, or choose another durableName"
-                ).into());
+                return Err(unsuitable(Mismatch::AckPolicy));
             }
             Some(found) if found.config.headers_only => {
-                return Err(format!(
-                    "{which} delivers headers without payloads: change it, or choose another durableName"
-                ).into());
+                return Err(unsuitable(Mismatch::HeadersOnly));
             }
             Some(found) if !found.config.priority_groups.is_empty() => {
-                return Err(format!(
-                    "{which} has priority groups, which are not supported: change it, or choose another durableName"
-                ).into());
+                return Err(unsuitable(Mismatch::PriorityGroups));
             }
             Some(found) => update(&handle, &found, &self.consumer, &self.server.origin).await?,
         }
         let consumer: Consumer<pull::Config> =
-            handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
+            handle.get_consumer(&name).await.map_err(|error| NatsError::client(&*error))?;
         let info = consumer.cached_info().clone();
         Ok((Source::Pull { consumer: Box::new(consumer), batch: None }, info))
+    }
+
+    async fn delete_consumer(&self, topic: &str, group: &str) -> Result<(), NatsError> {
+        let connection = self.server.connection().await?;
+        let stream = self.stream(connection, topic).await?;
+        let handle = connection.jetstream.get_stream_no_info(stream).await;
+        let handle = handle.map_err(|error| NatsError::client(&error))?;
+        let name = self.name(topic, group);
+        self.known.lock().remove(&name);
+        handle.delete_consumer(&name).await.map(drop).map_err(|error| NatsError::client(&error))
     }
 
     /// The terms of the consumer `found`, after its limit on deliveries was lifted if that is possible.
@@ -229,8 +234,7 @@ impl JetStream {
         let lifted = lift(connection, found, self.consumer.max_deliver).await;
         if let (Err(why), Some(max)) = (&lifted, deliveries_max(&found.config)) {
             let consumer::Info { name, stream_name: stream, .. } = found;
-            tracing::warn!(
-                why,
+            tracing::warn!(%why,
                 "the consumer {name} keeps its max_deliver, so NATS drops an event after {max} deliveries, even interrupted ones, without a dead letter: run `nats consumer edit {stream} {name} --max-deliver=-1`, and set maxDeliver in the component {}",
                 self.server.origin
             );
@@ -241,11 +245,12 @@ impl JetStream {
     async fn create(
         &self,
         handle: &Stream<()>,
-        (stream, name): (&str, &str),
+        which: &ConsumerName,
         topic: &str,
-    ) -> Result<(), ReadFailure> {
+    ) -> Result<(), NatsError> {
+        let ConsumerName { name, stream } = which;
         let mut config = consumer::Config {
-            durable_name: Some(name.to_owned()),
+            durable_name: Some(name.clone()),
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
@@ -266,28 +271,13 @@ impl JetStream {
             ConsumerCreateStrictErrorKind::JetStream(cause)
                 if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
             {
-                ReadFailure {
-                    why: format!("there is no stream {stream} (streamName); {}", no_stream(topic)),
-                    lacks_stream: true,
-                }
+                NatsError::NoNamedStream { stream: stream.clone(), topic: topic.to_owned() }
             }
-            _ => {
-                format!("the consumer {name} of the stream {stream}: {}", error_text(&error)).into()
-            }
+            _ => NatsError::OfConsumer {
+                consumer: which.clone(),
+                error: Box::new(NatsError::client(&error)),
+            },
         })
-    }
-}
-
-/// Why a topic cannot be read.
-struct ReadFailure {
-    why: String,
-    /// Whether no stream keeps the topic.
-    lacks_stream: bool,
-}
-
-impl From<String> for ReadFailure {
-    fn from(why: String) -> Self {
-        Self { why, lacks_stream: false }
     }
 }
 
@@ -322,7 +312,7 @@ impl ExternalBroker for JetStream {
     }
 
     fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
-        let asking = async {
+        let stream_config = async {
             let connection = self.server.connection().await.ok()?;
             let name = self.stream(connection, topic).await.ok()?;
             let stream = connection.jetstream.get_stream_no_info(name).await.ok()?;
@@ -331,7 +321,7 @@ impl ExternalBroker for JetStream {
         Box::pin(async {
             let world = &*self.context.world;
             let due = Deadline::after(world, SETTINGS_TIMEOUT);
-            let config = within(world, due, Box::pin(asking)).await.ok().flatten();
+            let config = within(world, due, Box::pin(stream_config)).await.ok().flatten();
             config.is_some_and(|config| {
                 config.max_messages_per_subject == 1 && !config.discard_new_per_subject
             })
@@ -346,8 +336,8 @@ impl ExternalBroker for JetStream {
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
             let began = self.context.world.wall();
-            let failed = |why| self.note_failure((topic, group), began, why);
-            let connection = self.server.connection().await.map_err(|why| failed(why.into()))?;
+            let failed = |error: NatsError| self.note_failure(topic, group, began, &error);
+            let connection = self.server.connection().await.map_err(failed)?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
             let name = self.name(topic, group);
@@ -359,14 +349,12 @@ impl ExternalBroker for JetStream {
             };
             let source =
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
-            let source = source.unwrap_or_else(|violation| Err(violation.to_string().into()));
-            let (source, info) = source.map_err(|failure| {
-                failed(ReadFailure { why: self.server.with_origin(&failure.why), ..failure })
-            })?;
+            let source = source.unwrap_or_else(|violation| Err(violation.into()));
+            let (source, info) = source.map_err(|error| failed(self.server.locate(error)))?;
             self.wanted_since.lock().remove(&name);
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
-            let known = Known::of(&info, connection, self.known.lock().get(&name));
+            let known = KnownConsumer::of(&info, connection, self.known.lock().get(&name));
             known.unsettled.trim(self.context.world.mono());
             self.known.lock().insert(name.clone(), known.clone());
             let addresses =
@@ -402,19 +390,14 @@ impl ExternalBroker for JetStream {
         self.parallel == Some(false)
     }
 
-    fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async move {
-            let connection = self.server.connection().await?;
-            let stream = self.stream(connection, topic).await.map_err(|failure| failure.why)?;
-            let stream = connection
-                .jetstream
-                .get_stream_no_info(stream)
-                .await
-                .map_err(|error| error_text(&error))?;
-            self.known.lock().remove(&self.name(topic, group));
-            let deleted = stream.delete_consumer(&self.name(topic, group)).await;
-            deleted.map(drop).map_err(|error| error_text(&error))
-        })
+    fn forget<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<(), ConnectorError>> {
+        Box::pin(
+            async move { self.delete_consumer(topic, group).await.map_err(ConnectorError::new) },
+        )
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::{
     attempts::{attempts_max, deliveries_max},
-    consumer::Known,
-    fault::error_text,
+    consumer::KnownConsumer,
+    fault::NatsError,
     message::{EXPIRES, is_marker, repeated},
     permissions::{Permissions, concerns_consumer},
     pull_size::PullSize,
@@ -16,10 +16,17 @@ use async_nats::jetstream::{
     consumer::{self, Consumer, pull, push},
 };
 use futures_util::{FutureExt, StreamExt, future::join_all};
-use outrigger_events::{Reader, Receipt, Received, Redelivery, dead_letter::ORIGINAL};
+use outrigger_events::{
+    ConnectorError, Reader, Receipt, Received, Redelivery, dead_letter::ORIGINAL,
+};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, VecDeque}, num::NonZeroU64, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    num::NonZeroU64,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// How long one request waits for messages.
@@ -33,7 +40,8 @@ const LATE_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of acknowledgements in flight.
 const BATCH_MAX: usize = 500;
 /// The most messages, and bytes, of a push consumer that are kept from redelivery while they wait for their turn.
-const AHEAD_MAX: (usize, usize) = (5_000, 64 << 20);
+const AHEAD_MESSAGES_MAX: usize = 5_000;
+const AHEAD_BYTES_MAX: usize = 64 << 20;
 
 /// The consumer that messages are read from.
 pub(super) enum Source {
@@ -49,15 +57,15 @@ pub(super) enum Source {
 
 impl Source {
     /// The next message; `None` if the pull request ended without one.
-    async fn next(&mut self, max: usize) -> Option<Result<jetstream::Message, String>> {
+    async fn next(&mut self, max: usize) -> Option<Result<jetstream::Message, NatsError>> {
         match self {
-            Self::Closed => Some(Err("the reader has left".to_owned())),
+            Self::Closed => Some(Err(NatsError::Left)),
             Self::Push(messages) => {
                 let next = messages.next().await;
                 let next = next.unwrap_or_else(|| {
                     Err(push::MessagesError::new(push::MessagesErrorKind::Other))
                 });
-                Some(next.map_err(|error| error_text(&error)))
+                Some(next.map_err(|error| NatsError::client(&error)))
             }
             Self::Pull { consumer, batch } => {
                 let pending = match batch {
@@ -70,14 +78,14 @@ impl Source {
                         .await
                     {
                         Ok(requested) => batch.insert(Box::new(requested)),
-                        Err(error) => return Some(Err(error_text(&error))),
+                        Err(error) => return Some(Err(NatsError::client(&error))),
                     },
                 };
                 let next = pending.next().await;
                 if next.is_none() {
                     *batch = None;
                 }
-                next.map(|next| next.map_err(|error| error_text(&*error)))
+                next.map(|next| next.map_err(|error| NatsError::client(&*error)))
             }
         }
     }
@@ -149,10 +157,17 @@ impl Terms {
     }
 }
 
+/// What only one read at a time may use.
+struct ReadState {
+    source: Source,
+    disconnects: watch::Receiver<u64>,
+    /// The rate limit allows no request before this time.
+    allowed_at: Mono,
+}
+
 /// A reader of a consumer.
 pub(super) struct JetStreamReader {
-    /// With the disconnects, and the time before which the rate limit allows no request.
-    source: tokio::sync::Mutex<(Source, watch::Receiver<u64>, Mono)>,
+    reading: tokio::sync::Mutex<ReadState>,
     unsettled: Unsettled,
     opened_at: Mono,
     /// Messages that arrived when the subscription had no room for them.
@@ -164,9 +179,9 @@ pub(super) struct JetStreamReader {
     permissions: Permissions,
     server: Arc<NatsServer>,
     /// The consumer, if its stream was found by the subject.
-    followed: Option<Known>,
+    followed: Option<KnownConsumer>,
     /// The consumer, if its progress is noted, and when that is due.
-    noted: Option<(Known, tokio::sync::Mutex<Mono>)>,
+    noted: Option<(KnownConsumer, tokio::sync::Mutex<Mono>)>,
     _membership: Arc<Membership>,
 }
 
@@ -176,31 +191,30 @@ impl JetStreamReader {
         source: Source,
         disconnects: watch::Receiver<u64>,
         terms: Terms,
-        consumer: &Known,
+        consumer: &KnownConsumer,
         permissions: Permissions,
         server: Arc<NatsServer>,
         _membership: Arc<Membership>,
     ) -> Self {
-        let source = tokio::sync::Mutex::new((source, disconnects, Mono(0)));
-        let (ahead, pull_size, followed, noted) = Default::default();
+        let reading = ReadState { source, disconnects, allowed_at: Mono(0) };
         Self {
-            source,
+            reading: tokio::sync::Mutex::new(reading),
             unsettled: consumer.unsettled.clone(),
             opened_at: server.world.mono(),
-            ahead,
-            pull_size,
+            ahead: Mutex::default(),
+            pull_size: Mutex::default(),
             terms,
             name: consumer.name.clone(),
             permissions,
             server,
-            followed,
-            noted,
+            followed: None,
+            noted: None,
             _membership,
         }
     }
 
     /// Keeps the progress of `consumer` up to date.
-    pub(super) fn noting(self, consumer: Option<Known>) -> Self {
+    pub(super) fn noting(self, consumer: Option<KnownConsumer>) -> Self {
         Self { noted: consumer.map(|known| (known, tokio::sync::Mutex::new(Mono(0)))), ..self }
     }
 
@@ -216,26 +230,27 @@ impl JetStreamReader {
     }
 
     /// Fails, so that a new reader is opened, when the subject of `consumer` has gone to another stream.
-    pub(super) fn following(self, consumer: Option<Known>) -> Self {
+    pub(super) fn following(self, consumer: Option<KnownConsumer>) -> Self {
         Self { followed: consumer, ..self }
     }
 
     /// Runs a request to the consumer, unless the server denies it.
-    async fn permitted<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
+    async fn permitted<T>(&self, request: impl Future<Output = T>) -> Result<T, NatsError> {
         let guarded =
             self.permissions.guard(|subject| concerns_consumer(subject, &self.name), request);
-        guarded.await.map_err(|violation| self.server.with_origin(&violation.to_string()))
+        guarded.await.map_err(|violation| self.server.locate(violation.into()))
     }
 
     /// Takes in what the server has sent since the last read, and returns the receipts of all messages read ahead.
     /// The server counts them as delivered, and would deliver them again if it heard nothing of them.
     fn read_ahead(&self) -> Vec<Receipt> {
-        if let Ok(mut source) = self.source.try_lock() {
+        if let Ok(mut reading) = self.reading.try_lock() {
             let mut bytes: usize = self.ahead.lock().iter().map(|message| message.data.len()).sum();
             // A push consumer may have no limit of its own.
-            let is_limited = matches!(source.0, Source::Pull { .. });
-            while (is_limited || self.ahead.lock().len() < AHEAD_MAX.0 && bytes < AHEAD_MAX.1)
-                && let Some(message) = source.0.try_next_buffered()
+            let is_limited = matches!(reading.source, Source::Pull { .. });
+            while (is_limited
+                || self.ahead.lock().len() < AHEAD_MESSAGES_MAX && bytes < AHEAD_BYTES_MAX)
+                && let Some(message) = reading.source.try_next_buffered()
             {
                 bytes += message.payload.len();
                 let received = self.track(message);
@@ -246,20 +261,20 @@ impl JetStreamReader {
     }
 
     /// Takes in a message. `None` for a marker that the server has left in place of removed messages.
-    fn track(&self, message: jetstream::Message) -> Result<Option<Received>, String> {
+    fn track(&self, message: jetstream::Message) -> Result<Option<Received>, NatsError> {
         if is_marker(&message) {
             let acknowledging = async move { drop(message.ack().await) };
             drop(self.server.world.spawn("NATS marker", Box::pin(acknowledging)));
             return Ok(None);
         }
-        let info = message.info().map_err(|error| error_text(&*error))?;
+        let info = message.info().map_err(|error| NatsError::client(&*error))?;
         self.pull_size.lock().record_message(self.server.world.mono());
         let published = info.published.unix_timestamp_nanos();
         let redelivery = self.terms.redelivery(info.delivered);
         let group = u64::try_from(published).unwrap_or_default();
         let receipt = Receipt { group, number: info.stream_sequence };
         let (message, acker) = message.split();
-        let is_last = redelivery.as_ref().is_some_and(|own| own.is_last);
+        let is_last = redelivery.as_ref().is_some_and(|redelivery| redelivery.is_last);
         self.unsettled.add(receipt, acker, is_last, self.server.world.mono());
         let mut metadata = BTreeMap::from([("Topic".to_owned(), message.subject.to_string())]);
         let headers = message.headers.unwrap_or_default();
@@ -282,13 +297,56 @@ impl JetStreamReader {
         }))
     }
 
-    /// Sends an acknowledgement of `kind` for each message.
-    async fn acknowledge(
-        &self,
-        receipts: &[Receipt],
-        kind: AckKind,
-        forget: bool,
-    ) -> Result<(), String> {
+    /// Receives up to `max` messages, first those that were read ahead.
+    async fn receive(&self, max: usize) -> Result<Vec<Received>, NatsError> {
+        let ReadState { source, disconnects, allowed_at } = &mut *self.reading.lock().await;
+        let ahead: Vec<_> =
+            std::iter::from_fn(|| self.ahead.lock().pop_front()).take(max).collect();
+        if !ahead.is_empty() {
+            return Ok(ahead);
+        }
+        // The server's limit applies to a push consumer.
+        let rate = if matches!(source, Source::Pull { .. }) { self.terms.rate } else { None };
+        let world = &self.server.world;
+        let max = if rate.is_some() { 1 } else { max };
+        if rate.is_some() {
+            world.sleep(allowed_at.since(world.mono())).await;
+        }
+        self.note_progress().await;
+        let is_pushed = matches!(source, Source::Push(_));
+        let batch_size = match source {
+            Source::Pull { batch: None, .. } => max.min(self.pull_size.lock().next()),
+            _ => max,
+        };
+        let first = tokio::select! {
+            biased;
+            // The server drops pull requests with the connection.
+            _ = disconnects.changed() => return Err(NatsError::ConnectionLost),
+            next = self.permitted(source.next(batch_size)) => next?,
+            () = world.sleep(PULL_EXPIRY), if is_pushed => None,
+        };
+        if first.is_none()
+            && let Some(followed) = &self.followed
+            && let Some(stream) = followed.moved_to().await
+        {
+            return Err(NatsError::Moved(stream));
+        }
+        let mut received = Vec::new();
+        let mut next = first;
+        while let Some(message) = next {
+            received.extend(self.track(message?)?);
+            next =
+                if received.len() < max { source.next(max).now_or_never().flatten() } else { None };
+        }
+        if let Some(rate) = rate {
+            let bits: u64 = received.iter().map(|message| message.data.len() as u64 * 8).sum();
+            *allowed_at = world.mono().plus(Duration::from_micros(bits * 1_000_000 / rate));
+        }
+        Ok(received)
+    }
+
+    /// Sends an acknowledgement of `kind` for each message. All kinds but `Progress` end its delivery.
+    async fn acknowledge(&self, receipts: &[Receipt], kind: AckKind) -> Result<(), NatsError> {
         for chunk in receipts.chunks(BATCH_MAX) {
             let handles = self.unsettled.ackers(chunk, self.server.world.mono());
             let acks = handles.iter().map(|(acker, read_at)| async move {
@@ -302,9 +360,9 @@ impl JetStreamReader {
                 Ok(())
             });
             for ack in self.permitted(join_all(acks)).await? {
-                ack.map_err(|error| error_text(&*error))?;
+                ack.map_err(|error| NatsError::client(&*error))?;
             }
-            if forget {
+            if !matches!(kind, AckKind::Progress) {
                 self.unsettled.remove(chunk);
             }
         }
@@ -313,64 +371,21 @@ impl JetStreamReader {
 }
 
 impl Reader for JetStreamReader {
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
+        Box::pin(async move { self.receive(max).await.map_err(ConnectorError::new) })
+    }
+
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         Box::pin(async move {
-            let (source, disconnects, allowed_at) = &mut *self.source.lock().await;
-            let ahead: Vec<_> = std::iter::from_fn(|| self.ahead.lock().pop_front()).take(max).collect();
-            if !ahead.is_empty() {
-                return Ok(ahead);
-            }
-            // The server's limit applies to a push consumer.
-            let rate = self.terms.rate.filter(|_| matches!(source, Source::Pull { .. }));
-            let world = &self.server.world;
-            let max = if rate.is_some() { 1 } else { max };
-            if rate.is_some() {
-                world.sleep(allowed_at.since(world.mono())).await;
-            }
-            self.note_progress().await;
-            let is_pushed = matches!(source, Source::Push(_));
-            let asked = match source {
-                Source::Pull { batch: None, .. } => max.min(self.pull_size.lock().next()),
-                _ => max,
-            };
-            let first = tokio::select! {
-                biased;
-                // The server drops pull requests with the connection.
-                _ = disconnects.changed() => return Err("the connection was lost".to_owned()),
-                next = self.permitted(source.next(asked)) => next?,
-                () = world.sleep(PULL_EXPIRY), if is_pushed => None,
-            };
-            if first.is_none()
-                && let Some(followed) = &self.followed
-                && let Some(stream) = followed.moved_to().await
-            {
-                return Err(format!("the subject has moved to the stream {stream}"));
-            }
-            let mut received = Vec::new();
-            let mut next = first;
-            while let Some(message) = next {
-                received.extend(self.track(message?)?);
-                next = if received.len() < max {
-                    source.next(max).now_or_never().flatten()
-                } else {
-                    None
-                };
-            }
-            if let Some(rate) = rate {
-                let bits: u64 = received.iter().map(|one| one.data.len() as u64 * 8).sum();
-                *allowed_at = world.mono().plus(Duration::from_micros(bits * 1_000_000 / rate));
-            }
-            Ok(received)
+            self.acknowledge(&receipts, AckKind::Ack).await.map_err(ConnectorError::new)
         })
     }
 
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move { self.acknowledge(&receipts, AckKind::Ack, true).await })
-    }
-
-    fn keep(&self, mut receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn keep(&self, mut receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         receipts.extend(self.read_ahead());
-        Box::pin(async move { self.acknowledge(&receipts, AckKind::Progress, false).await })
+        Box::pin(async move {
+            self.acknowledge(&receipts, AckKind::Progress).await.map_err(ConnectorError::new)
+        })
     }
 
     fn takes_earlier_receipts(&self) -> bool {
@@ -384,14 +399,15 @@ impl Reader for JetStreamReader {
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut receipts = receipts;
-            let source = &mut self.source.lock().await.0;
+            let source = &mut self.reading.lock().await.source;
             receipts.extend(self.ahead.lock().drain(..).map(|message| message.receipt));
             while let Some(message) = source.try_next_buffered() {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }
             receipts.sort_unstable_by_key(|receipt| receipt.number);
-            let is_last = |one: &&Receipt| self.unsettled.is_last(**one);
-            let lost: Vec<u64> = receipts.iter().filter(is_last).map(|one| one.number).collect();
+            let is_last = |receipt: &&Receipt| self.unsettled.is_last(**receipt);
+            let lost: Vec<u64> =
+                receipts.iter().filter(is_last).map(|receipt| receipt.number).collect();
             if !lost.is_empty() {
                 tracing::warn!(
                     consumer = self.name,
@@ -402,9 +418,9 @@ impl Reader for JetStreamReader {
             // Otherwise the server sends the messages here again. The client unsubscribes in the background, which has
             // happened after one round trip.
             *source = Source::Closed;
-            drop(self.acknowledge(&receipts, AckKind::Progress, false).await);
-            if let Err(error) = self.acknowledge(&receipts, AckKind::Nak(None), true).await {
-                tracing::debug!(error, "buffered messages could not be returned to the server");
+            drop(self.acknowledge(&receipts, AckKind::Progress).await);
+            if let Err(error) = self.acknowledge(&receipts, AckKind::Nak(None)).await {
+                tracing::debug!(%error, "buffered messages could not be returned to the server");
             }
         })
     }

@@ -1,6 +1,6 @@
 //! The lazy connection to a NATS server or cluster. The client library reconnects by itself.
 
-use super::{permissions::Permissions, tls};
+use super::{fault::NatsError, permissions::Permissions, tls};
 use crate::{CONNECT_WITHIN, ConnectorContext};
 use async_nats::{
     Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr,
@@ -40,9 +40,9 @@ pub(super) struct NatsServer {
     domain: Option<String>,
     connection: OnceLock<NatsConnection>,
     /// Single flight for connecting, with the cached failure and its expiry.
-    connecting: Mutex<Option<(Mono, String)>>,
+    connecting: Mutex<Option<(Mono, NatsError)>>,
     /// The last failure to reconnect that was logged, with the count of disconnects at that time.
-    logged: Mutex<Option<(u64, String)>>,
+    logged: Mutex<Option<(u64, NatsError)>>,
 }
 
 /// A connection.
@@ -129,8 +129,13 @@ impl NatsServer {
         format!("{error} {}", self.origin)
     }
 
+    /// `error` with the component that it is about.
+    pub(super) fn locate(&self, error: NatsError) -> NatsError {
+        NatsError::Located { error: Box::new(error), origin: self.origin.clone() }
+    }
+
     /// Returns the connection; waits briefly if it is reconnecting.
-    pub(super) async fn connection(&self) -> Result<&NatsConnection, String> {
+    pub(super) async fn connection(&self) -> Result<&NatsConnection, NatsError> {
         if let Some(connection) = self.connection.get() {
             let until = Deadline::after(&*self.world, RECONNECT_WAIT);
             if connection.permissions.is_inbox_denied() {
@@ -161,7 +166,7 @@ impl NatsServer {
         match Box::pin(self.connect()).await {
             Ok(connection) => Ok(self.connection.get_or_init(|| connection)),
             Err(error) => {
-                let error = self.with_origin(&error);
+                let error = self.locate(error);
                 *last_failure = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
                 Err(error)
             }
@@ -170,7 +175,7 @@ impl NatsServer {
 
     /// Why the client fails to reconnect. It does not tell, so this makes an attempt of its own. Each cause of an outage
     /// is logged once.
-    async fn why_disconnected(&self, connection: &NatsConnection) -> String {
+    async fn why_disconnected(&self, connection: &NatsConnection) -> NatsError {
         let attempt = async {
             let mut last_failure = self.connecting.lock().await;
             if let Some((until, error)) = &*last_failure
@@ -178,18 +183,17 @@ impl NatsServer {
             {
                 return Some(error.clone());
             }
-            let error = self.with_origin(&Box::pin(self.connect()).await.err()?);
+            let error = self.locate(Box::pin(self.connect()).await.err()?);
             *last_failure = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
             Some(error)
         };
         let due = Deadline::after(&*self.world, DIAGNOSIS_WAIT);
         let Ok(Some(error)) = within(&*self.world, due, attempt).await else {
-            let endpoints = self.endpoints();
-            return self.with_origin(&format!("NATS at {endpoints} did not answer in time"));
+            return self.locate(NatsError::Timeout { endpoints: self.endpoints() });
         };
         let failure = (*connection.disconnects.borrow(), error.clone());
         if self.logged.lock().await.replace(failure.clone()) != Some(failure) {
-            tracing::warn!(error, "cannot reconnect to NATS; retrying");
+            tracing::warn!(%error, "cannot reconnect to NATS; retrying");
         }
         error
     }
@@ -203,7 +207,7 @@ impl NatsServer {
         Some(connection.client.max_payload())
     }
 
-    async fn connect(&self) -> Result<NatsConnection, String> {
+    async fn connect(&self) -> Result<NatsConnection, NatsError> {
         let (lost, disconnects) = watch::channel(0);
         let permissions = Permissions::new();
         let observer = permissions.clone();
@@ -219,9 +223,12 @@ impl NatsServer {
         let client = match connected {
             Ok(Ok(client)) => client,
             Ok(Err(error)) => {
-                return Err(format!("NATS at {} {}", self.endpoints(), describe(&error)));
+                return Err(NatsError::Unreachable {
+                    endpoints: self.endpoints(),
+                    why: describe(&error),
+                });
             }
-            Err(_) => return Err(format!("NATS at {} did not answer in time", self.endpoints())),
+            Err(_) => return Err(NatsError::Timeout { endpoints: self.endpoints() }),
         };
         Ok(NatsConnection {
             jetstream: self.jetstream(client.clone()),
@@ -242,7 +249,7 @@ impl NatsServer {
 
     /// The addresses, without the user.
     fn endpoints(&self) -> String {
-        let shown = |one: &ServerAddr| format!("{}:{}", one.host(), one.port());
+        let shown = |address: &ServerAddr| format!("{}:{}", address.host(), address.port());
         self.addresses.iter().map(shown).collect::<Vec<_>>().join(", ")
     }
 }
@@ -314,6 +321,6 @@ mod tests {
             outcome = server.connection() => outcome.err().unwrap(),
             error = async { loop { refuse().await } } => error,
         };
-        assert!(error.contains("refuses the login"), "{error}");
+        assert!(error.to_string().contains("refuses the login"), "{error}");
     }
 }

@@ -102,7 +102,7 @@ impl PluggableBinding {
         let link = &self.0;
         let channel = match link.ready().await {
             Ok(channel) => channel,
-            Err(why) => return why,
+            Err(error) => return error.to_string(),
         };
         let (responses, waiting) = mpsc::channel::<pb::ReadRequest>(EVENTS_MAX);
         let requests =
@@ -144,7 +144,9 @@ async fn answer(handler: &dyn Handler, event: pb::ReadResponse) -> pb::ReadReque
     let pb::ReadResponse { data, metadata, message_id, .. } = event;
     let (response_data, response_error) = match handler.handle(Event { data, metadata }).await {
         Ok(data) => (data.unwrap_or_default(), None),
-        Err(message) => (Default::default(), Some(pb::AckResponseError { message })),
+        Err(error) => {
+            (Default::default(), Some(pb::AckResponseError { message: error.to_string() }))
+        }
     };
     pb::ReadRequest { response_data, message_id, response_error }
 }

@@ -9,7 +9,7 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use outrigger_kernel::{BoxFuture, World};
 use std::{
-    fmt,
+    fmt, io,
     path::Path,
     sync::Arc,
     task::{Context, Poll},
@@ -23,6 +23,15 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Far above the window of a stream, so that subscriptions that are not being read cannot hold up the other calls.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
+/// Why there is no connection, worded to follow "the pluggable component at PATH".
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ChannelError {
+    #[error("does not accept connections: {0}")]
+    Connect(io::Error),
+    #[error("does not speak gRPC: {0}")]
+    Handshake(hyper::Error),
+}
+
 /// An HTTP/2 connection to a component, in the form that the generated clients need. Clones share it.
 #[derive(Clone)]
 pub(super) struct Channel {
@@ -31,19 +40,17 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Connects. Each call gets the `headers`. The error text is to follow "the pluggable component at PATH".
+    /// Connects. Each call gets the `headers`.
     pub(super) async fn open(
         socket: &Path,
         headers: &[(&'static str, &str)],
         world: &Arc<dyn World>,
-    ) -> Result<Self, String> {
-        let stream = UnixStream::connect(socket).await;
-        let stream = stream.map_err(|error| format!("does not accept connections: {error}"))?;
+    ) -> Result<Self, ChannelError> {
+        let stream = UnixStream::connect(socket).await.map_err(ChannelError::Connect)?;
         let handshake = Builder::new(TokioExecutor::new())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .handshake(TokioIo::new(stream));
-        let (sender, connection) =
-            handshake.await.map_err(|error| format!("does not speak gRPC: {error}"))?;
+        let (sender, connection) = handshake.await.map_err(ChannelError::Handshake)?;
         let drive = async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "the connection to a pluggable component ended");
@@ -109,8 +116,8 @@ impl Service<Request<Body>> for Channel {
 }
 
 /// Why a call failed.
-#[derive(Debug)]
-pub(super) enum CallFailure {
+#[derive(Debug, thiserror::Error)]
+pub enum CallFailure {
     /// The request did not reach the component.
     Unreachable(String),
     /// The component did not respond, so the outcome is unknown.

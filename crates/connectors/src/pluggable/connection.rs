@@ -4,7 +4,8 @@ use super::{
     CONSUMER_ID, INPUT, OUTPUT, PUBSUB, TRANSACTIONS,
     channel::{CallFailure, Channel},
     companion::{self, PROGRAM, Process},
-    intern::intern,
+    error::{LinkError, PeerFault},
+intern::intern,
 };
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_proto::components::v1::{
@@ -114,7 +115,7 @@ struct Abilities {
 struct ConnectionState {
     channel: Option<Channel>,
     /// Time and cause of the last failed connect, shared by all callers that waited for that attempt.
-    failed: Option<(Mono, String)>,
+    failed: Option<(Mono, LinkError)>,
 }
 
 impl fmt::Debug for Link {
@@ -173,8 +174,7 @@ impl Link {
         Some(rivals.find(|rival| rival.abilities.get().is_some())?.component().to_owned())
     }
 
-    fn refuse_taken_session(&self) -> Result<(), String> {
-        let Some(holder) = self.session_holder() else { return Ok(()) };
+    ;
         Err(format!(
             "would take the broker's session from the running component {holder}: restart to apply a change, and give each component a {CONSUMER_ID} of its own"
         ))
@@ -224,7 +224,7 @@ impl Link {
     /// The link on which `group` reads. The protocol has one group for each instance, so another group needs another instance.
     /// A user's own program gets none: it may ignore instances, and would then move the app to that group.
     pub(super) fn for_group(self: &Arc<Self>, group: &str) -> Arc<Self> {
-        let is_own = self.target.settings.get(CONSUMER_ID).is_some_and(|own| own == group);
+        let is_own = self.target.settings.get(CONSUMER_ID).is_some_and(|own_group| own_group == group);
         let Some(type_name) = self.companion_type() else { return Arc::clone(self) };
         if is_own || !companion::has_consumer_groups(type_name) {
             return Arc::clone(self);
@@ -280,22 +280,22 @@ impl Link {
     ///
     /// # Errors
     /// If the component rejects its settings, or does not respond in time.
-    pub async fn open(&self) -> Result<(), String> {
+    pub async fn open(&self) -> Result<(), LinkError> {
         self.ready().await.map(drop)
     }
 
     /// An initialised connection.
-    pub(super) async fn ready(&self) -> Result<Channel, String> {
+    pub(super) async fn ready(&self) -> Result<Channel, LinkError> {
         let called_at = self.world.mono();
         let mut state = self.state.lock().await;
-        if let Some(channel) = state.channel.as_ref().filter(|one| !one.is_closed()) {
+        if let Some(channel) = state.channel.as_ref().filter(|channel| !channel.is_closed()) {
             return Ok(channel.clone());
         }
         if let Some((_, why)) = state.failed.as_ref().filter(|(at, _)| *at >= called_at) {
             return Err(why.clone());
         }
         let connected = Box::pin(self.connect()).await;
-        let connected = connected.map_err(|why| format!("{} {why}", self.target.peer));
+        let connected = connected.map_err(|fault| LinkError::new(&self.target.peer, fault));
         state.channel = connected.as_ref().ok().cloned();
         state.failed = connected.as_ref().err().map(|why| (self.world.mono(), why.clone()));
         connected
@@ -305,7 +305,7 @@ impl Link {
     ///
     /// # Errors
     /// Why it is not.
-    pub async fn ping(self: Arc<Self>) -> Result<(), String> {
+    pub async fn ping(self: Arc<Self>) -> Result<(), CallFailure> {
         self.ask_health().await.map(drop)
     }
 
@@ -323,9 +323,9 @@ impl Link {
     }
 
     /// Calls `Ping`, and returns the cause of a stall if the response has one.
-    async fn ask_health(&self) -> Result<Option<String>, String> {
-        let channel = self.ready().await?;
-        let Some(service) = self.services().iter().find(|one| **one != TRANSACTIONS) else {
+    async fn ask_health(&self) -> Result<Option<String>, CallFailure> {
+let channel = self.ready().await.map_err(|error| CallFailure::Unreachable(error.to_string()))?;
+        let Some(service) = self.services().iter().find(|service| **service != TRANSACTIONS) else {
             return Ok(None);
         };
         match channel.unary::<_, PingResponse>(service, "Ping", PingRequest {}).await {
@@ -334,21 +334,20 @@ impl Link {
                 Ok(cause.map(str::to_owned))
             }
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
-            Err(status) => Err(self.failed(status).to_string()),
+            Err(status) => Err(self.failed(status)),
         }
     }
 
-    /// The error text is to follow the name of the peer.
-    async fn connect(&self) -> Result<Channel, String> {
-        if self.abilities.get().is_none() {
-            self.refuse_taken_session()?;
+    async fn connect(&self) -> Result<Channel, PeerFault> {
+        if self.abilities.get().is_none() && let Some(holder) = self.session_holder() {
+return Err(PeerFault::SessionTaken(holder));
         }
         let mut headers = vec![(INSTANCE, self.instance.as_str())];
         let socket = match &self.target.peer {
             Peer::Socket(socket) => socket.clone(),
             Peer::Companion { process, type_name, version } => {
                 headers.extend([(TYPE, type_name.as_str()), (VERSION, version.as_str())]);
-                process.socket().await.map_err(|why| format!("is not available: {why}"))?
+                process.socket().await.map_err(PeerFault::Companion)?
             }
         };
         let connecting = async {
@@ -360,12 +359,10 @@ impl Link {
         let timeout = self.init_timeout;
         let connected =
             within(&*self.world, Deadline::after(&*self.world, timeout), connecting).await;
-        connected.unwrap_or_else(|_| {
-            Err(format!("does not answer within its initTimeout of {timeout:?}"))
-        })
+        connected.unwrap_or(Err(PeerFault::InitTimeout(timeout)))
     }
 
-    async fn initialise(&self, channel: &Channel) -> Result<Abilities, String> {
+    async fn initialise(&self, channel: &Channel) -> Result<Abilities, PeerFault> {
         let mut services = self.target.services.clone();
         let mut features = Vec::new();
         let mut properties = self.target.settings.clone();
@@ -386,7 +383,7 @@ impl Link {
                 if is_optional && status.code() == Code::Unimplemented && !services.is_empty() {
                     continue;
                 }
-                return Err(format!("cannot be initialised: {}", status.message()));
+                return Err(PeerFault::Init(Box::new(status)));
             }
             let method = match service {
                 INPUT => continue,
@@ -397,7 +394,7 @@ impl Link {
                 Ok(response) => features.extend(response.into_inner().features),
                 Err(status) if status.code() == Code::Unimplemented => {}
                 Err(status) => {
-                    return Err(format!("does not list its features: {}", status.message()));
+                    return Err(PeerFault::Features(Box::new(status)));
                 }
             }
         }
@@ -420,9 +417,11 @@ impl Link {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let timeout_message = || format!("{} did not answer in time", self.target.peer);
-        let channel = within(&*self.world, due, self.ready()).await;
-        let channel =
-            channel.unwrap_or_else(|_| Err(timeout_message())).map_err(CallFailure::Unreachable)?;
+        let channel = match within(&*self.world, due, self.ready()).await {
+Ok(Ok(channel)) => channel,
+Ok(Err(error)) => return Err(CallFailure::Unreachable(error.to_string())),
+Err(_) => return Err(CallFailure::Unreachable(timeout_message())),
+};
         match within(&*self.world, due, work(channel)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.failed(status)),

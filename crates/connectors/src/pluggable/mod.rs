@@ -10,6 +10,7 @@ pub(crate) mod bindings;
 mod channel;
 pub mod companion;
 mod connection;
+mod error;
 mod groups;
 mod intern;
 pub(crate) mod pubsub;
@@ -17,18 +18,28 @@ pub(crate) mod secrets;
 pub(crate) mod state;
 mod state_services;
 
+pub use channel::CallFailure;
 pub use connection::Link;
+pub use error::LinkError;
 
 use crate::CONNECT_WITHIN;
 use channel::Channel;
 use companion::{Launch, Processes};
 use connection::{Peer, Target};
+use error::PeerFault;
 use futures_util::{future::join_all, stream};
 use http::uri::PathAndQuery;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{Deadline, StorageName, World, within};
 use outrigger_resources::{Component, Settings, type_catalog::Block};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, fmt, os::unix::fs::{FileTypeExt, MetadataExt}, path::{Path, PathBuf}, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    os::unix::fs::{FileTypeExt, MetadataExt},
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tonic::{Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 use tonic_reflection::pb::v1::{
@@ -62,7 +73,7 @@ pub struct Sockets {
     folder: PathBuf,
     world: Arc<dyn World>,
     /// Connections in use, so that a reload keeps unchanged components. Each is listed once for every app that has it.
-    links: Mutex<Vec<(String, Weak<Link>)>>,
+    links: Mutex<Vec<(StorageName, Weak<Link>)>>,
     companions: Processes,
 }
 
@@ -120,31 +131,30 @@ impl Sockets {
         types.filter_map(|name| Some((name, fitting(name)?))).collect()
     }
 
-    /// Finds the components that serve `type_names`. A component that cannot be queried has an error message instead.
+    /// Finds the components that serve `type_names`. A component that cannot be queried has an error instead.
     pub async fn find<'a>(
         &self,
         type_names: impl IntoIterator<Item = &'a str>,
-    ) -> BTreeMap<&'a str, Result<Offer, String>> {
+    ) -> BTreeMap<&'a str, Result<Offer, LinkError>> {
         let query = self.named(type_names).into_iter().map(|(type_name, (socket, _))| async move {
             Some((type_name, self.offer(type_name, socket).await.transpose()?))
         });
         join_all(query).await.into_iter().flatten().collect()
     }
 
-    async fn offer(&self, type_name: &str, socket: PathBuf) -> Result<Option<Offer>, String> {
+    async fn offer(&self, type_name: &str, socket: PathBuf) -> Result<Option<Offer>, LinkError> {
         let wanted = services_of(type_name);
-        let shown = socket.display();
+        let failed = |fault| LinkError::new(&Peer::Socket(socket.clone()), fault);
         let query = async {
             let channel = Channel::open(&socket, &[], &self.world).await?;
-            let found = services(channel).await;
-            found.map_err(|status| format!("does not list its services: {}", status.message()))
+            services(channel).await.map_err(|status| PeerFault::Reflection(Box::new(status)))
         };
         let due = Deadline::after(&*self.world, CONNECT_WITHIN);
-        let found = within(&*self.world, due, query).await;
-        let found = found.unwrap_or_else(|_| Err("does not answer".to_owned()));
-        let found = found.map_err(|why| format!("the pluggable component at {shown} {why}"))?;
-        let has =
-            |service: &&&str| found.iter().any(|one| one.strip_prefix(PACKAGE) == Some(**service));
+        let answer = within(&*self.world, due, query).await;
+        let offered = answer.unwrap_or(Err(PeerFault::Silent)).map_err(failed)?;
+        let has = |service: &&&str| {
+            offered.iter().any(|name| name.strip_prefix(PACKAGE) == Some(**service))
+        };
         let services: Vec<&'static str> = wanted.iter().filter(has).copied().collect();
         if services.is_empty() {
             // A `mysql.sock` that is a state store leaves `bindings.mysql` to the runtime.
@@ -152,9 +162,7 @@ impl Sockets {
                 return Ok(None);
             }
             let needed = wanted.first().copied().unwrap_or("such");
-            return Err(format!(
-                "the pluggable component at {shown} has no service {PACKAGE}{needed}"
-            ));
+            return Err(failed(PeerFault::NoService(needed)));
         }
         Ok(Some(Offer { socket, services }))
     }
@@ -169,8 +177,8 @@ impl Sockets {
         component: &str,
         settings: BTreeMap<String, String>,
         init_timeout: Duration,
-    ) -> Result<Arc<Link>, String> {
-        self.open_for("", offer, component, settings, init_timeout).await
+    ) -> Result<Arc<Link>, LinkError> {
+        self.open_for(&StorageName::default(), offer, component, settings, init_timeout).await
     }
 
     /// As [`Sockets::open`], for one of several apps. Apps that give a component different settings get different instances.
@@ -179,12 +187,12 @@ impl Sockets {
     /// As [`Sockets::open`].
     pub async fn open_for(
         &self,
-        app: &str,
+        app: &StorageName,
         offer: Offer,
         component: &str,
         settings: BTreeMap<String, String>,
         init_timeout: Duration,
-    ) -> Result<Arc<Link>, String> {
+    ) -> Result<Arc<Link>, LinkError> {
         let target = Target {
             peer: Peer::Socket(offer.socket),
             services: offer.services,
@@ -218,7 +226,10 @@ impl Sockets {
         };
         let target = Target { peer, services, component: component.head.name.clone(), settings };
         // The companion tells instances apart by their connections, so apps need no names for them.
-        self.register("", Link::new(target, component.init_timeout, &self.world))
+        self.register(
+            &StorageName::default(),
+            Link::new(target, component.init_timeout, &self.world),
+        )
     }
 
     /// Stops the companion, and gives it `time` to end.
@@ -228,19 +239,19 @@ impl Sockets {
     }
 
     /// Returns a link in use that is like `new`, or else `new`.
-    fn register(&self, app: &str, mut new: Link) -> Arc<Link> {
+    fn register(&self, app: &StorageName, mut new: Link) -> Arc<Link> {
         let mut links = self.links.lock();
         links.retain(|(_, link)| link.strong_count() > 0);
         let mut in_use = links.iter().filter_map(|(_, link)| link.upgrade());
-        let link = in_use.find(|one| one.has_same_config(&new)).unwrap_or_else(|| {
+        let link = in_use.find(|link| link.has_same_config(&new)).unwrap_or_else(|| {
             let of_others = links.iter().filter(|(user, _)| user != app);
             new.avoid(&of_others.filter_map(|(_, link)| link.upgrade()).collect::<Vec<_>>());
             new.note_rivals(links.iter().filter_map(|(_, link)| link.upgrade()));
             Arc::new(new)
         });
         let weak = Arc::downgrade(&link);
-        if !links.iter().any(|(user, known)| user == app && known.ptr_eq(&weak)) {
-            links.push((app.to_owned(), weak));
+        if !links.iter().any(|(user, listed)| user == app && listed.ptr_eq(&weak)) {
+            links.push((app.clone(), weak));
         }
         link
     }

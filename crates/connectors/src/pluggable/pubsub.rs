@@ -12,8 +12,8 @@ use futures_util::{
     stream,
 };
 use outrigger_events::{
-    DeleteGroupError, ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received,
-    SubscribeError, SubscribeOptions,
+    ConnectorError, DeleteGroupError, ExternalBroker, NewMessage, PublishError, Reader, Receipt,
+    Received, SubscribeError, SubscribeOptions,
     dead_letter::{Cause, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -202,7 +202,7 @@ impl ExternalBroker for PluggableBroker {
     fn for_subscription(
         &self,
         metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
         let link = Arc::clone(&self.link);
         Ok(Some(Arc::new(Self { link, metadata: metadata.clone(), batch_messages: None })))
     }
@@ -210,7 +210,7 @@ impl ExternalBroker for PluggableBroker {
     fn for_options(
         &self,
         options: &SubscribeOptions,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
         Ok(Some(Arc::new(Self {
             link: Arc::clone(&self.link),
             metadata: options.metadata.clone(),
@@ -279,7 +279,8 @@ impl ExternalBroker for PluggableBroker {
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
             let link = self.link.for_group(group);
-            let channel = link.ready().await.map_err(SubscribeError::External)?;
+            let channel =
+                link.ready().await.map_err(|error| SubscribeError::External(error.to_string()))?;
             let (acks, waiting) = mpsc::channel(ACKS_MAX);
             let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
@@ -346,6 +347,17 @@ struct Unsettled {
     acks: HashMap<u64, pb::PullMessagesRequest>,
 }
 
+/// Which side of a subscription has ended.
+#[derive(Debug, thiserror::Error)]
+enum StreamEnd {
+    #[error("the pluggable component ended the subscription")]
+    Messages,
+    #[error("the pluggable component no longer accepts responses")]
+    Acks,
+    #[error("the subscription has ended")]
+    Left,
+}
+
 struct PluggableReader {
     link: Arc<Link>,
     /// Whether each session of Service Bus is a lane.
@@ -390,7 +402,7 @@ fn lane_of(session: &str) -> u64 {
 }
 
 impl Reader for PluggableReader {
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
         Box::pin(async move {
             let mut messages = self.messages.lock().await;
             let report =
@@ -401,8 +413,8 @@ impl Reader for PluggableReader {
                 never = self.link.watch_stall(report) => match never {},
             };
             self.stall.send_replace(Streak::default());
-            let first = first.map_err(|status| self.link.failed(status).to_string())?;
-            let first = first.ok_or("the pluggable component ended the subscription")?;
+            let first = first.map_err(|status| ConnectorError::new(self.link.failed(status)))?;
+            let first = first.ok_or_else(|| ConnectorError::new(StreamEnd::Messages))?;
             let mut all = vec![self.received(first)];
             // Add messages that are ready. An error recurs on the next call.
             while all.len() < max
@@ -427,15 +439,15 @@ impl Reader for PluggableReader {
         }
     }
 
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         Box::pin(async move {
             let acks = self.acks.lock().await;
-            let acks = acks.as_ref().ok_or("the subscription has ended")?;
+            let acks = acks.as_ref().ok_or_else(|| ConnectorError::new(StreamEnd::Left))?;
             for receipt in receipts {
                 let ack = self.unsettled.lock().acks.remove(&receipt.number);
                 let Some(ack) = ack else { continue };
                 let sent = acks.send(ack).await;
-                sent.map_err(|_| "the pluggable component no longer accepts responses")?;
+                sent.map_err(|_| ConnectorError::new(StreamEnd::Acks))?;
             }
             Ok(())
         })

@@ -26,7 +26,12 @@ use deadpool_postgres::{
 };
 use outrigger_kernel::{Deadline, TaskHandle, within};
 use outrigger_resources::{Issue, Settings};
-use std::{fmt, future::poll_fn, sync::{Arc, atomic::Ordering}, time::Duration};
+use std::{
+    fmt,
+    future::poll_fn,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, Client, Config, Error, Row, Socket, tls::MakeTlsConnect};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -82,7 +87,7 @@ impl PostgresClient {
     }
 
     /// Pings the server on the connection that reads share.
-    pub(super) async fn reading_ping(&self) -> Result<(), String> {
+    pub(super) async fn reading_ping(&self) -> Result<(), PostgresFault> {
         let rows = self.read(&Sql::new(IS_READ_ONLY, []), &[]).await;
         let is_true = |row: &Row| row.try_get(0).unwrap_or_default();
         self.judge(rows.map(|rows| rows.iter().any(is_true)))
@@ -117,11 +122,10 @@ impl PostgresClient {
     }
 
     /// The result of a ping that has asked whether the server is read-only.
-    fn judge(&self, is_read_only: Result<bool, PostgresFault>) -> Result<(), String> {
-        if is_read_only.map_err(|fault| fault.to_string())? && self.0.writes.load(Ordering::Relaxed)
-        {
+    fn judge(&self, is_read_only: Result<bool, PostgresFault>) -> Result<(), PostgresFault> {
+        if is_read_only? && self.0.writes.load(Ordering::Relaxed) {
             self.0.found_read_only();
-            return Err(PostgresFault::timeout(&self.0.target, &read_only(), false).to_string());
+            return Err(PostgresFault::timeout(&self.0.target, &read_only(), false));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Reads a connection string in the forms of libpq, and makes the configuration of the driver from it.
 
-use super::tls::{self, Check, Files};
+use super::tls::{self, Check, Files, TlsError};
 use crate::CONNECT_WITHIN;
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
@@ -53,10 +53,28 @@ const IGNORED_KEYS: [&str; 21] = [
     "statement_cache_capacity",
 ];
 
+/// Why a connection string cannot be used. The text never contains the password.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectionStringError {
+    /// It has neither of the forms of libpq.
+    #[error("{UNKNOWN_FORM}")]
+    UnknownForm,
+    /// Its `sslmode` is none of libpq's.
+    #[error("sslmode is disable, prefer, require, verify-ca or verify-full")]
+    SslMode,
+    /// The driver refuses a value.
+    #[error("{}", reason(.0))]
+    Value(tokio_postgres::Error),
+    /// Its settings or files for TLS cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
 /// The driver's configuration: its own keys, and all others as session settings.
 pub(super) fn driver(
     params: &mut BTreeMap<String, String>,
-) -> Result<(Config, ClientConfig), String> {
+) -> Result<(Config, ClientConfig), ConnectionStringError> {
     let files = Files {
         authorities: params.remove("sslrootcert"),
         certificate: params.remove("sslcert"),
@@ -82,16 +100,16 @@ pub(super) fn driver(
         ("require", None) => ("require", Check::Nothing),
         ("require" | "verify-ca", _) => ("require", Check::Authority),
         ("verify-full", _) => ("require", Check::Name),
-        _ => return Err("sslmode is disable, prefer, require, verify-ca or verify-full".to_owned()),
+        _ => return Err(ConnectionStringError::SslMode),
     };
     let [min, max] =
         ["min", "max"].map(|end| params.remove(&format!("ssl_{end}_protocol_version")));
     let versions = tls::versions(min.as_deref(), max.as_deref())?;
     if let Some(wanted) = params.get_mut("target_session_attrs") {
         // The driver tells servers apart only by whether they accept writes.
-        let known =
+        let equivalents =
             [("primary", "read-write"), ("standby", "read-only"), ("prefer-standby", "any")];
-        if let Some((_, nearest)) = known.iter().find(|(name, _)| name == wanted) {
+        if let Some((_, nearest)) = equivalents.iter().find(|(name, _)| name == wanted) {
             *wanted = (*nearest).to_owned();
         }
     }
@@ -101,16 +119,16 @@ pub(super) fn driver(
     let mut text = format!("sslmode={mode}");
     let mut session = params.get("options").cloned().unwrap_or_default();
     for (key, value) in params.iter() {
-        let known = DRIVER_KEYS.contains(&&**key) || key == "user";
-        if known && key != "options" {
+        let is_for_driver = DRIVER_KEYS.contains(&&**key) || key == "user";
+        if is_for_driver && key != "options" {
             text.push_str(&format!(" {key}='{}'", value.replace('\\', r"\\").replace('\'', r"\'")));
-        } else if !known && !IGNORED_KEYS.contains(&&**key) {
+        } else if !is_for_driver && !IGNORED_KEYS.contains(&&**key) {
             let value = value.replace('\\', r"\\").replace(' ', r"\ ");
             session.push_str(&format!(" -c {key}={value}"));
         }
     }
     // The driver's error may quote an invalid value, but never the password, since every password is valid.
-    let mut config: Config = text.parse().map_err(|error| reason(&error))?;
+    let mut config: Config = text.parse().map_err(ConnectionStringError::Value)?;
     if !session.trim().is_empty() {
         config.options(session.trim());
     }
@@ -150,16 +168,16 @@ pub(super) fn place(params: &BTreeMap<String, String>) -> String {
 }
 
 /// The keys and values of a connection string in either form.
-pub(super) fn pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn pairs(text: &str) -> Result<BTreeMap<String, String>, ConnectionStringError> {
     let text = text.trim();
     let url = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
-    let found = match url {
+    let entries = match url {
         Some(url) => from_url(url),
         None => from_words(text)?,
     };
-    let known = found.into_iter().filter(|(_, value)| !value.is_empty());
+    let filled = entries.into_iter().filter(|(_, value)| !value.is_empty());
     // Accept `database`, the name of the component setting, for `dbname`.
-    let names = known.map(|(key, value)| match key.to_ascii_lowercase().as_str() {
+    let names = filled.map(|(key, value)| match key.to_ascii_lowercase().as_str() {
         "database" => ("dbname".to_owned(), value),
         // The driver has another name for it than libpq.
         "keepalives_count" => ("keepalives_retries".to_owned(), value),
@@ -187,26 +205,26 @@ fn from_url(url: &str) -> Vec<(String, String)> {
         names.push(plain(name.trim_matches(['[', ']'])));
         ports.push(port.to_owned());
     }
-    let mut found = vec![
+    let mut entries = vec![
         ("user".to_owned(), plain(user)),
         ("password".to_owned(), plain(password)),
         ("dbname".to_owned(), plain(database)),
     ];
     if names.iter().any(|name| !name.is_empty()) {
-        found.push(("host".to_owned(), names.join(",")));
-        found.push(("port".to_owned(), ports.join(",")));
+        entries.push(("host".to_owned(), names.join(",")));
+        entries.push(("port".to_owned(), ports.join(",")));
     }
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    found.extend(pairs.map(|(key, value)| (plain(key), plain(value))));
-    found
+    entries.extend(pairs.map(|(key, value)| (plain(key), plain(value))));
+    entries
 }
 
 /// `key=value key='another value'`, with `\` before a quote or a backslash.
-fn from_words(text: &str) -> Result<Vec<(String, String)>, String> {
-    let mut found = Vec::new();
+fn from_words(text: &str) -> Result<Vec<(String, String)>, ConnectionStringError> {
+    let mut entries = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (key, after) = rest.split_once('=').ok_or(UNKNOWN_FORM)?;
+        let (key, after) = rest.split_once('=').ok_or(ConnectionStringError::UnknownForm)?;
         let key = key.trim();
         let after = after.trim_start();
         let quoted = after.starts_with('\'');
@@ -237,12 +255,12 @@ fn from_words(text: &str) -> Result<Vec<(String, String)>, String> {
         let has_further_pairs =
             value.split_once(';').is_some_and(|(_, further)| further.contains('='));
         if is_url || has_further_pairs && !key.eq_ignore_ascii_case("password") {
-            return Err(UNKNOWN_FORM.to_owned());
+            return Err(ConnectionStringError::UnknownForm);
         }
-        found.push((key.to_owned(), value));
+        entries.push((key.to_owned(), value));
         rest = after[end..].trim_start();
     }
-    Ok(found)
+    Ok(entries)
 }
 
 #[cfg(test)]
@@ -304,21 +322,21 @@ mod tests {
             "Server=db;Database=shop;User Id=me;Password=secret;",
             "jdbc:postgresql://db/shop?user=me&password=secret",
         ] {
-            assert_eq!(pairs(text).unwrap_err(), super::UNKNOWN_FORM);
+            assert_eq!(pairs(text).unwrap_err().to_string(), super::UNKNOWN_FORM);
         }
         assert_eq!(pairs("host=db password=a;b=c").unwrap()["password"], "a;b=c");
     }
 
     #[test]
     fn errors_leave_out_the_password() {
-        assert!(pairs("localhost").unwrap_err().contains("postgres://"));
+        assert!(pairs("localhost").unwrap_err().to_string().contains("postgres://"));
         for (text, expected) in [
             ("host=a password=secret sslmode=on", "verify-full"),
             ("host=a password=secret port=x", "port"),
             ("host=a password=secret ssl_max_protocol_version=TLSv1.1", "TLSv1.2"),
             ("host=a password=secret sslmode=verify-full sslrootcert=/none.pem", "/none.pem"),
         ] {
-            let why = driver(&mut pairs(text).unwrap()).err().unwrap();
+            let why = driver(&mut pairs(text).unwrap()).err().unwrap().to_string();
             assert!(why.contains(expected) && !why.contains("secret"), "{why}");
         }
     }

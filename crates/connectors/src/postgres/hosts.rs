@@ -1,7 +1,7 @@
 //! The hosts of a connection string, which are tried in turn. The driver would wait for ever for one that accepts the connection
 //! and then says nothing.
 
-use super::connection_string::driver;
+use super::connection_string::{ConnectionStringError, driver};
 use crate::CONNECT_WITHIN;
 use deadpool_postgres::{ConfigConnectImpl, Connect};
 use outrigger_kernel::{BoxFuture, World};
@@ -39,12 +39,15 @@ pub(super) struct Hosts {
 
 impl Hosts {
     /// The hosts of `config`, which was made from `params`.
-    pub(super) fn of(config: &Config, params: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub(super) fn of(
+        config: &Config,
+        params: &BTreeMap<String, String>,
+    ) -> Result<Self, ConnectionStringError> {
         let configs = match config.get_hosts().len().max(config.get_hostaddrs().len()) {
             0 | 1 => Arc::from([config.clone()]),
             count => (0..count)
                 .map(|at| Ok(driver(&mut of_host(params, at))?.0))
-                .collect::<Result<_, String>>()?,
+                .collect::<Result<_, ConnectionStringError>>()?,
         };
         Ok(Self { configs, first: Arc::default(), has_pooler: Arc::default() })
     }
@@ -106,10 +109,20 @@ impl Hosts {
     }
 }
 
-/// How much the error of one of several hosts explains: most a server's refusal, and least that a replica is read-only.
-fn rank(error: &Error) -> (bool, bool) {
+/// How much the error of one of several hosts explains, from least to most.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_from_server: bool,
+    /// That a replica is read-only explains least.
+    is_not_about_writes: bool,
+}
+
+fn rank(error: &Error) -> Rank {
     let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
-    (error.as_db_error().is_some(), !cause.contains("does not allow writes"))
+    Rank {
+        is_from_server: error.as_db_error().is_some(),
+        is_not_about_writes: !cause.contains("does not allow writes"),
+    }
 }
 
 /// Makes the connections of a pool.
@@ -121,10 +134,10 @@ pub(super) struct InTurn(
 
 impl Connect for InTurn {
     fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
-        let Self(hosts, one, world) = self;
+        let Self(hosts, connector, world) = self;
         Box::pin(async move {
             let (client, task) =
-                hosts.connect(&**world, move |config| one.connect(&config)).await?;
+                hosts.connect(&**world, move |config| connector.connect(&config)).await?;
             if !hosts.has_pooler.load(Relaxed) && !super::pooler::is_direct(&client).await? {
                 hosts.has_pooler.store(true, Relaxed);
             }

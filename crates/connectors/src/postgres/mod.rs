@@ -42,10 +42,12 @@ mod two_phase;
 pub use binding::SqlBinding;
 pub use client::PostgresClient;
 pub(crate) use configuration::Configuration;
+pub use connection_string::ConnectionStringError;
 pub use fault::PostgresFault;
 pub use outbox::Outbox;
 pub use server::Server;
 pub use state::StateStore;
+pub use tls::TlsError;
 
 use crate::ConnectorContext;
 use outrigger_bindings::{Binding, Input};

@@ -123,6 +123,17 @@ impl From<PostgresFault> for Stall {
     }
 }
 
+/// Why a row is no event.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRow {
+    #[error("its {0} is not text")]
+    NotText(&'static str),
+    #[error("it has no data")]
+    NoData,
+    #[error("its metadata is not a JSON object: {0}")]
+    Metadata(serde_json::Error),
+}
+
 impl Outbox {
     /// Reads the settings without connecting; `None` if they name no outbox table.
     ///
@@ -301,7 +312,8 @@ impl Outbox {
         progress: &mut Progress,
     ) -> Result<Outcome, Unpublished> {
         let world = &*self.client.context().world;
-        let (fingerprint, topic, event) = self.event(id, row).map_err(Unpublished::Refused)?;
+        let (fingerprint, topic, event) =
+            self.event(id, row).map_err(|error| Unpublished::Refused(error.to_string()))?;
         let key = publisher.key(&topic, &event);
         if progress.published.get(&(id, place(row))) == Some(&fingerprint) {
             return Ok(Outcome::Published);
@@ -388,22 +400,22 @@ impl Outbox {
     }
 
     /// The fingerprint of a row and its event, or why the row is invalid.
-    fn event(&self, id: i64, row: &Row) -> Result<(String, Topic, Event), String> {
-        let text = |column: &str| {
-            row.try_get::<_, Option<String>>(column)
-                .map_err(|_| format!("its {column} is not text"))
+    fn event(&self, id: i64, row: &Row) -> Result<(String, Topic, Event), InvalidRow> {
+        let text = |column: &'static str| {
+            row.try_get::<_, Option<String>>(column).map_err(|_| InvalidRow::NotText(column))
         };
         let topic = Topic {
             pubsub: text("pubsub")?.or_else(|| self.pubsub.clone()).unwrap_or_default(),
             name: text("topic")?.or_else(|| self.topic.clone()).unwrap_or_default(),
             content_type: text("content_type")?.unwrap_or_else(|| "application/json".to_owned()),
         };
-        let data = text("data")?.ok_or("it has no data")?;
+        let data = text("data")?.ok_or(InvalidRow::NoData)?;
         let written = text("metadata")?.unwrap_or_else(|| "null".to_owned());
-        let given: Option<BTreeMap<String, Json>> = serde_json::from_str(&written)
-            .map_err(|error| format!("its metadata is not a JSON object: {error}"))?;
-        let given = given.into_iter().flatten().filter(|(_, value)| !value.is_null());
-        let mut metadata: Metadata = given.map(|(name, value)| (name, value.into_text())).collect();
+        let object: Option<BTreeMap<String, Json>> =
+            serde_json::from_str(&written).map_err(InvalidRow::Metadata)?;
+        let members = object.into_iter().flatten().filter(|(_, value)| !value.is_null());
+        let mut metadata: Metadata =
+            members.map(|(name, value)| (name, value.into_text())).collect();
         // Ids of rows recur in other schemas and databases, and after a TRUNCATE. Nothing here depends on the runtime that reads the row.
         let origin = text("origin")?.unwrap_or_default();
         let hash = digest(&SHA256, format!("{origin} {written} {data}").as_bytes());

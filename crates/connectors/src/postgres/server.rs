@@ -1,7 +1,7 @@
 //! Unpooled connections from a connection string, for the key space engine in PostgreSQL.
 
 use super::{
-    connection_string::{driver, pairs, place},
+    connection_string::{ConnectionStringError, driver, pairs, place},
     hosts::Hosts,
 };
 use outrigger_kernel::{BoxFuture, World};
@@ -30,14 +30,15 @@ impl Server {
     ///
     /// # Errors
     /// If the connection string is invalid. The message never contains the password.
-    pub fn read(text: &str) -> Result<Self, String> {
+    pub fn read(text: &str) -> Result<Self, ConnectionStringError> {
         let mut params = pairs(text)?;
         for (key, value) in DEFAULTS {
             params.entry(key.to_owned()).or_insert_with(|| value.to_owned());
         }
-        let given = params.clone();
+        // `driver` takes the keys for TLS out, and each host needs them again.
+        let all_params = params.clone();
         let (config, tls) = driver(&mut params)?;
-        let hosts = Hosts::of(&config, &given)?;
+        let hosts = Hosts::of(&config, &all_params)?;
         let database = config.get_dbname().or(config.get_user()).unwrap_or_default();
         let place = format!("{}/{database}", place(&params));
         Ok(Self { hosts, tls: MakeRustlsConnect::new(tls), place })

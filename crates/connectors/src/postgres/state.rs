@@ -188,7 +188,7 @@ impl StateStoreInner {
     }
 
     /// Pings the server. The first ping that reaches it creates the tables, since an app may query them before its first save.
-    async fn ping(&self) -> Result<(), String> {
+    async fn ping(&self) -> Result<(), PostgresFault> {
         self.client.reading_ping().await?;
         if !self.has_tried_tables.load(Ordering::Relaxed) {
             match self.create_missing_tables().await {
@@ -541,7 +541,8 @@ impl ExternalStore for StateStore {
             let values: Values<'_> = &[&after, &prefix, &limit];
             let rows = self.inner.read(&self.inner.statements.list, values).await?;
             let full = usize::try_from(limit) == Ok(rows.len());
-            let next = rows.last().filter(|_| full).map(|row| row.get::<_, i64>(5).to_string());
+            let next =
+                if full { rows.last().map(|row| row.get::<_, i64>(5).to_string()) } else { None };
             Ok(Listing { entries: rows.iter().map(item).collect(), next })
         })
     }

@@ -46,7 +46,7 @@ impl PostgresTarget {
         let named = settings.text("connectionString").map(|text| ("connectionString", text));
         let named = named.or_else(|| settings.text("url").map(|text| ("url", text)));
         let (name, text) = named.unwrap_or(("connectionString", ""));
-        let mut params = pairs(text).map_err(|why| settings.unusable(name, &why))?;
+        let mut params = pairs(text).map_err(|why| settings.unusable(name, &why.to_string()))?;
         for (own, key) in [
             ("host", "host"),
             ("hostaddr", "hostaddr"),
@@ -78,9 +78,11 @@ impl PostgresTarget {
         let connections = settings.integer("maxConns", 0..=1_000)?.filter(|count| *count > 0);
         let connections = connections.or(in_string).unwrap_or(CONNECTIONS);
         let given = params.clone();
-        let (config, tls) = driver(&mut params).map_err(|why| settings.unusable(name, &why))?;
+        let (config, tls) =
+            driver(&mut params).map_err(|why| settings.unusable(name, &why.to_string()))?;
         Ok(Self {
-            hosts: Hosts::of(&config, &given).map_err(|why| settings.unusable(name, &why))?,
+            hosts: Hosts::of(&config, &given)
+                .map_err(|why| settings.unusable(name, &why.to_string()))?,
             place: place(&params),
             origin,
             user: config.get_user().unwrap_or_default().to_owned(),

@@ -1,6 +1,6 @@
 //! Verification of the server's certificate, by the levels of libpq's `sslmode`.
 
-use outrigger_calls::Trust;
+use outrigger_calls::{BadTls, Trust};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
     SupportedProtocolVersion,
@@ -11,7 +11,7 @@ use rustls::{
     },
     pki_types::{
         CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
-        pem::PemObject,
+        pem::{self, PemObject},
     },
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
@@ -41,20 +41,44 @@ pub(super) struct Files {
     pub(super) key: Option<String>,
 }
 
+/// Why the settings or files for TLS cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The range of versions has none that is supported.
+    #[error("ssl_min_protocol_version and ssl_max_protocol_version must allow TLSv1.2 or TLSv1.3")]
+    NoVersion,
+    /// The library refuses the versions.
+    #[error("{0}")]
+    Versions(Error),
+    /// The authorities of the system cannot be read.
+    #[error("{0}")]
+    SystemAuthorities(BadTls),
+    /// The named file or text cannot be read as PEM.
+    #[error("{0}: {1}")]
+    Unreadable(String, pem::Error),
+    /// The library refuses the key or the certificate in the named file.
+    #[error("{0}: {1}")]
+    Refused(String, Error),
+    /// The named file or text has no authority.
+    #[error("{0} holds no certificate in PEM form")]
+    NoAuthority(String),
+}
+
 /// The versions of TLS from `min` to `max`, by libpq's names.
 pub(super) fn versions(
     min: Option<&str>,
     max: Option<&str>,
-) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     let names = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
     let minor = |name: &str| names.iter().position(|known| known.eq_ignore_ascii_case(name));
     let range = min.map_or(Some(0), minor).zip(max.map_or(Some(3), minor));
     let all = [(3, &TLS13), (2, &TLS12)].into_iter();
-    let allowed = all.filter(|(one, _)| range.is_some_and(|(min, max)| (min..=max).contains(one)));
+    let allowed =
+        all.filter(|(minor, _)| range.is_some_and(|(min, max)| (min..=max).contains(minor)));
     let allowed: Vec<_> = allowed.map(|(_, version)| version).collect();
-    let none =
-        "ssl_min_protocol_version and ssl_max_protocol_version must allow TLSv1.2 or TLSv1.3";
-    if allowed.is_empty() { Err(none.to_owned()) } else { Ok(allowed) }
+
+    if allowed.is_empty() { Err(TlsError::NoVersion) } else { Ok(allowed) }
 }
 
 /// The client configuration for the level `check`. The error names the file that cannot be used.
@@ -62,7 +86,7 @@ pub(super) fn config(
     check: Check,
     files: &Files,
     versions: &[&'static SupportedProtocolVersion],
-) -> Result<ClientConfig, String> {
+) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let trust = match check {
         Check::Nothing => None,
@@ -71,7 +95,7 @@ pub(super) fn config(
     let verifier = Verifier { trust, check, provider: Arc::clone(&provider) };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)
-        .map_err(|error| error.to_string())?
+        .map_err(TlsError::Versions)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let (Some(certificate), Some(key)) = (&files.certificate, &files.key) else {
@@ -81,23 +105,27 @@ pub(super) fn config(
         return Ok(builder.with_no_client_auth());
     };
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain = chain.map_err(|error| format!("{certificate}: {error}"))?;
-    let own = PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key}: {error}"))?;
-    let own = provider.key_provider.load_private_key(own);
-    let own = CertifiedKey::new(chain, own.map_err(|error| format!("{key}: {error}"))?);
-    match own.keys_match() {
+    let chain = chain.map_err(|error| TlsError::Unreadable(certificate.clone(), error))?;
+    let private_key = PrivateKeyDer::from_pem_file(key)
+        .map_err(|error| TlsError::Unreadable(key.clone(), error))?;
+    let signing_key = provider
+        .key_provider
+        .load_private_key(private_key)
+        .map_err(|error| TlsError::Refused(key.clone(), error))?;
+    let identity = CertifiedKey::new(chain, signing_key);
+    match identity.keys_match() {
         // It is for the server to judge a certificate that the library cannot read, such as X.509 version 1.
         Ok(()) | Err(Error::InvalidCertificate(_)) => {
-            Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+            Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
         }
-        Err(error) => Err(format!("{certificate}: {error}")),
+        Err(error) => Err(TlsError::Refused(certificate.clone(), error)),
     }
 }
 
 /// The authorities in a file or text; else those of the system.
-fn authorities(named: Option<&str>) -> Result<Arc<Trust>, String> {
+fn authorities(named: Option<&str>) -> Result<Arc<Trust>, TlsError> {
     let Some(named) = named.filter(|named| *named != SYSTEM) else {
-        return Trust::system_now().map_err(|error| error.to_string());
+        return Trust::system_now().map_err(TlsError::SystemAuthorities);
     };
     let read: Result<Vec<_>, _> = if named.contains("-----BEGIN") {
         CertificateDer::pem_slice_iter(named.as_bytes()).collect()
@@ -106,8 +134,8 @@ fn authorities(named: Option<&str>) -> Result<Arc<Trust>, String> {
     };
     // Inline PEM text is not quoted in errors: it may be long.
     let place = if named.contains('\n') { "the certificate" } else { named };
-    let read = read.map_err(|error| format!("{place}: {error}"))?;
-    Trust::new(read).map_err(|_| format!("{place} holds no certificate in PEM form"))
+    let read = read.map_err(|error| TlsError::Unreadable(place.to_owned(), error))?;
+    Trust::new(read).map_err(|_| TlsError::NoAuthority(place.to_owned()))
 }
 
 #[derive(Debug)]
@@ -145,7 +173,9 @@ impl Verifier {
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| unreadable)?;
         let of_scheme = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut candidates = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
-        if candidates.any(|one| key.verify_signature(*one, message, signed.signature()).is_ok()) {
+        if candidates
+            .any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok())
+        {
             Ok(HandshakeSignatureValid::assertion())
         } else {
             Err(CertificateError::BadSignature.into())
@@ -156,14 +186,14 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
-        match trust.verify_server_cert(own, others, name, ocsp, now) {
+        match trust.verify_server_cert(end_entity, intermediates, name, ocsp, now) {
             // The name is checked last, so the chain is valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },

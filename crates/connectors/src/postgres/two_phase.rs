@@ -28,6 +28,35 @@ pub(super) struct PreparedTransactions {
     pub(super) outbox_channel: Option<String>,
 }
 
+/// Why a transaction was not prepared, or is not known to have ended as decided.
+#[derive(Debug, thiserror::Error)]
+enum TwoPhaseError {
+    #[error(transparent)]
+    Server(#[from] PostgresFault),
+    #[error("statement {number} must begin with one of: {WORDS}")]
+    Forbidden { number: usize },
+    #[error("statement {number}: {fault}")]
+    Statement { number: usize, fault: PostgresFault },
+    #[error("statement {number} has affected {count} rows, not {expected}")]
+    RowCount { number: usize, count: u64, expected: u64 },
+    #[error("PostgreSQL at {place} is not the server that has prepared the transaction")]
+    OtherServer { place: String },
+    #[error(
+        "PostgreSQL at {place} has had a failover, and either has committed the prepared transaction or has lost it"
+    )]
+    Failover { place: String },
+    #[error(
+        "PostgreSQL at {place} has the prepared transaction as {status}, against the decision: somebody has ended it by hand"
+    )]
+    EndedByHand { place: String, status: String },
+}
+
+impl From<TwoPhaseError> for BindingError {
+    fn from(error: TwoPhaseError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 /// The first word of a statement, after any comments and brackets.
 fn first_word(mut sql: &str) -> String {
     loop {
@@ -81,7 +110,7 @@ async fn column(lease: &mut Lease, sql: &str) -> Result<Vec<String>, PostgresFau
 async fn origin(lease: &mut Lease) -> Result<String, PostgresFault> {
     match column(lease, ORIGIN).await {
         Err(fault) if fault.code().is_some() && !fault.is_uncertain() => Ok(String::new()),
-        found => found.map(|texts| texts.concat()),
+        outcome => outcome.map(|texts| texts.concat()),
     }
 }
 
@@ -95,21 +124,21 @@ impl PreparedTransactions {
         &self,
         statements: Vec<Statement>,
         due: Deadline,
-    ) -> Result<(Lease, String), String> {
+    ) -> Result<(Lease, String), TwoPhaseError> {
         if let Some(at) = statements
             .iter()
             .position(|statement| !WORDS.split(' ').any(|word| word == first_word(&statement.sql)))
         {
-            return Err(format!("statement {} must begin with one of: {WORDS}", at + 1));
+            return Err(TwoPhaseError::Forbidden { number: at + 1 });
         }
-        let mut lease = self.work.lease(due).await.map_err(|fault| fault.to_string())?;
-        let origin = origin(&mut lease).await.map_err(|fault| fault.to_string())?;
+        let mut lease = self.work.lease(due).await?;
+        let origin = origin(&mut lease).await?;
         // The server gives up the locks by itself if this host vanishes.
         let ms = due.remaining(self.work.context().world.mono()).as_millis() + 1_000;
         let limits = format!(
             "SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}; SET LOCAL {WILL_BE_PREPARED} = on"
         );
-        lease.begin_until(&limits, due).await.map_err(|fault| fault.to_string())?;
+        lease.begin_until(&limits, due).await?;
         for (number, Statement { sql, params, rows_affected: expected }) in (1..).zip(statements) {
             let running = lease.run(async |object| {
                 // Only now are the tables and the search path of the earlier statements there.
@@ -126,57 +155,47 @@ impl PreparedTransactions {
                 );
                 object.execute_typed(&sql, &typed(&values)).await
             });
-            let count = running.await.map_err(|fault| format!("statement {number}: {fault}"))?;
+            let count =
+                running.await.map_err(|fault| TwoPhaseError::Statement { number, fault })?;
             if let Some(expected) = expected.filter(|expected| *expected != count) {
-                return Err(format!(
-                    "statement {number} has affected {count} rows, not {expected}"
-                ));
+                return Err(TwoPhaseError::RowCount { number, count, expected });
             }
         }
-        let id = column(&mut lease, LAST).await.map_err(|fault| fault.to_string())?.concat();
+        let id = column(&mut lease, LAST).await?.concat();
         Ok((lease, format!("{id}@{origin}")))
     }
 
-    async fn end(
-        &self,
-        (name, token): (&str, &str),
-        commits: bool,
-    ) -> Result<Result<(), String>, PostgresFault> {
+    async fn end(&self, (name, token): (&str, &str), commits: bool) -> Result<(), TwoPhaseError> {
         let mut lease = self.endings.lease(self.endings.due()).await?;
         let (verb, opposite) =
             if commits { ("COMMIT", "aborted") } else { ("ROLLBACK", "committed") };
         match lease.batch(&format!("{verb} PREPARED {}", quoted(name))).await {
             Err(fault) if fault.code() == Some(&SqlState::UNDEFINED_OBJECT) => {}
-            Err(fault) => return Err(fault),
+            Err(fault) => return Err(fault.into()),
             Ok(()) => {
                 if commits && let Some(channel) = &self.outbox_channel {
                     // If this fails, the outbox finds the rows at its next poll.
                     drop(lease.batch(&format!("SELECT pg_notify({}, '')", quoted(channel))).await);
                 }
-                return Ok(Ok(()));
+                return Ok(());
             }
         }
-        let Some((id, then)) = token.split_once('@') else { return Ok(Ok(())) };
-        let now = origin(&mut lease).await?;
-        let place = self.endings.place();
-        if now.split('/').next() != then.split('/').next() {
-            return Ok(Err(format!(
-                "PostgreSQL at {place} is not the server that has prepared the transaction"
-            )));
-        } else if now != then {
-            let why = format!(
-                "PostgreSQL at {place} has had a failover, and either has committed the prepared transaction or has lost it"
-            );
-            return Ok(if commits { Err(why) } else { Ok(()) });
+        let Some((id, origin_then)) = token.split_once('@') else { return Ok(()) };
+        let origin_now = origin(&mut lease).await?;
+        let place = self.endings.place().to_owned();
+        if origin_now.split('/').next() != origin_then.split('/').next() {
+            return Err(TwoPhaseError::OtherServer { place });
+        }
+        if origin_now != origin_then {
+            return if commits { Err(TwoPhaseError::Failover { place }) } else { Ok(()) };
         }
         // It has ended before, and the server still knows how.
-        let status = column(&mut lease, &format!("SELECT txid_status({})", quoted(id))).await?;
-        Ok(match status.concat() {
-            status if status == opposite || status == "in progress" => Err(format!(
-                "PostgreSQL at {place} has the prepared transaction as {status}, against the decision: somebody has ended it by hand"
-            )),
-            _ => Ok(()),
-        })
+        let status =
+            column(&mut lease, &format!("SELECT txid_status({})", quoted(id))).await?.concat();
+        if status == opposite || status == "in progress" {
+            return Err(TwoPhaseError::EndedByHand { place, status });
+        }
+        Ok(())
     }
 }
 
@@ -188,8 +207,7 @@ impl TwoPhase for PreparedTransactions {
         due: Deadline,
     ) -> BoxFuture<'a, Result<String, BindingError>> {
         Box::pin(async move {
-            let (mut lease, id) =
-                self.execute(statements, due).await.map_err(BindingError::Failed)?;
+            let (mut lease, id) = self.execute(statements, due).await?;
             lease.prepare(&quoted(name)).await.map_err(|fault| match fault.is_uncertain() {
                 true => BindingError::Unknown(fault.to_string()),
                 false => BindingError::Failed(fault.to_string()),
@@ -203,13 +221,11 @@ impl TwoPhase for PreparedTransactions {
         &'a self,
         transaction: (&'a str, &'a str),
         commits: bool,
-    ) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(
-            async move { self.end(transaction, commits).await.map_err(|fault| fault.to_string())? },
-        )
+    ) -> BoxFuture<'a, Result<(), BindingError>> {
+        Box::pin(async move { Ok(self.end(transaction, commits).await?) })
     }
 
-    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<String>, String>> {
+    fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<String>, BindingError>> {
         let sql = format!(
             "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND strpos(gid, {}) = 1 AND prepared < now() - interval '1 second'",
             quoted(prefix)
@@ -217,7 +233,7 @@ impl TwoPhase for PreparedTransactions {
         Box::pin(async move {
             let listing =
                 async { column(&mut self.endings.lease(self.endings.due()).await?, &sql).await };
-            listing.await.map_err(|fault| fault.to_string())
+            listing.await.map_err(|fault| BindingError::Failed(fault.to_string()))
         })
     }
 }

@@ -136,9 +136,10 @@ impl Input for QueueBinding {
                         let ended = self.deliver(&reader, &*handler, &mut unacknowledged).await;
                         ended.map_err(|fault| reader.explain(fault))
                     }
-                    Err(fault) => Err(server.explain(&fault)),
+                    Err(fault) => Err(server.locate(fault)),
                 };
-                let Err(why) = ended else { continue };
+                let Err(fault) = ended else { continue };
+                let why = fault.to_string();
                 handler.report_stall(&why);
                 if failure != why {
                     tracing::warn!(why, "not reading; trying again until it works");

@@ -53,6 +53,14 @@ impl Fault {
     }
 }
 
+/// A fault with the component that it is about.
+#[derive(Debug, thiserror::Error)]
+#[error("{fault} {origin}")]
+pub(super) struct LocatedFault {
+    pub(super) fault: Fault,
+    pub(super) origin: String,
+}
+
 /// The code and the text with which the server has refused a request.
 pub(super) fn refusal(error: &lapin::Error) -> Option<(&AMQPSoftError, &str)> {
     let ErrorKind::ProtocolError(reply) = error.kind() else { return None };

@@ -17,7 +17,8 @@ use crate::{
 };
 use lapin::{ExchangeKind, options::QueueDeleteOptions, types::ShortString};
 use outrigger_events::{
-    ExternalBroker, NewMessage, PublishError, Reader, SubscribeError, SubscribeOptions, TAIL_GROUP,
+    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+    SubscribeOptions, TAIL_GROUP,
     dead_letter::{CAUSE, Cause, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -345,7 +346,9 @@ impl ExternalBroker for RabbitBroker {
         Box::pin(async move {
             match self.open_reader(topic, group).await {
                 Ok(reader) => Ok(Arc::new(reader) as Arc<dyn Reader>),
-                Err(fault) => Err(SubscribeError::External(self.server().explain(&fault))),
+                Err(fault) => {
+                    Err(SubscribeError::External(self.server().locate(fault).to_string()))
+                }
             }
         })
     }
@@ -353,8 +356,8 @@ impl ExternalBroker for RabbitBroker {
     fn for_options(
         &self,
         options: &SubscribeOptions,
-    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
-        let subscription = Subscription::read(options).map_err(|fault| fault.to_string())?;
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
+        let subscription = Subscription::read(options).map_err(ConnectorError::new)?;
         Ok(Some(Arc::new(Self {
             subscription: Arc::new(subscription),
             temporary_queue: Arc::default(),
@@ -367,8 +370,8 @@ impl ExternalBroker for RabbitBroker {
             return group;
         }
         // Sagas and triggers read as `CONSUMER--APP--NAME`. Their queues and dead letters outlast the instance, whichever it was.
-        let app = format!("--{}--", self.server().context.app_id);
-        group.find(&app).and_then(|at| group.get(at..)?.strip_prefix("--")).unwrap_or(group)
+        let marker = format!("--{}--", self.server().context.app_id);
+        group.find(&marker).and_then(|at| group.get(at..)?.strip_prefix("--")).unwrap_or(group)
     }
 
     fn takes_back(&self, _: Cause) -> bool {
@@ -397,9 +400,15 @@ impl ExternalBroker for RabbitBroker {
         self.options.is_ordered
     }
 
-    fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn forget<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<(), ConnectorError>> {
         Box::pin(async move {
-            self.delete_queue(topic, group).await.map_err(|fault| self.server().explain(&fault))
+            self.delete_queue(topic, group)
+                .await
+                .map_err(|fault| ConnectorError::new(self.server().locate(fault)))
         })
     }
 }

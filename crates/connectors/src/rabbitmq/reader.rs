@@ -4,14 +4,14 @@
 //! reader gets them with the same ids, by which the delivery path acknowledges those that were handled meanwhile.
 
 use super::{
-    fault::Fault,
+    fault::{Fault, LocatedFault},
     intake::{CHECK_INTERVAL, Intake, Terms},
     publisher::Publisher,
 };
 use crate::sharing::Membership;
 use futures_util::{TryFutureExt, future::try_join_all};
 use lapin::options::{BasicAckOptions, BasicQosOptions, BasicRejectOptions};
-use outrigger_events::{Reader, Receipt, Received, dead_letter::Cause};
+use outrigger_events::{ConnectorError, Reader, Receipt, Received, dead_letter::Cause};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -34,13 +34,13 @@ impl QueueReader {
         Ok(Self { intake, arrivals, _membership: membership })
     }
 
-    /// The text of `fault`, or of the consumer's failure, which has the server's reason.
-    pub(super) fn explain(&self, fault: Fault) -> String {
-        self.intake.server().explain(self.intake.failure.get().unwrap_or(&fault))
+    /// `fault`, or rather the consumer's failure, which has the server's reason.
+    pub(super) fn explain(&self, fault: Fault) -> LocatedFault {
+        self.intake.server().locate(self.intake.failure.get().cloned().unwrap_or(fault))
     }
 
     pub(super) fn check(&self) -> Result<(), Fault> {
-        self.intake.channel.status().connected().then_some(()).ok_or(Fault::Cancelled)
+        if self.intake.channel.status().connected() { Ok(()) } else { Err(Fault::Cancelled) }
     }
 
     pub(super) async fn read(&self, max: usize) -> Result<Vec<Received>, Fault> {
@@ -90,8 +90,8 @@ impl QueueReader {
 }
 
 impl Reader for QueueReader {
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
-        Box::pin(self.read(max).map_err(|fault| self.explain(fault)))
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
+        Box::pin(self.read(max).map_err(|fault| ConnectorError::new(self.explain(fault))))
     }
 
     fn begin(&self, receipt: Receipt) -> bool {
@@ -116,17 +116,21 @@ impl Reader for QueueReader {
         }
     }
 
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(self.answer_all(receipts).map_err(|fault| self.explain(fault)))
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
+        Box::pin(
+            self.answer_all(receipts).map_err(|fault| ConnectorError::new(self.explain(fault))),
+        )
     }
 
     fn lease(&self) -> Option<Duration> {
         Some(CHECK_INTERVAL)
     }
 
-    fn keep(&self, _: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn keep(&self, _: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         // A deleted queue misses events until the next reader declares it, which must not wait for a slow handler.
-        Box::pin(std::future::ready(self.check().map_err(|fault| self.explain(fault))))
+        Box::pin(std::future::ready(
+            self.check().map_err(|fault| ConnectorError::new(self.explain(fault))),
+        ))
     }
 
     fn may_leave(&self) -> bool {

@@ -4,7 +4,11 @@
 //! because their acknowledgements are what ends the alarm. The library's own recovery is not used: a lost connection fails its
 //! channels, and their owners open new ones.
 
-use super::{access::Access, fault::Fault, options::time};
+use super::{
+    access::Access,
+    fault::{Fault, LocatedFault},
+    options::time,
+};
 use crate::ConnectorContext;
 use lapin::{Channel, Connection};
 use outrigger_kernel::{Deadline, Mono, within};
@@ -53,14 +57,14 @@ impl Server {
         });
         context.offer_ping(&server, |server| async move {
             let connection = server.connection(&server.consuming).await;
-            connection.map(drop).map_err(|fault| server.explain(&fault))
+            connection.map(drop).map_err(|fault| server.locate(fault))
         });
         Ok(server)
     }
 
     /// The text of `fault`, with the component that it is about.
-    pub(super) fn explain(&self, fault: &Fault) -> String {
-        format!("{fault} {}", self.context.origin())
+    pub(super) fn locate(&self, fault: Fault) -> LocatedFault {
+        LocatedFault { fault, origin: self.context.origin() }
     }
 
     /// A new channel for anything but publishing. It is closed when its last clone is dropped.

@@ -129,11 +129,11 @@ impl RedisClient {
         self
     }
 
-    async fn ping(self) -> Result<(), String> {
+    async fn ping(self) -> Result<(), RedisFault> {
         match self.write::<()>(&redis::cmd("PING")).await {
             // A user who may not ping has been answered all the same.
             Err(fault) if fault.code() != Some("NOPERM") => {
-                return Err(fault.for_read().to_string());
+                return Err(fault.for_read());
             }
             _ => {}
         }
@@ -142,7 +142,7 @@ impl RedisClient {
             // After a failover the server's name may stand for another.
             self.0.shared.store(None);
             let error = redis::make_extension_error("READONLY".to_owned(), None);
-            return Err(self.explain(&error).to_string());
+            return Err(self.explain(&error));
         }
         Ok(())
     }

@@ -15,8 +15,8 @@ use crate::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::{
-    ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
-    dead_letter::ORIGINAL,
+    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received,
+    SubscribeError, dead_letter::ORIGINAL,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, whole_millis, within};
 use outrigger_keyspace::StoreFault;
@@ -79,8 +79,10 @@ pub(crate) struct Streams {
 /// The component's stream settings.
 #[derive(Clone, Debug)]
 struct StreamOptions {
-    /// Idle time after which entries are claimed, and the interval of that check.
-    redelivery: (Duration, Duration),
+    /// Idle time after which entries are claimed.
+    claim_after: Duration,
+    /// The interval of that check.
+    claim_interval: Duration,
     /// Maximum number of entries read at once.
     queue_depth: usize,
     concurrency: Option<u32>,
@@ -100,13 +102,14 @@ impl Streams {
                 _ => Err(settings.malformed(name, "a time, such as 60s")),
             },
         };
-        let every = time("redeliverInterval", Duration::from_secs(15))?;
-        let after = time("processingTimeout", Duration::from_secs(60))?;
+        let claim_interval = time("redeliverInterval", Duration::from_secs(15))?;
+        let claim_after = time("processingTimeout", Duration::from_secs(60))?;
         let depth =
             settings.integer("queueDepth", 0..=100_000)?.filter(|depth| *depth > 0).unwrap_or(100);
         let concurrency = settings.integer("concurrency", 1..=10_000)?;
         let options = StreamOptions {
-            redelivery: (after, every),
+            claim_after,
+            claim_interval,
             queue_depth: usize::try_from(depth).unwrap_or(usize::MAX),
             concurrency: concurrency.and_then(|count| u32::try_from(count).ok()),
             max_len: settings.integer("maxLenApprox", 0..=i64::MAX)?.filter(|length| *length > 0),
@@ -242,12 +245,16 @@ impl ExternalBroker for Streams {
         self.options.concurrency == Some(1)
     }
 
-    fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn forget<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<(), ConnectorError>> {
         Box::pin(async move {
             let mut destroy = cmd("XGROUP");
             destroy.arg("DESTROY").arg(topic).arg(group);
             let reply = self.client.write::<Value>(&destroy).await;
-            reply.map(drop).map_err(|fault| fault.to_string())
+            reply.map(drop).map_err(ConnectorError::new)
         })
     }
 }
@@ -266,6 +273,10 @@ struct StreamReader {
     just_settled: parking_lot::Mutex<Vec<Receipt>>,
     _membership: Arc<Membership>,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("another server has become the primary")]
+struct PrimaryChanged;
 
 /// A consumer's read state.
 struct Position {
@@ -286,9 +297,9 @@ impl StreamReader {
         &self,
         connection: &mut Connection,
         command: &Cmd,
-    ) -> Result<T, String> {
+    ) -> Result<T, RedisFault> {
         let reply: RedisResult<T> = command.query_async(connection).await;
-        reply.map_err(|error| self.client.explain(&error).to_string())
+        reply.map_err(|error| self.client.explain(&error))
     }
 
     /// Reads after `from`: the consumer's own entries after an id, or new ones after `>`.
@@ -297,7 +308,7 @@ impl StreamReader {
         connection: &mut Connection,
         from: &str,
         max: usize,
-    ) -> Result<Entries, String> {
+    ) -> Result<Entries, RedisFault> {
         let mut read = cmd("XREADGROUP");
         read.arg("GROUP").arg(&self.group).arg(&self.name).arg("COUNT").arg(max);
         if from == ">" {
@@ -322,7 +333,7 @@ impl StreamReader {
         connection: &mut Connection,
         after: Duration,
         max: usize,
-    ) -> Result<Vec<Received>, String> {
+    ) -> Result<Vec<Received>, RedisFault> {
         let mut from = START.to_owned();
         loop {
             let mut claim = cmd("XAUTOCLAIM");
@@ -336,7 +347,7 @@ impl StreamReader {
                 Err(error) if error.code().is_some() => {
                     return self.claim_listed(connection, after, max).await;
                 }
-                Err(error) => return Err(self.client.explain(&error).to_string()),
+                Err(error) => return Err(self.client.explain(&error)),
             };
             let mut reply = reply.into_iter();
             let next = reply.next().and_then(|next| String::from_redis_value(next).ok());
@@ -360,7 +371,7 @@ impl StreamReader {
         connection: &mut Connection,
         after: Duration,
         max: usize,
-    ) -> Result<Vec<Received>, String> {
+    ) -> Result<Vec<Received>, RedisFault> {
         let mut from = Receipt::default();
         loop {
             let mut list = cmd("XPENDING");
@@ -383,8 +394,10 @@ impl StreamReader {
                     return Ok(claimed);
                 }
             }
-            let last = pending.last().filter(|_| pending.len() == BATCH_MAX);
-            let Some(last) = last.and_then(|entry| receipt_of(&entry.0)) else {
+            if pending.len() != BATCH_MAX {
+                return Ok(Vec::new());
+            }
+            let Some(last) = pending.last().and_then(|(id, ..)| receipt_of(id)) else {
                 return Ok(Vec::new());
             };
             from = Receipt { number: last.number.saturating_add(1), ..last };
@@ -405,7 +418,7 @@ impl StreamReader {
     }
 
     /// Warns if the next read skips entries, and returns the time until the next check.
-    async fn check_for_gap(&self, connection: &mut Connection) -> Result<Duration, String> {
+    async fn check_for_gap(&self, connection: &mut Connection) -> Result<Duration, RedisFault> {
         let topic = &self.topic;
         let group = &self.group;
         match trimming::has_gap(topic, group).query_async::<bool>(connection).await {
@@ -417,7 +430,7 @@ impl StreamReader {
             ),
             // A user who may not ask can still read.
             Err(error) if error.code().is_some() => {}
-            Err(error) => return Err(self.client.explain(&error).to_string()),
+            Err(error) => return Err(self.client.explain(&error)),
         }
         Ok(trimming::WARNING_INTERVAL)
     }
@@ -429,24 +442,24 @@ impl StreamReader {
         pending_cursor: &mut Option<Receipt>,
         (claim_at, check_at): (&mut Mono, &mut Mono),
         max: usize,
-    ) -> Result<Vec<Received>, String> {
+    ) -> Result<Vec<Received>, RedisFault> {
         self.just_settled.lock().clear();
         while let Some(after) = pending_cursor {
             let Entries { messages, trimmed } = self.read(connection, &id(*after), max).await?;
             *pending_cursor = messages.last().map(|last| last.receipt).max(trimmed.last().copied());
             self.warn_of_trimmed(trimmed.len());
-            self.settle(trimmed).await?;
+            self.acknowledge(trimmed).await?;
             if !messages.is_empty() {
                 return Ok(messages);
             }
         }
-        let (after, every) = self.options.redelivery;
+
         if *claim_at <= self.world.mono() {
-            let claimed = self.claim(connection, after, max).await?;
+            let claimed = self.claim(connection, self.options.claim_after, max).await?;
             if !claimed.is_empty() {
                 return Ok(claimed);
             }
-            *claim_at = self.world.mono().plus(every);
+            *claim_at = self.world.mono().plus(self.options.claim_interval);
         }
         if *check_at <= self.world.mono() {
             let pause = self.check_for_gap(connection).await?;
@@ -455,27 +468,35 @@ impl StreamReader {
         Ok(self.read(connection, ">", max).await?.messages)
     }
 
+    async fn acknowledge(&self, receipts: Vec<Receipt>) -> Result<(), RedisFault> {
+        let command = |cmd: &mut Cmd| {
+            cmd.arg("XACK").arg(&self.topic).arg(&self.group);
+        };
+        self.for_entries(&receipts, command, |_| {}).await?;
+        self.just_settled.lock().extend(receipts);
+        Ok(())
+    }
+
     /// Runs `command`, with the stream and the group, for each chunk of `receipts`.
     async fn for_entries(
         &self,
         receipts: &[Receipt],
         command: impl Fn(&mut Cmd),
         end: impl Fn(&mut Cmd),
-    ) -> Result<(), String> {
+    ) -> Result<(), RedisFault> {
         for chunk in receipts.chunks(BATCH_MAX) {
             let mut cmd = Cmd::new();
             command(&mut cmd);
             cmd.arg(chunk.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
             end(&mut cmd);
-            let reply = self.client.write::<Value>(&cmd).await;
-            reply.map_err(|fault| fault.to_string())?;
+            self.client.write::<Value>(&cmd).await?;
         }
         Ok(())
     }
 }
 
 impl Reader for StreamReader {
-    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
+    fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, ConnectorError>> {
         Box::pin(async move {
             let max = max.min(self.options.queue_depth);
             let mut state = self.state.lock().await;
@@ -485,25 +506,20 @@ impl Reader for StreamReader {
                 biased;
                 () = switched => {
                     *state = None;
-                    Err("another server has become the primary".to_owned())
+                    Err(ConnectorError::new(PrimaryChanged))
                 }
-                read = self.receive(connection, pending_cursor, (claim_at, check_at), max) => read,
+                read = self.receive(connection, pending_cursor, (claim_at, check_at), max) => {
+                    read.map_err(ConnectorError::new)
+                }
             }
         })
     }
 
-    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move {
-            let command = |cmd: &mut Cmd| {
-                cmd.arg("XACK").arg(&self.topic).arg(&self.group);
-            };
-            self.for_entries(&receipts, command, |_| {}).await?;
-            self.just_settled.lock().extend(receipts);
-            Ok(())
-        })
+    fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
+        Box::pin(async move { self.acknowledge(receipts).await.map_err(ConnectorError::new) })
     }
 
-    fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
+    fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         Box::pin(async move {
             let command = |cmd: &mut Cmd| {
                 cmd.arg("XCLAIM").arg(&self.topic).arg(&self.group).arg(&self.name).arg(0);
@@ -511,18 +527,18 @@ impl Reader for StreamReader {
             let end = |cmd: &mut Cmd| {
                 cmd.arg("JUSTID");
             };
-            self.for_entries(&receipts, command, end).await
+            self.for_entries(&receipts, command, end).await.map_err(ConnectorError::new)
         })
     }
 
     fn lease(&self) -> Option<Duration> {
-        Some((self.options.redelivery.0 / 3).min(HEARTBEAT_INTERVAL_MAX))
+        Some((self.options.claim_after / 3).min(HEARTBEAT_INTERVAL_MAX))
     }
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let position = self.state.lock().await.take();
-            let idle = self.options.redelivery.0.as_millis().to_string();
+            let idle = self.options.claim_after.as_millis().to_string();
             let arguments = (&self.group, &self.name, idle);
             // The server may yet run a cancelled read, whose entries only a removal behind it on that connection gives back.
             if let Some(Position { mut connection, .. }) = position {
@@ -584,9 +600,12 @@ fn receipt_of(id: &str) -> Option<Receipt> {
 
 /// The fields that other producers have added to an entry, for its dead letter and its redrive: JSON, with values in Base64.
 fn encode_fields(fields: &BTreeMap<String, Vec<u8>>) -> Option<String> {
+    if fields.is_empty() {
+        return None;
+    }
     let encoded: BTreeMap<_, _> =
         fields.iter().map(|(name, value)| (name, STANDARD.encode(value))).collect();
-    serde_json::to_string(&encoded).ok().filter(|_| !fields.is_empty())
+    serde_json::to_string(&encoded).ok()
 }
 
 fn decode_fields(json: &str) -> Vec<(String, Vec<u8>)> {

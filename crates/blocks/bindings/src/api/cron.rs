@@ -11,7 +11,7 @@ use outrigger_jobs::{
     CallFailure, Confirm, FailurePolicy, Job, Jobs, MISSED_AFTER_MS, Missed, NewJob,
 };
 use outrigger_kernel::{BoxFuture, Wall, World};
-use outrigger_resources::spellings::Schedule;
+use outrigger_resources::spellings::{Schedule, ScheduleError};
 use std::{
     future::ready,
     sync::{
@@ -39,6 +39,15 @@ pub(super) struct Cron {
     world: Arc<dyn World>,
 }
 
+/// Why a binding cannot have a schedule.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidSchedule {
+    #[error(transparent)]
+    Syntax(#[from] ScheduleError),
+    #[error("@every takes a time of at least 1ms")]
+    NoPause,
+}
+
 impl Cron {
     /// The binding `name` for `schedule`. It needs exclusive use of `jobs`.
     ///
@@ -49,10 +58,10 @@ impl Cron {
         name: &str,
         schedule: &str,
         world: Arc<dyn World>,
-    ) -> Result<Self, String> {
-        let parsed = Schedule::parse(schedule).map_err(|error| error.to_string())?;
+    ) -> Result<Self, InvalidSchedule> {
+        let parsed = Schedule::parse(schedule)?;
         if parsed.has_no_pause() {
-            return Err("@every takes a time of at least 1ms".to_owned());
+            return Err(InvalidSchedule::NoPause);
         }
         let name = name.to_owned();
         let schedule = schedule.to_owned();
@@ -80,8 +89,14 @@ impl Input for Cron {
             if self.parsed.after(self.world.wall()).is_none() {
                 return format!("the schedule {:?} has no occurrence in the future", self.schedule);
             }
-            let (latest_ms, is_waiting, arrived) = Default::default();
-            let ticks = Arc::new(Ticks { cron: self.clone(), app, latest_ms, is_waiting, arrived });
+
+            let ticks = Arc::new(Ticks {
+                cron: self.clone(),
+                app,
+                latest_ms: AtomicU64::new(0),
+                is_waiting: AtomicBool::new(false),
+                arrived: Notify::new(),
+            });
             let stop = CancellationToken::new();
             let _stops_when_dropped = stop.clone().drop_guard();
             let jobs = self.jobs.clone();

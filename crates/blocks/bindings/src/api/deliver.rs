@@ -9,13 +9,13 @@
 //! part of the attempt: if one fails, the event is not handled.
 
 use super::operation::{BindingComponent, invoke};
-use crate::{Event, IsWanted, Request as Outgoing, metrics};
+use crate::{Event, IsWanted, Request as Outgoing, Unhandled, metrics};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header::CONTENT_TYPE};
 use outrigger_calls::{AppChannel, CallError, body};
 use outrigger_events::api::attach;
-use outrigger_kernel::{Deadline, sandbox::InFlight, within};
+use outrigger_kernel::{Deadline, Elapsed, sandbox::InFlight, within};
 use outrigger_proto::{
     common::v1::StateItem,
     runtime::v1::{
@@ -52,8 +52,26 @@ const ROUTE: &str = "binding";
 /// What output bindings get from a response without `data`.
 const NO_DATA: &[u8] = b"null";
 
-/// Whether the app subscribes to the events of `component`. Fails with the reason if the app does not say.
-pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Result<bool, String> {
+/// Why the app has not said whether it subscribes to a binding.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error(transparent)]
+    Timeout(#[from] Elapsed),
+    #[error(transparent)]
+    Grpc(Box<tonic::Status>),
+    #[error(transparent)]
+    Route(#[from] http::Error),
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("the app answered OPTIONS with {0}")]
+    Status(StatusCode),
+}
+
+/// Whether the app subscribes to the events of `component`.
+pub(super) async fn subscribes(
+    host: &Host,
+    component: &BindingComponent,
+) -> Result<bool, ProbeError> {
     if component.input.as_ref().is_some_and(|input| input.source.publishes()) {
         return Ok(true);
     }
@@ -66,28 +84,21 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
     if channel.target().protocol.is_grpc() {
         let mut client = AppCallbackClient::new(AppService::new(channel, due));
         let response = within(&*host.world, due, client.list_input_bindings(())).await;
-        return match response.map_err(|elapsed| elapsed.to_string())? {
+        return match response? {
             Ok(list) => Ok(list.into_inner().bindings.iter().any(|name| **name == *component.name)),
             Err(status) if status.code() == Code::Unimplemented => Ok(false),
-            Err(status) => Err(status.to_string()),
+            Err(status) => Err(ProbeError::Grpc(Box::new(status))),
         };
     }
     let request = Request::builder().method(Method::OPTIONS).uri(path(&input.route));
     let request = request.header(CONTENT_TYPE, names::JSON).body(body::empty());
-    let response = channel.probe(request.map_err(|error| error.to_string())?, due);
-    let status = response.await.map_err(|error| error.to_string())?.status();
+    let response = channel.probe(request?, due);
+    let status = response.await?.status();
     match status {
         StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Ok(false),
         _ if status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED => Ok(true),
-        _ => Err(format!("the app answered OPTIONS with {status}")),
+        _ => Err(ProbeError::Status(status)),
     }
-}
-
-/// Why the app has not handled an event, with the reason.
-pub(super) enum Unhandled {
-    /// It has not received the event, and was not waited for.
-    Unreachable(String),
-    Failed(String),
 }
 
 /// Delivers `event` to the app, and returns its response. An app that is unavailable is waited for, unless the source
@@ -96,7 +107,8 @@ pub(super) async fn deliver(
     host: &Arc<Host>,
     component: &BindingComponent,
     event: Event,
-    (presence, requests): (&Presence, &TaskTracker),
+    presence: &Presence,
+    requests: &TaskTracker,
     is_wanted: Option<IsWanted<'_>>,
 ) -> Result<Option<Bytes>, Unhandled> {
     let (Some(channel), Some(input)) = (&host.app, &component.input) else {
@@ -107,8 +119,8 @@ pub(super) async fn deliver(
     let started = Started::now(world);
     let entry = |name: &str| event.metadata.get(name);
     let parent = entry(names::TRACEPARENT).map(String::as_str);
-    let state = entry(names::TRACESTATE).map(String::as_str);
-    let trace = Trace::from_event(world, parent, state, host.settings.sampling_rate.get());
+    let trace_state = entry(names::TRACESTATE).map(String::as_str);
+    let trace = Trace::from_event(world, parent, trace_state, host.settings.sampling_rate.get());
     let mut headers = HeaderMap::new();
     attach(&mut headers, &event.metadata);
     trace.write(&mut headers, host.telemetry.exports());
@@ -131,7 +143,7 @@ pub(super) async fn deliver(
         }
         response => response.map_err(|missing| missing.to_string()),
     };
-    let response = response.and_then(|response| response.map_err(|failure| failure.1));
+    let response = response.and_then(|response| response.map_err(|failure| failure.reason));
     WatchedWork::end(work, response.is_err());
     let took = started.elapsed(world);
     let outcome = Outcome::of(response.as_ref().err());
@@ -166,11 +178,15 @@ fn path(route: &str) -> String {
     format!("/{}", url::legal(route.trim_start_matches('/')))
 }
 
-/// Why the app did not handle an event: the failure class for the policy, and a message.
-struct DeliveryFailure(Class, String);
+/// Why the app did not handle an event.
+struct DeliveryFailure {
+    /// What the failure means to the policy.
+    class: Class,
+    reason: String,
+}
 
 fn class<T>(response: &Result<T, DeliveryFailure>) -> Class {
-    response.as_ref().err().map_or(Class::Success, |failure| failure.0)
+    response.as_ref().err().map_or(Class::Success, |failure| failure.class)
 }
 
 type DeliveryResult = Result<(Bytes, Option<ResponseActions>), DeliveryFailure>;
@@ -203,7 +219,7 @@ impl BindingCall<'_> {
             && let Err(fault) = actions.execute(self.host, trace).await
         {
             let reason = format!("the actions in the app's response failed: {fault}");
-            return Ok(Err(DeliveryFailure(Class::Failure, reason)));
+            return Ok(Err(DeliveryFailure { class: Class::Failure, reason }));
         }
         Ok(Ok(content))
     }
@@ -223,11 +239,11 @@ impl BindingCall<'_> {
 
     fn without_response(self, error: &CallError) -> Result<DeliveryResult, Unavailable> {
         self.presence.check_error(error)?;
-        Ok(Err(DeliveryFailure(Class::Failure, error.to_string())))
+        Ok(Err(DeliveryFailure { class: Class::Failure, reason: error.to_string() }))
     }
 
     async fn http(self, due: Deadline) -> Result<DeliveryResult, Unavailable> {
-        let failed = |class, reason: String| Ok(Err(DeliveryFailure(class, reason)));
+        let failed = |class, reason: String| Ok(Err(DeliveryFailure { class, reason }));
         let data = self.event.data.clone();
         let world = &*self.host.world;
         let length = data.len();
@@ -293,7 +309,7 @@ impl BindingCall<'_> {
         }
         let reason = format!("the app answered {code:?}: {}", status.message());
         let code = u16::try_from(i32::from(code)).unwrap_or_default();
-        Ok(Err(DeliveryFailure(Class::Grpc(code), reason)))
+        Ok(Err(DeliveryFailure { class: Class::Grpc(code), reason }))
     }
 }
 

@@ -53,7 +53,7 @@ impl Factory for BindingFactory {
 
 fn cron(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Binding, Failure> {
     let Spec { name, ref settings, .. } = *spec;
-    let owner = format!("{}/bindings/{name}", assembly.storage_name());
+    let owner = format!("{}/bindings/{name}", assembly.typed_storage_name());
     let jobs = Jobs::new(assembly.runtime.space(Backend::Engine)?, &owner);
     let cron = Cron::new(jobs, name, settings.required("schedule")?, assembly.world())
         .map_err(|why| settings.malformed("schedule", &format!("a schedule ({why})")))?;

@@ -5,10 +5,10 @@
 //! acknowledge them. Unfinished events are redelivered if the source supports that.
 
 use super::{
-    deliver::{Unhandled, deliver, subscribes},
+    deliver::{deliver, subscribes},
     operation::BindingComponent,
 };
-use crate::{Event, Handler, IsWanted, Topic, Unpublished};
+use crate::{Event, Handler, IsWanted, Topic, Unhandled, Unpublished};
 use bytes::Bytes;
 use outrigger_calls::Health;
 use outrigger_events::{NewMessage, api::key_of};
@@ -85,8 +85,8 @@ impl InputBindings {
         }
         let components = host.components.load();
         state.serving.retain(|name, serving| {
-            let now = components.of::<BindingComponent>().get(name);
-            let stays = now.is_some_and(|now| is_same(now, &serving.component));
+            let current = components.of::<BindingComponent>().get(name);
+            let stays = current.is_some_and(|current| is_same(current, &serving.component));
             if !stays {
                 serving.stop.cancel();
             }
@@ -123,9 +123,11 @@ impl InputBindings {
         let state = self.state.lock();
         let is_healthy =
             state.attached.iter().flatten().all(|health| *health.borrow() == Health::Healthy);
-        let wanted = state.serving.values().filter(|one| !one.unwanted.is_cancelled());
+        let wanted = state.serving.values().filter(|running| !running.unwanted.is_cancelled());
         is_healthy
-            && wanted.flat_map(|one| &one.component.input).any(|input| input.source.is_starting())
+            && wanted
+                .flat_map(|running| &running.component.input)
+                .any(|input| input.source.is_starting())
     }
 
     /// Stops the bindings that deliver to the app, at once: it is gone.
@@ -133,11 +135,11 @@ impl InputBindings {
         {
             let mut state = self.state.lock();
             state.attached = None;
-            state.serving.retain(|_, one| {
+            state.serving.retain(|_, running| {
                 let stays =
-                    one.component.input.as_ref().is_some_and(|input| input.source.publishes());
+                    running.component.input.as_ref().is_some_and(|input| input.source.publishes());
                 if !stays {
-                    one.stop.cancel();
+                    running.stop.cancel();
                 }
                 stays
             });
@@ -149,7 +151,7 @@ impl InputBindings {
     pub(crate) fn leave(&self) {
         let mut state = self.state.lock();
         state.has_left = true;
-        std::mem::take(&mut state.serving).values().for_each(|one| one.stop.cancel());
+        std::mem::take(&mut state.serving).values().for_each(|running| running.stop.cancel());
     }
 
     /// Stops all bindings; the app has `grace` to finish the events in flight.
@@ -230,10 +232,10 @@ impl InputTask {
             match answer {
                 Ok(wanted) => return wanted,
                 Err(reason) if backoff.failures() == WARN_AT_ROUND => {
-                    tracing::warn!(binding = %self.component.name, reason, "the app has not said whether it subscribes to the binding; asking again");
+                    tracing::warn!(binding = %self.component.name, %reason, "the app has not said whether it subscribes to the binding; asking again");
                 }
                 Err(reason) => {
-                    tracing::debug!(binding = %self.component.name, reason, "could not ask the app whether it subscribes to the binding");
+                    tracing::debug!(binding = %self.component.name, %reason, "could not ask the app whether it subscribes to the binding");
                 }
             }
             drop(host);
@@ -304,8 +306,12 @@ struct AppHandler {
 }
 
 impl AppHandler {
-    fn host(&self) -> Result<Arc<Host>, &'static str> {
-        self.host.upgrade().filter(|_| !self.presence.leaving.is_cancelled()).ok_or(CLOSED)
+    /// `None` once the binding is stopping.
+    fn host(&self) -> Option<Arc<Host>> {
+        if self.presence.leaving.is_cancelled() {
+            return None;
+        }
+        self.host.upgrade()
     }
 
     async fn deliver(
@@ -314,24 +320,21 @@ impl AppHandler {
         is_wanted: Option<IsWanted<'_>>,
     ) -> Result<Option<Bytes>, Unhandled> {
         let _in_flight = self.events.token();
-        let host = self.host().map_err(|closed| Unhandled::Unreachable(closed.to_owned()))?;
+        let host = self.host().ok_or_else(|| Unhandled::Unreachable(CLOSED.to_owned()))?;
         // Use the current component: its policy may have changed since the source started.
-        let now =
+        let current =
             host.components.load().of::<BindingComponent>().get(&*self.component.name).cloned();
-        let component = now.as_ref().unwrap_or(&self.component);
+        let component = current.as_ref().unwrap_or(&self.component);
         let result =
-            deliver(&host, component, event, (&self.presence, &self.requests), is_wanted).await;
+            deliver(&host, component, event, &self.presence, &self.requests, is_wanted).await;
         *self.last_ended.lock() = Some(host.world.mono());
         result
     }
 }
 
 impl Handler for AppHandler {
-    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
-        Box::pin(async move {
-            let handled = self.deliver(event, None).await;
-            handled.map_err(|(Unhandled::Unreachable(reason) | Unhandled::Failed(reason))| reason)
-        })
+    fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, Unhandled>> {
+        Box::pin(self.deliver(event, None))
     }
 
     fn handle_unless_away<'a>(
@@ -344,11 +347,11 @@ impl Handler for AppHandler {
         })
     }
 
-    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), String>>> {
+    fn offer(&self, event: Event) -> BoxFuture<'_, Option<Result<(), Unhandled>>> {
         Box::pin(async move {
             match self.deliver(event, Some(&|| true)).await {
                 Ok(_) => Some(Ok(())),
-                Err(Unhandled::Failed(reason)) => Some(Err(reason)),
+                Err(failure @ Unhandled::Failed(_)) => Some(Err(failure)),
                 Err(Unhandled::Unreachable(_)) => None,
             }
         })
@@ -357,7 +360,7 @@ impl Handler for AppHandler {
     fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), Unpublished>> {
         Box::pin(async move {
             let _in_flight = self.events.token();
-            let host = self.host().map_err(|_| Unpublished::Closed)?;
+            let host = self.host().ok_or(Unpublished::Closed)?;
             // To wait here would keep the source from the app's other runtimes.
             if outrigger_events::api::awaits_subscribers(&host, &topic.pubsub) {
                 return Err(Unpublished::Closed);

@@ -113,11 +113,13 @@ pub(super) async fn invoke(
     add_trace(&mut request.metadata, trace);
     let started = host.world.mono();
     let operation = request.operation.clone();
-    let once = component.outbound.is_idle();
+    // Without a policy there is one attempt, which can take the request without a copy.
+    let is_single_attempt = component.outbound.is_idle();
     let is_repeatable = output.is_repeatable(&request);
     let is_unanswered = &AtomicBool::new(false);
     let attempt = |due| {
-        let request = if once { std::mem::take(&mut request) } else { request.clone() };
+        let request =
+            if is_single_attempt { std::mem::take(&mut request) } else { request.clone() };
         async move {
             // The policy's timeout drops an attempt, and then retries.
             if is_unanswered.swap(true, Ordering::Relaxed) && !is_repeatable {
@@ -175,7 +177,9 @@ fn add_trace(metadata: &mut Metadata, trace: &Trace) {
         (names::BAGGAGE, text(&trace.baggage)),
     ];
     for (name, value) in entries {
-        if let Some(value) = value.filter(|_| !metadata.contains_key(name)) {
+        if let Some(value) = value
+            && !metadata.contains_key(name)
+        {
             metadata.insert(name.to_owned(), value);
         }
     }

@@ -1,7 +1,7 @@
 //! The input bindings whose events cannot be read, or which the app keeps failing or does not answer.
 
 use super::BindingComponent;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_server::{
     Host,
     problems::{HANGS_AFTER, ListedProblem, Severity, command_line},
@@ -74,21 +74,26 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    let hanging = hanging(calls(host), &host.storage_name(), host.world.wall());
+    let hanging = hanging(calls(host), &host.typed_storage_name(), host.world.wall());
     [failing(host), stalled(host), without_port(host), hanging].concat()
 }
 
 fn without_port(host: &Host) -> Vec<ListedProblem> {
+    if host.app.is_some() {
+        return Vec::new();
+    }
     let components = host.components.load();
-    let all = components.of::<BindingComponent>().values().filter(|_| host.app.is_none());
-    all.filter(|one| one.input.as_ref().is_some_and(|input| !input.source.publishes()))
-        .map(|one| format!("events of the binding {} do not get through", one.name))
+    components
+        .of::<BindingComponent>()
+        .values()
+        .filter(|binding| binding.input.as_ref().is_some_and(|input| !input.source.publishes()))
+        .map(|binding| format!("events of the binding {} do not get through", binding.name))
         .map(|what| ListedProblem::without_port("binding-stalled", host, what))
         .collect()
 }
 
 fn stalled(host: &Host) -> Vec<ListedProblem> {
-    let app = host.storage_name();
+    let app = host.typed_storage_name();
     let problem = |(name, streak): (&String, &Streak)| {
         let (since, cause) = streak.lasting(host.world.wall())?;
         let what = format!("events of the binding {name} do not get through");
@@ -99,7 +104,7 @@ fn stalled(host: &Host) -> Vec<ListedProblem> {
     stalls(host).iter().filter_map(problem).collect()
 }
 
-fn hanging(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
+fn hanging(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedProblem> {
     calls.select(|Call { binding, since }| {
         (since.plus(HANGS_AFTER) <= now).then(|| {
             let what = format!("a call for the binding {binding} has lasted over five minutes");
@@ -120,7 +125,7 @@ fn failing(host: &Host) -> Vec<ListedProblem> {
         ListedProblem::new(
             Severity::Error,
             "binding-failing",
-            &host.storage_name(),
+            &host.typed_storage_name(),
             format!("the app keeps failing the events of the binding {name}"),
         )
         .since(failing.since)
@@ -136,7 +141,7 @@ fn failing(host: &Host) -> Vec<ListedProblem> {
 fn a_call_is_a_problem_from_its_fifth_minute_until_it_ends() {
     let calls = Tracker::default();
     let call = calls.add(Call { binding: "tick".to_owned(), since: Wall(1_000) });
-    let found = |now_ms| hanging(&calls, "shop", Wall(now_ms)).len();
+    let found = |now_ms| hanging(&calls, &StorageName::from_text("shop"), Wall(now_ms)).len();
     assert_eq!([found(300_999), found(301_000)], [0, 1]);
     drop(call);
     assert_eq!(found(301_000), 0);

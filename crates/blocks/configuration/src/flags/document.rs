@@ -71,15 +71,27 @@ pub enum Serve {
     Split(BTreeMap<String, f64>),
 }
 
-impl TryFrom<Value> for Serve {
-    type Error = String;
+/// Why a value is no [`Serve`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidServe {
+    /// The share of this variant is no number.
+    #[error("the share of {0:?} must be a number, not {1}")]
+    Share(String, Value),
+    /// It is neither a name nor an object.
+    #[error(r#"`default` and `serve` take the name of a variant, or shares such as {{"on": 10, "off": 90}}, not {0}"#)]
+    Form(Value),
+}
 
-    fn try_from(written: Value) -> Result<Self, String> {
+impl TryFrom<Value> for Serve {
+    type Error = InvalidServe;
+
+    fn try_from(written: Value) -> Result<Self, InvalidServe> {
         let share = |(variant, written): (String, Value)| {
             let quoted = || written.as_str()?.trim().trim_end_matches('%').trim().parse().ok();
             match written.as_f64().or_else(quoted).filter(|share: &f64| share.is_finite()) {
                 Some(share) => Ok((variant, share)),
-                None => Err(format!("the share of {variant:?} must be a number, not {written}")),
+                None => Err(InvalidServe::Share(variant, written)),
             }
         };
         match written {
@@ -88,9 +100,7 @@ impl TryFrom<Value> for Serve {
             Value::Object(shares) => {
                 shares.into_iter().map(share).collect::<Result<_, _>>().map(Self::Split)
             }
-            other => Err(format!(
-                r#"`default` and `serve` take the name of a variant, or shares such as {{"on": 10, "off": 90}}, not {other}"#
-            )),
+            other => Err(InvalidServe::Form(other)),
         }
     }
 }

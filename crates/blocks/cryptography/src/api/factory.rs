@@ -1,7 +1,7 @@
 //! Cryptography components and their key sources: a folder, or a key set inline, in a file or at a URL.
 
 use super::CryptoComponent;
-use crate::{Fetch, KeyFolder, KeySet, Keys};
+use crate::{Fetch, KeyFolder, KeySet, KeySetError, Keys};
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use outrigger_calls::{Invoker, Redirects, ServiceUrl, body};
@@ -61,7 +61,7 @@ fn key_set(
         return Ok(KeySet::new(fetch, Duration::MAX, world));
     }
     let path = file_of(assembly.runtime.folder(), component, text);
-    let read = move || fs::read(&path).map_err(|error| format!("{}: {error}", path.display()));
+    let read = move || fs::read(&path).map_err(|error| KeySetError::File(path.clone(), error));
     let checked = read().and_then(|document| KeySet::check(&document));
     checked.map_err(|why| unusable(component, &why))?;
     // Read on every key lookup, since the file may be replaced.
@@ -84,10 +84,10 @@ fn document_at(
             let mut request = Request::new(body::empty());
             request.extensions_mut().insert(Redirects::AnyHost);
             let response = url.ask(&client, &*world, request, timeout).await;
-            let response = response.map_err(|error| error.to_string())?;
+            let response = response.map_err(KeySetError::Unreachable)?;
             match response.status() {
                 StatusCode::OK => Ok(response.into_body()),
-                status => Err(format!("{url} answered {status}")),
+                status => Err(KeySetError::Status(url.to_string(), status)),
             }
         })
     }))
@@ -100,7 +100,7 @@ fn time(settings: &Settings<'_>, name: &'static str, default: Duration) -> Resul
 }
 
 /// The failure for an invalid key set. The set may hold secrets, so it is not shown.
-fn unusable(component: &Component, why: &str) -> Failure {
+fn unusable(component: &Component, why: &KeySetError) -> Failure {
     let what = format!("jwks of the component {} cannot be used", component.head.name);
     let origin = component.entry("jwks").map_or(&component.origin, |entry| &entry.origin);
     let help = "write a JSON Web Key Set, a URL, or the path of a file";

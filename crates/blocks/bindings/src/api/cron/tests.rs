@@ -107,7 +107,7 @@ impl App {
 }
 
 impl Handler for App {
-    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+    fn handle(&self, _: Event) -> BoxFuture<'_, Result<Option<Bytes>, crate::Unhandled>> {
         panic!("a tick must not wait for an app that is away")
     }
 
