@@ -48,7 +48,9 @@ impl Values {
     ) -> bool {
         for (key, version) in changed {
             self.bytes -= self.by_key.remove(&key).map_or(0, |(_, old)| bytes(&key, &old));
-            if let Some(revision) = revisions.get(&key).filter(|_| version.value.is_some()) {
+            if version.value.is_some()
+                && let Some(revision) = revisions.get(&key)
+            {
                 self.bytes += bytes(&key, &version);
                 self.by_key.insert(key, (*revision, version));
             }

@@ -176,8 +176,10 @@ impl Head {
         // Verified also without a data key, so that both failures take the same time.
         let head_key = head_key(&data_key.unwrap_or_default())?;
         let is_signed = hmac::verify(&head_key, &self.signed, &self.signature).is_ok();
-        let data_key = data_key.filter(|_| is_signed).ok_or(CryptoError::Signature)?;
-        Segments::new(&data_key, self.prefix, self.cipher, true)
+        match data_key {
+            Some(data_key) if is_signed => Segments::new(&data_key, self.prefix, self.cipher, true),
+            _ => Err(CryptoError::Signature),
+        }
     }
 }
 

@@ -27,7 +27,8 @@ const LEVEL: &str = "consistencyLevel";
 /// How many keys of one request are read or written at once.
 const AT_ONCE: usize = 32;
 /// The rows of the first page of a listing, the most of any, and the size that a page aims at.
-const PAGE_ROWS: (usize, usize) = (8, 256);
+const FIRST_PAGE_ROWS: usize = 8;
+const PAGE_ROWS_MAX: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 /// The longest key of the server.
 const KEY_BYTES_MAX: usize = 65_535;
@@ -75,16 +76,14 @@ impl CassandraStore {
     async fn get(&self, key: &str) -> Result<Option<Item>, GetError> {
         check_key(key).map_err(GetError::Key)?;
         let open = self.cluster.open().await?;
-        let found = open.session.execute_unpaged(&self.reading(&open.get)?, (key,)).await;
-        Ok(self
-            .entries(found.map_err(|error| self.cluster.unread(&error))?)?
-            .pop()
-            .map(|entry| entry.item))
+        let result = open.session.execute_unpaged(&self.reading(&open.get)?, (key,)).await;
+        let result = result.map_err(|error| self.cluster.unread(&error))?;
+        Ok(self.entries(result)?.pop().map(|entry| entry.item))
     }
 
-    fn entries(&self, found: QueryResult) -> Result<Vec<Listed>, StoreFault> {
+    fn entries(&self, result: QueryResult) -> Result<Vec<Listed>, StoreFault> {
         let unread = |error: &dyn std::fmt::Display| self.cluster.unread(error);
-        let rows = found.into_rows_result().map_err(|error| unread(&error))?;
+        let rows = result.into_rows_result().map_err(|error| unread(&error))?;
         let mut entries = Vec::new();
         for row in
             rows.rows::<(String, Option<Vec<u8>>, Option<i32>)>().map_err(|error| unread(&error))?
@@ -157,13 +156,18 @@ impl CassandraStore {
         } else if let [change] = changes {
             return self.write(change, self.check(change)?).await;
         }
-        let checked =
-            changes.iter().map(|change| Ok((change.key(), (change, self.check(change)?))));
-        let last: Vec<_> =
-            checked.collect::<Result<BTreeMap<_, _>, ApplyError>>()?.into_values().collect();
+        // The writes run concurrently, so only the last change of each key is made.
+        let mut by_key = BTreeMap::new();
+        for change in changes {
+            by_key.insert(change.key(), (change, self.check(change)?));
+        }
+        let last: Vec<_> = by_key.into_values().collect();
         self.cluster.open().await?;
         let mut writes = stream::iter(0..last.len())
-            .map(|at| self.write(last[at].0, last[at].1))
+            .map(|at| {
+                let (change, level) = last[at];
+                self.write(change, level)
+            })
             .buffer_unordered(AT_ONCE);
         while let Some(written) = writes.next().await {
             written.map_err(ApplyError::in_part)?;
@@ -223,18 +227,18 @@ impl ExternalStore for CassandraStore {
             // The server builds a page in memory, so the size of each follows the values of the one before.
             let (rows, after) = after
                 .and_then(|token| token.split_once(' '))
-                .map_or((PAGE_ROWS.0, None), |(rows, after)| {
+                .map_or((FIRST_PAGE_ROWS, None), |(rows, after)| {
                     (rows.parse().unwrap_or(1), URL_SAFE_NO_PAD.decode(after).ok())
                 });
             statement
-                .set_page_size(i32::try_from(limit.min(rows).clamp(1, PAGE_ROWS.1)).unwrap_or(1));
+                .set_page_size(i32::try_from(limit.min(rows).clamp(1, PAGE_ROWS_MAX)).unwrap_or(1));
             let after = after.map_or_else(PagingState::start, PagingState::new_from_raw_bytes);
-            let found = open.session.execute_single_page(&statement, (), after).await;
-            let (found, next) = found.map_err(|error| self.cluster.unread(&error))?;
-            let mut entries = self.entries(found)?;
+            let result = open.session.execute_single_page(&statement, (), after).await;
+            let (result, next) = result.map_err(|error| self.cluster.unread(&error))?;
+            let mut entries = self.entries(result)?;
             let largest = entries.iter().map(|entry| entry.item.data.len()).max().unwrap_or(0);
             let rows =
-                (PAGE_BYTES / largest.max(1)).min(rows.saturating_mul(2)).clamp(1, PAGE_ROWS.1);
+                (PAGE_BYTES / largest.max(1)).min(rows.saturating_mul(2)).clamp(1, PAGE_ROWS_MAX);
             let next = match next {
                 PagingStateResponse::HasMorePages { state } => state
                     .as_bytes_slice()

@@ -46,8 +46,15 @@ pub(super) struct Assignment {
 
 impl Assignment {
     pub(super) fn new(link: Link, topic: String, inbox: Arc<Inbox>) -> Self {
-        let (ends, is_new, origin, committing) = Default::default();
-        Self { link, topic, inbox, ends, is_new, origin, committing }
+        Self {
+            link,
+            topic,
+            inbox,
+            ends: Mutex::default(),
+            is_new: AtomicBool::new(false),
+            origin: OnceLock::new(),
+            committing: Mutex::new(()),
+        }
     }
 
     /// Ends the member with an error.
@@ -58,7 +65,10 @@ impl Assignment {
 
     /// Commits the offsets that have advanced. After a failure they are still to be committed.
     pub(super) fn commit(&self, consumer: &BaseConsumer<Self>) {
-        let Some(origin) = self.origin.get().filter(|_| !self.is_outdated()) else { return };
+        let Some(origin) = self.origin.get() else { return };
+        if self.is_outdated() {
+            return;
+        }
         let _committing = self.committing.lock();
         let uncommitted = self.inbox.state().offsets.uncommitted();
         let offsets = uncommitted.iter().map(|(partition, offset, _)| (*partition, *offset));
@@ -73,10 +83,8 @@ impl Assignment {
 
     /// Ends the member if its topic has been deleted and created again.
     pub(super) fn check_topic(&self, consumer: &BaseConsumer<Self>) {
-        if self
-            .origin
-            .get()
-            .is_some_and(|origin| origin.is_replaced(consumer.client(), &self.topic))
+        if let Some(origin) = self.origin.get()
+            && origin.is_replaced(consumer.client(), &self.topic)
         {
             self.fail(RECREATED);
         }
@@ -86,38 +94,42 @@ impl Assignment {
         self.inbox.state().fault.as_ref().is_some_and(|fault| fault.code == RECREATED)
     }
 
-    /// Stops fetching `partitions`, or goes on with it. A pause discards what the client has fetched ahead of them.
-    pub(super) fn set_paused(
-        &self,
-        consumer: &BaseConsumer<Self>,
-        partitions: &[PartitionId],
-        is_paused: bool,
-    ) {
-        if partitions.is_empty() {
-            return;
+    /// Stops fetching `partitions`. That discards what the client has fetched ahead of them.
+    pub(super) fn pause(&self, consumer: &BaseConsumer<Self>, partitions: &[PartitionId]) {
+        if !partitions.is_empty() && consumer.pause(&self.list(partitions)).is_err() {
+            self.fail(Code::State);
         }
+    }
+
+    pub(super) fn resume(&self, consumer: &BaseConsumer<Self>, partitions: &[PartitionId]) {
+        if !partitions.is_empty() && consumer.resume(&self.list(partitions)).is_err() {
+            self.fail(Code::State);
+        }
+    }
+
+    fn list(&self, partitions: &[PartitionId]) -> TopicPartitionList {
         let mut list = TopicPartitionList::new();
         for partition in partitions {
             list.add_partition(&self.topic, *partition);
         }
-        if if is_paused { consumer.pause(&list) } else { consumer.resume(&list) }.is_err() {
-            self.fail(Code::State);
-        }
+        list
     }
 
     fn assign(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) {
         if !self.inbox.state().is_over() {
             self.check_topic(consumer);
         }
-        let Some(origin) = self.origin.get().filter(|_| !self.inbox.state().is_over()) else {
+        let Some(origin) = self.origin.get() else { return };
+        // The check may have ended the member.
+        if self.inbox.state().is_over() {
             return;
-        };
+        }
         if let Err(code) = self.position(consumer, origin, assigned) {
             return self.fail(code);
         }
         self.is_new.store(true, Ordering::Relaxed);
         self.inbox.update(|state| {
-            numbers(assigned).into_iter().for_each(|one| state.backlog.assign(one));
+            numbers(assigned).into_iter().for_each(|partition| state.backlog.assign(partition));
             state.is_ready = true;
         });
     }
@@ -134,8 +146,8 @@ impl Assignment {
         let highest = numbers(assigned).into_iter().chain(ends.keys().copied()).max();
         let count = highest.map_or(0, |highest| highest + 1);
         let (mut committed, disowned) = start::stored(consumer, topic, count, origin)?;
-        for mut one in assigned.elements() {
-            let partition = one.partition();
+        for mut element in assigned.elements() {
+            let partition = element.partition();
             if disowned.contains(&partition) {
                 tracing::warn!(
                     topic,
@@ -145,7 +157,7 @@ impl Assignment {
                 committed.remove(&partition);
                 ends.remove(&partition);
                 // This holds even if the commit fails.
-                one.set_offset(Offset::Offset(0)).map_err(|_| Code::State)?;
+                element.set_offset(Offset::Offset(0)).map_err(|_| Code::State)?;
             }
         }
         match start::commit_missing(consumer, topic, origin, count, &committed, &ends) {
@@ -176,7 +188,9 @@ impl Assignment {
             self.commit(consumer);
         }
         let _committing = self.committing.lock();
-        self.inbox.update(|state| partitions.iter().for_each(|one| state.offsets.revoke(*one)));
+        self.inbox.update(|state| {
+            partitions.iter().for_each(|partition| state.offsets.revoke(*partition))
+        });
     }
 
     /// Blocks while the app `is_busy`. Returns `false` if that takes too long.
@@ -193,7 +207,7 @@ impl Assignment {
 }
 
 fn numbers(list: &TopicPartitionList) -> Vec<PartitionId> {
-    list.elements().iter().map(|one| one.partition()).collect()
+    list.elements().iter().map(|element| element.partition()).collect()
 }
 
 impl ClientContext for Assignment {
@@ -209,7 +223,7 @@ impl ConsumerContext for Assignment {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         // A pause would outlast the assignment.
         let paused = self.inbox.state().backlog.resume_all();
-        self.set_paused(consumer, &paused, false);
+        self.resume(consumer, &paused);
         match rebalance {
             Rebalance::Assign(partitions) => self.assign(consumer, partitions),
             Rebalance::Revoke(partitions) => self.revoke(consumer, &numbers(partitions)),

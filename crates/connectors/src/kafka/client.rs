@@ -8,13 +8,13 @@ use super::{
 };
 use crate::ConnectorContext;
 use outrigger_kernel::{Deadline, Mono, World};
+use parking_lot::Mutex;
 use rdkafka::{
     ClientContext,
     client::Client,
     config::RDKafkaLogLevel,
     error::{KafkaError, RDKafkaErrorCode},
 };
-use parking_lot::Mutex;
 use std::{sync::Arc, thread, time::Duration};
 use tokio::sync::oneshot;
 
@@ -120,9 +120,9 @@ pub(super) fn find_topic(
     loop {
         let failure = match client.fetch_metadata(Some(topic), due.remaining(world.mono())) {
             Ok(metadata) => {
-                let found = metadata.topics().first();
-                let count = found.map_or(0, |found| found.partitions().len());
-                match found.and_then(|found| found.error()).map(RDKafkaErrorCode::from) {
+                let entry = metadata.topics().first();
+                let count = entry.map_or(0, |entry| entry.partitions().len());
+                match entry.and_then(|entry| entry.error()).map(RDKafkaErrorCode::from) {
                     Some(code @ (InvalidTopic | TopicAuthorizationFailed)) => return Err(code),
                     None if count > 0 => return Ok(count.try_into().unwrap_or(i32::MAX)),
                     code => *answer.insert(code.unwrap_or(UnknownTopicOrPartition)),

@@ -38,7 +38,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a subscription stays out of its group after it has failed as a member.
 const REJOIN_DELAY: Duration = Duration::from_secs(15);
 /// Most records, and about the most bytes, that are added to the inbox at once.
-const BATCH_MAX: (usize, usize) = (256, 64 * 1024);
+const BATCH_RECORDS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// After the reader was waited for in vain, full partitions are paused at once for this long.
 const NO_WAITING_FOR: Duration = Duration::from_secs(1);
 /// The longest time between two looks at the id of the topic.
@@ -67,7 +68,7 @@ const LASTING: [Code; 9] = [
 /// Fills `inbox` until its reader stops or the member fails, and leaves the group. Blocks all that time.
 pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<Inbox>) {
     let fail = |fault| inbox.update(|state| state.fault = Some(fault));
-    let key = (topic, group);
+    let key = (topic.clone(), group.clone());
     let world = &*cluster.context.world;
     let history = cluster.histories.get(&key).unwrap_or_default();
     if let Some((at, fault)) = history.failure
@@ -76,15 +77,16 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
         return fail(fault);
     }
     let link = Link::new(&cluster.options, &cluster.context);
-    let assignment = Assignment::new(link, key.0.clone(), Arc::clone(inbox));
+    let assignment = Assignment::new(link, topic, Arc::clone(inbox));
     let consumer: BaseConsumer<_> =
-        match cluster.options.for_consumer(&key.1).create_with_context(assignment) {
+        match cluster.options.for_consumer(&group).create_with_context(assignment) {
             Ok(consumer) => consumer,
             Err(error) => return fail(KafkaFault::not_created(&error)),
         };
     let assignment = &**consumer.context();
     let partition_count = AtomicI32::new(0);
-    let member = Member { cluster, key: &key, consumer: &consumer, assignment, partition_count };
+    let member =
+        Member { cluster, history_key: &key, consumer: &consumer, assignment, partition_count };
     thread::scope(|scope| {
         // Also after a panic, or the other threads would never end.
         let _stop = Stop(inbox);
@@ -113,8 +115,8 @@ impl Drop for Stop<'_> {
 
 struct Member<'a> {
     cluster: &'a Cluster,
-    /// Topic and group.
-    key: &'a (String, String),
+    /// Topic and group, under which the cluster keeps its history.
+    history_key: &'a (String, String),
     consumer: &'a BaseConsumer<Assignment>,
     assignment: &'a Assignment,
     /// How many partitions the topic had when the member joined.
@@ -123,7 +125,7 @@ struct Member<'a> {
 
 impl Member<'_> {
     fn subscribe(&self, has_begun: bool) -> Result<(), Code> {
-        let topic = &*self.key.0;
+        let topic = &*self.assignment.topic;
         let world = &*self.cluster.context.world;
         let due = Deadline::after(world, CONNECT_WITHIN);
         let count = find_topic(self.consumer.client(), world, topic, due).inspect_err(|code| {
@@ -135,15 +137,15 @@ impl Member<'_> {
         let due = Deadline::after(world, CONNECT_WITHIN);
         let (origin, ends) = loop {
             // In this order: an offset must not have the id of a later topic.
-            let found = Origin::ask(self.consumer.client(), topic).and_then(|origin| {
+            let answer = Origin::ask(self.consumer.client(), topic).and_then(|origin| {
                 start::ends(self.consumer, topic, count, &origin, skips).map(|ends| (origin, ends))
             });
-            match found {
+            match answer {
                 // A new topic may have no leader yet, and a new cluster no coordinator.
                 Err(code) if !LASTING.contains(&code) && !due.expired(world.mono()) => {
                     thread::sleep(TICK);
                 }
-                found => break found?,
+                answer => break answer?,
             }
         };
         self.assignment.origin.get_or_init(|| origin);
@@ -166,7 +168,7 @@ impl Member<'_> {
 
     /// Why a call has failed before the member has joined. The call itself may only have timed out; the events say more.
     fn reason(&self, code: Code) -> Code {
-        let events = std::iter::from_fn(|| self.consumer.poll(TICK / 10)).take(BATCH_MAX.0);
+        let events = std::iter::from_fn(|| self.consumer.poll(TICK / 10)).take(BATCH_RECORDS_MAX);
         let errors = events.filter_map(Result::err).map(|error| code_of(&error));
         errors.fold(code, |reason, next| if LASTING.contains(&next) { next } else { reason })
     }
@@ -204,17 +206,17 @@ impl Member<'_> {
             let mut state = inbox.state();
             let full = state.backlog.pause();
             let roomy = state.backlog.resume();
-            let bytes_max = BATCH_MAX.1.min(state.backlog.share() / 4);
+            let bytes_max = BATCH_BYTES_MAX.min(state.backlog.share() / 4);
             drop(state);
-            self.assignment.set_paused(self.consumer, &full, true);
-            self.assignment.set_paused(self.consumer, &roomy, false);
+            self.assignment.pause(self.consumer, &full);
+            self.assignment.resume(self.consumer, &roomy);
             match self.fetch(bytes_max) {
                 Some(error) if code_of(&error) != Code::BadCompression => self.note(&error),
                 Some(error) => {
                     let error = self.stall(code_of(&error));
                     if log_at <= world.mono() {
                         log_at = world.mono().plus(STUCK_LOG_INTERVAL);
-                        tracing::error!(topic = self.key.0, %error, "a partition cannot be read");
+                        tracing::error!(topic = self.assignment.topic, %error, "a partition cannot be read");
                     }
                 }
                 None if skip_at <= world.mono() => {
@@ -234,7 +236,7 @@ impl Member<'_> {
     /// A member that only asks for a new assignment is given the old one unless it leads the group, and the leader may read
     /// another topic and notice nothing.
     fn follow_partitions(&self) {
-        let topic = &*self.key.0;
+        let topic = &*self.assignment.topic;
         let world = &*self.cluster.context.world;
         match find_topic(
             self.consumer.client(),
@@ -242,8 +244,8 @@ impl Member<'_> {
             topic,
             Deadline::after(world, CONNECT_WITHIN),
         ) {
-            Ok(found) if found != self.partition_count.load(Ordering::Relaxed) => {
-                self.partition_count.store(found, Ordering::Relaxed);
+            Ok(count) if count != self.partition_count.load(Ordering::Relaxed) => {
+                self.partition_count.store(count, Ordering::Relaxed);
                 self.consumer.unsubscribe();
                 if let Err(error) = self.consumer.subscribe(&[topic]) {
                     self.assignment.fail(code_of(&error));
@@ -262,7 +264,7 @@ impl Member<'_> {
         let mut bytes = 0;
         let mut wait = TICK;
         let mut error = None;
-        while records.len() < BATCH_MAX.0 && bytes <= bytes_max && error.is_none() {
+        while records.len() < BATCH_RECORDS_MAX && bytes <= bytes_max && error.is_none() {
             match self.consumer.poll(std::mem::take(&mut wait)) {
                 Some(Ok(record)) => {
                     let record = Fetched::copy(&record);
@@ -292,11 +294,11 @@ impl Member<'_> {
     fn skip_markers(&self) {
         let Ok(positions) = self.consumer.position() else { return };
         let state = &mut *self.assignment.inbox.state();
-        for one in positions.elements() {
-            if let Offset::Offset(position) = one.offset()
-                && state.backlog.is_taken(one.partition())
+        for element in positions.elements() {
+            if let Offset::Offset(position) = element.offset()
+                && state.backlog.is_taken(element.partition())
             {
-                state.offsets.skip_to(one.partition(), position);
+                state.offsets.skip_to(element.partition(), position);
             }
         }
     }
@@ -311,7 +313,7 @@ impl Member<'_> {
 
     fn note(&self, error: &KafkaError) {
         let code = code_of(error);
-        let topic = &*self.key.0;
+        let topic = &*self.assignment.topic;
         if code == Code::BadMessage {
             // So that the group's offset comes to point at the damaged message.
             self.assignment
@@ -341,7 +343,7 @@ impl Member<'_> {
     /// Notices new partitions, and a new topic of the same name, even if the client reads on in it without an error.
     fn watch(&self) {
         let interval = WATCH_INTERVAL.min(self.cluster.options.metadata_interval);
-        let topic = &*self.key.0;
+        let topic = &*self.assignment.topic;
         let world = &*self.cluster.context.world;
         let mut refresh = Deadline::after(world, self.cluster.options.metadata_interval);
         while self.assignment.inbox.sleep(interval) {
@@ -350,7 +352,7 @@ impl Member<'_> {
                 refresh = Deadline::after(world, self.cluster.options.metadata_interval);
                 let due = Deadline::after(world, REFRESH_TIMEOUT);
                 match find_topic(self.consumer.client(), world, topic, due) {
-                    Ok(found) if found != self.partition_count.load(Ordering::Relaxed) => {
+                    Ok(count) if count != self.partition_count.load(Ordering::Relaxed) => {
                         self.assignment.is_new.store(true, Ordering::Relaxed);
                     }
                     Err(code @ Code::UnknownTopicOrPartition) => drop(self.stall(code)),
@@ -361,8 +363,8 @@ impl Member<'_> {
     }
 
     fn remember(&self, change: impl FnOnce(&mut History)) {
-        let mut history = self.cluster.histories.get(self.key).unwrap_or_default();
+        let mut history = self.cluster.histories.get(self.history_key).unwrap_or_default();
         change(&mut history);
-        self.cluster.histories.insert(self.key.clone(), history);
+        self.cluster.histories.insert(self.history_key.clone(), history);
     }
 }

@@ -12,6 +12,7 @@ use super::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::Shared};
 use outrigger_kernel::{BoxFuture, Deadline};
+use parking_lot::Mutex;
 use rdkafka::{
     ClientConfig, ClientContext,
     config::RDKafkaLogLevel,
@@ -19,16 +20,29 @@ use rdkafka::{
     message::{DeliveryResult, Header, OwnedHeaders},
     producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext},
 };
-use parking_lot::Mutex;
-use std::{collections::BTreeMap, ffi::CStr, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ffi::CStr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::oneshot;
 
 /// A producer is replaced after this many failed lookups of topics: the client never forgets a name.
 const FAILED_LOOKUPS_MAX: usize = 1_000;
 
-/// The error of a message, and whether it may have been written all the same.
-type Outcome = Result<(), (Code, bool)>;
+type Outcome = Result<(), Undelivered>;
 type Lookup = Shared<BoxFuture<'static, Result<(), KafkaFault>>>;
+
+/// The error of a message.
+pub(super) struct Undelivered {
+    code: Code,
+    /// Whether it may have been written all the same.
+    is_uncertain: bool,
+}
 
 /// A client, and a thread that takes its events.
 pub(super) struct Producer {
@@ -64,12 +78,12 @@ impl Producer {
 
     /// Succeeds if any broker answers within `timeout`.
     pub(super) async fn ping(self: Arc<Self>, timeout: Duration) -> Result<(), KafkaFault> {
-        let pinging = on_thread("kafka ping", move || {
+        let answer = on_thread("kafka ping", move || {
             native::ping(self.client.client(), timeout).map_err(|code| self.fault(code))?;
             self.link().has_answered();
             Ok(())
         });
-        pinging?.await
+        answer?.await
     }
 
     /// The value of a setting of `topic`; empty if it has none.
@@ -80,13 +94,13 @@ impl Producer {
         timeout: Duration,
     ) -> Result<String, KafkaFault> {
         let topic = topic.to_owned();
-        let asking = on_thread("kafka setting", move || {
+        let answer = on_thread("kafka setting", move || {
             let client = self.client.client();
             leader_of(client, &topic, timeout)
                 .and_then(|broker| native::topic_setting(client, broker, &topic, setting, timeout))
                 .map_err(|code| self.fault(code))
         });
-        asking?.await
+        answer?.await
     }
 
     /// Queues a record, after it has waited up to `timeout` for a topic that is new to it. The future that it returns is ready
@@ -116,7 +130,8 @@ impl Producer {
         record: &Record,
         outcome: oneshot::Receiver<Outcome>,
     ) -> Result<(), KafkaFault> {
-        outcome.await.unwrap_or(Err((Code::Fail, true))).map_err(|(code, is_uncertain)| {
+        let unreported = Undelivered { code: Code::Fail, is_uncertain: true };
+        outcome.await.unwrap_or(Err(unreported)).map_err(|Undelivered { code, is_uncertain }| {
             let mut fault = self.fault(of_record(code, record.partition));
             fault.is_uncertain = is_uncertain;
             fault
@@ -156,9 +171,9 @@ impl Producer {
         let name = topic.to_owned();
         let lookup = on_thread("kafka lookup", move || {
             let world = &*this.link().world;
-            let found =
+            let partition_count =
                 find_topic(this.client.client(), world, &name, Deadline::after(world, timeout));
-            found.map(|_| this.link().has_answered()).map_err(|code| {
+            partition_count.map(|_| this.link().has_answered()).map_err(|code| {
                 this.topics.lock().remove(&name);
                 this.failed_lookups.fetch_add(1, Ordering::Relaxed);
                 this.fault(code)
@@ -174,8 +189,10 @@ impl Producer {
     fn fault(&self, code: Code) -> KafkaFault {
         // A fatal error fails all messages with a code that does not say why.
         let is_vague = [Code::Fatal, Code::PurgeQueue, Code::PurgeInflight].contains(&code);
-        let fatal = self.client.client().fatal_error().filter(|_| is_vague);
-        self.link().fault(fatal.map_or(code, |(cause, _)| cause))
+        if is_vague && let Some((cause, _)) = self.client.client().fatal_error() {
+            return self.link().fault(cause);
+        }
+        self.link().fault(code)
     }
 }
 
@@ -203,7 +220,10 @@ impl ProducerContext<ByKey> for Reports {
                 self.link.has_answered();
                 Ok(())
             }
-            Err((error, message)) => Err((code_of(error), native::may_be_written(message))),
+            Err((error, message)) => Err(Undelivered {
+                code: code_of(error),
+                is_uncertain: native::may_be_written(message),
+            }),
         };
         let _gone = publisher.send(outcome);
     }

@@ -36,8 +36,10 @@ pub(super) fn ends(
     skips: bool,
 ) -> Result<Offsets, Code> {
     let (committed, disowned) = stored(consumer, topic, count, origin)?;
-    let older = older_than_group(&committed, count).filter(|_| skips && disowned.is_empty());
-    look_up(consumer, topic, older, Offset::End)
+    if !skips || !disowned.is_empty() {
+        return Ok(Offsets::new());
+    }
+    look_up(consumer, topic, older_than_group(&committed, count), Offset::End)
 }
 
 /// The offsets that the group has for the first `count` partitions, and those partitions whose offsets `origin` disowns.
@@ -50,7 +52,7 @@ pub(super) fn stored(
     let list = committed(consumer, topic, count)?;
     let labelled = list.elements().into_iter().zip(native::offset_labels(&list));
     let disowned = labelled.filter(|(_, label)| origin.disowns(label));
-    Ok((offsets_in(&list)?, disowned.map(|(one, _)| one.partition()).collect()))
+    Ok((offsets_in(&list)?, disowned.map(|(element, _)| element.partition()).collect()))
 }
 
 /// Commits an offset for each of the first `count` partitions that has none in `committed`: the one in `ends`, or else its
@@ -68,7 +70,12 @@ pub(super) fn commit_missing(
     // A new partition may have no leader yet. If zero is too low, the client goes on to the beginning.
     let beginnings = look_up(consumer, topic, added, Offset::Beginning).unwrap_or_default();
     let start = |partition| ends.get(&partition).or(beginnings.get(&partition)).copied();
-    commit(consumer, topic, origin, missing().map(|one| (one, start(one).unwrap_or_default())))
+    commit(
+        consumer,
+        topic,
+        origin,
+        missing().map(|partition| (partition, start(partition).unwrap_or_default())),
+    )
 }
 
 /// Commits offsets, and waits for the answer.
@@ -83,7 +90,7 @@ pub(super) fn commit(
         return Ok(());
     }
     if let Some(label) = origin.label() {
-        list.elements().iter_mut().for_each(|one| one.set_metadata(&label));
+        list.elements().iter_mut().for_each(|element| element.set_metadata(&label));
     }
     consumer.commit(&list, CommitMode::Sync).map_err(|error| code_of(&error))
 }
@@ -112,13 +119,14 @@ fn look_up(
     partitions: impl Iterator<Item = PartitionId>,
     place: Offset,
 ) -> Result<Offsets, Code> {
-    let asked = list(topic, partitions.map(|partition| (partition, place)))?;
-    let count = asked.count();
+    let request = list(topic, partitions.map(|partition| (partition, place)))?;
+    let count = request.count();
     if count == 0 {
         return Ok(Offsets::new());
     }
-    let found = consumer.offsets_for_times(asked, TIMEOUT).map_err(|error| code_of(&error))?;
-    Some(offsets_in(&found)?).filter(|found| found.len() == count).ok_or(Code::LeaderNotAvailable)
+    let answer = consumer.offsets_for_times(request, TIMEOUT).map_err(|error| code_of(&error))?;
+    let offsets = offsets_in(&answer)?;
+    if offsets.len() == count { Ok(offsets) } else { Err(Code::LeaderNotAvailable) }
 }
 
 fn list(
@@ -135,10 +143,10 @@ fn list(
 /// The partitions that have an offset. A partition with an error is not one without an offset, so it fails the whole.
 fn offsets_in(list: &TopicPartitionList) -> Result<Offsets, Code> {
     let mut offsets = Offsets::new();
-    for one in list.elements() {
-        one.error().map_err(|error| code_of(&error))?;
-        if let Offset::Offset(offset) = one.offset() {
-            offsets.insert(one.partition(), offset);
+    for element in list.elements() {
+        element.error().map_err(|error| code_of(&error))?;
+        if let Offset::Offset(offset) = element.offset() {
+            offsets.insert(element.partition(), offset);
         }
     }
     Ok(offsets)

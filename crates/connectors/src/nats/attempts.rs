@@ -12,9 +12,10 @@ const UNREACHABLE: i64 = i32::MAX as i64;
 
 /// After how many deliveries the server forgets an event of this consumer.
 pub(super) fn deliveries_max(config: &Config) -> Option<u32> {
-    u32::try_from(config.max_deliver)
-        .ok()
-        .filter(|_| (1..UNREACHABLE).contains(&config.max_deliver))
+    if !(1..UNREACHABLE).contains(&config.max_deliver) {
+        return None;
+    }
+    u32::try_from(config.max_deliver).ok()
 }
 
 /// The most attempts at an event: the component's `max_deliver`, or the consumer's limit if that is 0.

@@ -21,7 +21,8 @@ pub(super) fn is_marker(message: &Message) -> bool {
 
 /// The size of `headers` on the wire.
 pub(super) fn header_bytes(headers: &HeaderMap) -> usize {
-    let entries = headers.iter().flat_map(|(name, all)| all.iter().map(move |value| (name, value)));
+    let entries =
+        headers.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
     let lines = entries.map(|(name, value)| format!("{name}: {value}\r\n").len());
     if headers.is_empty() { 0 } else { "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>() }
 }
@@ -52,7 +53,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     metadata.retain(|name, _| !repeats || !name.starts_with("Nats-"));
     metadata.extend(expires);
     for (name, value) in metadata {
-        let values = several.remove(&name).filter(|all| all.first() == Some(&value));
+        let values = several.remove(&name).filter(|values| values.first() == Some(&value));
         for value in values.unwrap_or_else(|| vec![value]) {
             let value = value.replace(['\r', '\n'], " ").parse::<HeaderValue>();
             // Metadata that is not a valid header is not sent.
@@ -61,7 +62,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
             }
         }
     }
-    if let Some(event) = event.filter(|_| !message.metadata.contains_key(REPEATS))
+    if let Some(event) = event && !message.metadata.contains_key(REPEATS)
         && let id = format!("{} {topic} {}", event.id(), event.source())
         // The server trims the value of a header.
         && let Ok(id) = if id == id.trim() { id } else { format!("{id:?}") }.parse::<HeaderValue>()

@@ -5,7 +5,7 @@ use super::{
     channel::{CallFailure, Channel},
     companion::{self, PROGRAM, Process},
     error::{LinkError, PeerFault},
-intern::intern,
+    intern::intern,
 };
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_proto::components::v1::{
@@ -174,12 +174,6 @@ impl Link {
         Some(rivals.find(|rival| rival.abilities.get().is_some())?.component().to_owned())
     }
 
-    ;
-        Err(format!(
-            "would take the broker's session from the running component {holder}: restart to apply a change, and give each component a {CONSUMER_ID} of its own"
-        ))
-    }
-
     /// The component's name.
     pub(super) fn component(&self) -> &str {
         &self.target.component
@@ -224,7 +218,8 @@ impl Link {
     /// The link on which `group` reads. The protocol has one group for each instance, so another group needs another instance.
     /// A user's own program gets none: it may ignore instances, and would then move the app to that group.
     pub(super) fn for_group(self: &Arc<Self>, group: &str) -> Arc<Self> {
-        let is_own = self.target.settings.get(CONSUMER_ID).is_some_and(|own_group| own_group == group);
+        let is_own =
+            self.target.settings.get(CONSUMER_ID).is_some_and(|own_group| own_group == group);
         let Some(type_name) = self.companion_type() else { return Arc::clone(self) };
         if is_own || !companion::has_consumer_groups(type_name) {
             return Arc::clone(self);
@@ -324,7 +319,8 @@ impl Link {
 
     /// Calls `Ping`, and returns the cause of a stall if the response has one.
     async fn ask_health(&self) -> Result<Option<String>, CallFailure> {
-let channel = self.ready().await.map_err(|error| CallFailure::Unreachable(error.to_string()))?;
+        let channel =
+            self.ready().await.map_err(|error| CallFailure::Unreachable(error.to_string()))?;
         let Some(service) = self.services().iter().find(|service| **service != TRANSACTIONS) else {
             return Ok(None);
         };
@@ -339,8 +335,10 @@ let channel = self.ready().await.map_err(|error| CallFailure::Unreachable(error.
     }
 
     async fn connect(&self) -> Result<Channel, PeerFault> {
-        if self.abilities.get().is_none() && let Some(holder) = self.session_holder() {
-return Err(PeerFault::SessionTaken(holder));
+        if self.abilities.get().is_none()
+            && let Some(holder) = self.session_holder()
+        {
+            return Err(PeerFault::SessionTaken(holder));
         }
         let mut headers = vec![(INSTANCE, self.instance.as_str())];
         let socket = match &self.target.peer {
@@ -418,10 +416,10 @@ return Err(PeerFault::SessionTaken(holder));
     {
         let timeout_message = || format!("{} did not answer in time", self.target.peer);
         let channel = match within(&*self.world, due, self.ready()).await {
-Ok(Ok(channel)) => channel,
-Ok(Err(error)) => return Err(CallFailure::Unreachable(error.to_string())),
-Err(_) => return Err(CallFailure::Unreachable(timeout_message())),
-};
+            Ok(Ok(channel)) => channel,
+            Ok(Err(error)) => return Err(CallFailure::Unreachable(error.to_string())),
+            Err(_) => return Err(CallFailure::Unreachable(timeout_message())),
+        };
         match within(&*self.world, due, work(channel)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.failed(status)),

@@ -34,7 +34,8 @@ use std::{
 use tokio_postgres::{Row, types::Type};
 
 /// The most rows in a batch, and the size after which it takes no more.
-const BATCH: (usize, usize) = (100, 4 << 20);
+const BATCH_ROWS_MAX: usize = 100;
+const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The most rows that are passed over because they, or earlier ones of their key or topic, were not published.
 const HELD_MAX: usize = 10_000;
 /// The setting of a transaction that is going to be prepared. PostgreSQL refuses that after a notification.
@@ -115,12 +116,21 @@ enum Outcome {
 }
 
 /// Why no row can be published for now.
-struct Stall(String);
-
-impl From<PostgresFault> for Stall {
-    fn from(fault: PostgresFault) -> Self {
-        Self(fault.to_string())
-    }
+#[derive(Debug, thiserror::Error)]
+enum Stall {
+    #[error(transparent)]
+    Server(#[from] PostgresFault),
+    /// The broker has failed for this reason.
+    #[error("{0}")]
+    Broker(String),
+    #[error(
+        "it needs a column id with growing numbers, such as `id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY`"
+    )]
+    NoGrowingId,
+    #[error(
+        "published rows were not deleted: check the table's policies and triggers, and that its ids differ"
+    )]
+    NotDeleted,
 }
 
 /// Why a row is no event.
@@ -157,7 +167,8 @@ impl Outbox {
         let mut backoff = BACKOFF;
         let mut progress = Progress::default();
         loop {
-            let Err(Stall(why)) = self.follow(publisher, &mut progress).await;
+            let Err(stall) = self.follow(publisher, &mut progress).await;
+            let why = stall.to_string();
             publisher.report_stall(&why);
             if progress.stall.is_none() {
                 backoff.reset();
@@ -249,14 +260,14 @@ impl Outbox {
                     progress.rewind();
                     break;
                 }
-                Ok(Outcome::PassedOver) => self.hold((id, label(row)), None, progress),
+                Ok(Outcome::PassedOver) => self.hold(id, label(row), None, progress),
                 Err(Unpublished::Refused(why)) => {
                     publisher.report_stall(&format!(
                         "the row with id {id} in {table} is refused: {why}"
                     ));
-                    self.hold((id, label(row)), Some(why), progress);
+                    self.hold(id, label(row), Some(why), progress);
                 }
-                Err(Unpublished::Failed(cause)) => outcome = Err(Stall(cause)),
+                Err(Unpublished::Failed(cause)) => outcome = Err(Stall::Broker(cause)),
                 Err(Unpublished::Closed) => outcome = Ok(self.lease_time() / 10),
             }
             if !matches!(outcome, Ok(Duration::ZERO)) || end.expired(world.mono()) {
@@ -267,8 +278,7 @@ impl Outbox {
         let deleted = lease.write(delete, &[&ids, &places]).await?;
         // Without a commit, whatever a trigger has done in place of the deletion is undone.
         if deleted != ids.len() as u64 {
-            let why = "published rows were not deleted: check the table's policies and triggers, and that its ids differ";
-            return Err(Stall(why.to_owned()));
+            return Err(Stall::NotDeleted);
         }
         lease.commit("").await?;
         if deleted > 0 {
@@ -382,7 +392,7 @@ impl Outbox {
     }
 
     /// Passes over a row until the next retry, and logs the reason of its refusal once.
-    fn hold(&self, (id, label): (i64, String), refusal: Option<String>, progress: &mut Progress) {
+    fn hold(&self, id: i64, label: String, refusal: Option<String>, progress: &mut Progress) {
         let table = &self.table;
         let component = &self.client.context().component;
         progress.held.push(label.clone());
@@ -428,14 +438,13 @@ impl Outbox {
     /// The statements for the columns that the table has.
     async fn statements(&self, lease: &mut Lease) -> Result<Statements, Stall> {
         let table = &self.table;
-        let (rows, bytes) = BATCH;
+
         let columns = "SELECT attname::text, atttypid::regtype::text FROM pg_attribute WHERE attrelid = to_regclass($1)";
         let columns = lease.read(&Sql::new(columns, [Type::TEXT]), &[table]).await?;
         let types: BTreeMap<&str, &str> =
             columns.iter().map(|row| (row.get(0), row.get(1))).collect();
         if matches!(types.get("id"), None | Some(&("uuid" | "text" | "character varying"))) {
-            let why = "it needs a column id with growing numbers, such as `id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY`";
-            return Err(Stall(why.to_owned()));
+            return Err(Stall::NoGrowingId);
         }
         // In a table that the user has made without that column, the writing transaction and its server stand in for the time.
         let written = match types.get("written_at") {
@@ -463,8 +472,8 @@ impl Outbox {
             "SELECT * FROM (
                SELECT id::bigint, {place} AS place, {label} AS label, {data}, {optional}, concat(current_database(), ' ', '{table}'::regclass::oid, ' ', {written}) AS origin,
                  sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
-               FROM {table} AS outbox WHERE {label} NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {rows}) batch
-             WHERE coalesce(before, 0) < {bytes} ORDER BY id"
+               FROM {table} AS outbox WHERE {label} NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {BATCH_ROWS_MAX}) batch
+             WHERE coalesce(before, 0) < {BATCH_BYTES_MAX} ORDER BY id"
         );
         let delete = format!("DELETE FROM {table} WHERE id = ANY($1) AND {place} = ANY($2)");
         Ok(Statements {

@@ -21,8 +21,15 @@ pub(super) struct Definition {
     other_types: &'static [&'static str],
 }
 
+/// How long a queue is to last.
+#[derive(Clone, Copy)]
+pub(super) struct Lifetime {
+    pub(super) durable: bool,
+    pub(super) auto_delete: bool,
+}
+
 impl Definition {
-    pub(super) fn new(durable: bool, auto_delete: bool, arguments: FieldTable) -> Self {
+    pub(super) fn new(Lifetime { durable, auto_delete }: Lifetime, arguments: FieldTable) -> Self {
         let has_type = arguments.contains_key(QUEUE_TYPE);
         Self {
             durable,
@@ -65,7 +72,8 @@ fn a_transient_queue_becomes_durable_but_never_the_reverse() {
     let denial = "INTERNAL_ERROR - Feature `transient_nonexcl_queues` is deprecated.";
     let conflict = "PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'";
     for refusal in [denial, conflict] {
-        let mut definition = Definition::new(false, false, FieldTable::default());
+        let transient = Lifetime { durable: false, auto_delete: false };
+        let mut definition = Definition::new(transient, FieldTable::default());
         assert!(definition.adapt(refusal) && definition.durable && !definition.auto_delete);
         assert!(!definition.adapt(refusal));
     }

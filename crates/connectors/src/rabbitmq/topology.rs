@@ -4,7 +4,7 @@
 //! `deletedWhenUnused` until all apps of its topics had stopped. `definition.rs` has the further exceptions for queues.
 
 use super::{
-    definition::Definition,
+    definition::{Definition, Lifetime},
     fault::{Fault, refusal},
     server::Server,
 };
@@ -50,8 +50,8 @@ pub(super) struct Queue {
 impl Queue {
     /// Returns whether the queue, as it exists, is deleted with its last consumer.
     pub(super) async fn declare(&self, server: &Server) -> Result<bool, Fault> {
-        let mut definition =
-            Definition::new(self.durable, self.auto_delete, self.arguments.clone());
+        let lifetime = Lifetime { durable: self.durable, auto_delete: self.auto_delete };
+        let mut definition = Definition::new(lifetime, self.arguments.clone());
         let mut conflict = None;
         loop {
             let error = match Box::pin(self.declare_as(server, &definition)).await {

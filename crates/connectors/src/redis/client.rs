@@ -152,7 +152,7 @@ impl RedisClient {
         self.0
             .sentinels
             .as_ref()
-            .map_or_else(|| Box::pin(std::future::pending()) as _, |all| all.switched())
+            .map_or_else(|| Box::pin(std::future::pending()) as _, |sentinels| sentinels.switched())
     }
 
     /// The route of `key`: its slot in a cluster, and otherwise the same for all keys.
@@ -197,7 +197,8 @@ impl RedisClient {
     pub async fn read_all<T: FromRedisValue>(&self, commands: &Pipeline) -> Result<T, RedisFault> {
         if self.is_cluster() {
             // While a slot migrates, its new owner serves only one command for each redirection.
-            let replies = try_join_all(commands.cmd_iter().map(|one| self.read(one))).await?;
+            let replies =
+                try_join_all(commands.cmd_iter().map(|command| self.read(command))).await?;
             let replies = T::from_redis_value(Value::Array(replies));
             return replies.map_err(|error| self.explain(&error.into()).for_read());
         }
@@ -212,8 +213,8 @@ impl RedisClient {
     /// Runs a `SCAN`, in a cluster on the primary whose first slot is `slot`.
     pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<Scanned, RedisFault> {
         let shared = self.shared().await?;
-        let mut all = Pipeline::new();
-        all.add_command(command.clone()).cmd("INFO").arg("server");
+        let mut pipeline = Pipeline::new();
+        pipeline.add_command(command.clone()).cmd("INFO").arg("server");
         let scanned = |(cursor, keys): (String, Vec<Vec<u8>>),
                        info: Option<redis::InfoDict>,
                        nodes| Scanned {
@@ -224,7 +225,7 @@ impl RedisClient {
             is_of_another: false,
         };
         let Connection::Cluster(cluster) = &shared.connection else {
-            return match self.read_all(&all).await {
+            return match self.read_all(&pipeline).await {
                 Ok((page, info)) => {
                     self.check_has_all_keys(&info).await?;
                     Ok(scanned(page, Some(info), String::new()))
@@ -236,16 +237,15 @@ impl RedisClient {
                 Err(fault) => Err(fault),
             };
         };
-        all.cmd("CLUSTER").arg("NODES");
+        pipeline.cmd("CLUSTER").arg("NODES");
         let route = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
-        let replies = cluster.clone().route_pipeline(all, 0, 3, route).await;
-        let replies = replies.and_then(|mut all| {
-            all.iter_mut()
-                .skip(1)
-                .take(1)
-                .filter(|info| matches!(info, Value::ServerError(_)))
-                .for_each(|info| *info = Value::Nil);
-            Ok(redis::from_redis_value(Value::Array(all).extract_error()?)?)
+        let replies = cluster.clone().route_pipeline(pipeline, 0, 3, route).await;
+        let replies = replies.and_then(|mut replies| {
+            // The user may not be allowed to run `INFO`.
+            if let Some(info @ Value::ServerError(_)) = replies.get_mut(1) {
+                *info = Value::Nil;
+            }
+            Ok(redis::from_redis_value(Value::Array(replies).extract_error()?)?)
         });
         let (page, info, nodes): (_, _, String) =
             replies.map_err(|error| self.failed(&shared, &error))?;
@@ -397,13 +397,13 @@ impl RedisClient {
     /// Connects, and retries transient failures.
     async fn connect_with_retries(&self, number: u64) -> Result<Connected, RedisFault> {
         let RedisClientInner { target, context, .. } = &*self.0;
-        let mut backoff = LoopBackoff::new(target.backoff.0, target.backoff.1);
+        let mut backoff = LoopBackoff::new(target.retry_delay_min, target.retry_delay_max);
         let due = self.due();
         loop {
             let connecting = || self.0.connect(target.response_timeout, Some((self, number)));
             let outcome = self.connect_until(due, connecting).await;
             if outcome.is_err() {
-                self.0.sentinels.iter().for_each(|all| all.turn_to_next());
+                self.0.sentinels.iter().for_each(|sentinels| sentinels.turn_to_next());
             }
             let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
             let delay = backoff.fail();
@@ -447,7 +447,7 @@ impl RedisClient {
         let moved = matches!(error.code(), Some("READONLY" | "NOAUTH"));
         if error.code() == Some("READONLY") {
             self.0.writes.store(true, Ordering::Relaxed);
-            self.0.sentinels.iter().for_each(|all| all.turn_to_next());
+            self.0.sentinels.iter().for_each(|sentinels| sentinels.turn_to_next());
         }
         if !self.is_cluster() && (lost || moved) {
             self.0.forget(shared.number);
@@ -485,7 +485,7 @@ impl RedisClientInner {
         let shared = self.shared.load_full()?;
         self.sentinels
             .as_ref()
-            .is_none_or(|all| all.names(shared.primary.as_ref()))
+            .is_none_or(|sentinels| sentinels.names(shared.primary.as_ref()))
             .then_some(shared)
     }
 

@@ -42,12 +42,12 @@ impl RedisConfiguration {
     }
 
     async fn value(&self, key: &str) -> Result<Option<Version>, RedisFault> {
-        let found: Option<Vec<u8>> = match self.client.read(cmd("GET").arg(key)).await {
+        let stored: Option<Vec<u8>> = match self.client.read(cmd("GET").arg(key)).await {
             // Keys of other types are skipped.
             Err(fault) if fault.code() == Some("WRONGTYPE") => return Ok(None),
-            found => found?,
+            reply => reply?,
         };
-        Ok(found.and_then(|text| version(&String::from_utf8_lossy(&text))))
+        Ok(stored.and_then(|text| version(&String::from_utf8_lossy(&text))))
     }
 
     /// All keys of type string.
@@ -62,13 +62,16 @@ impl RedisConfiguration {
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(&cursor).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
-            let super::client::Scanned { cursor: next, keys: mut found, run: now, .. } =
+            let super::client::Scanned { cursor: next, keys: mut page, run: current_run, .. } =
                 self.client.scan(0, &scan).await?;
-            if run.replace(now.clone()).is_some_and(|earlier| earlier != now) {
-                (cursor, keys, run) = ("0".to_owned(), Vec::new(), None);
+            // A cursor is valid only for the process that has given it out.
+            if run.replace(current_run.clone()).is_some_and(|earlier| earlier != current_run) {
+                cursor = "0".to_owned();
+                keys.clear();
+                run = None;
                 continue;
             }
-            keys.append(&mut found);
+            keys.append(&mut page);
             if keys.len() > KEYS_MAX {
                 return Err(GetError::AnswerTooLarge);
             }
@@ -89,7 +92,7 @@ impl RedisConfiguration {
             Ok::<_, RedisFault>((&keys[at], self.value(&keys[at]).await?))
         });
         let mut reading = reading.buffer_unordered(READS_AT_ONCE);
-        let mut found = BTreeMap::new();
+        let mut versions = BTreeMap::new();
         let mut bytes = 0;
         while let Some((key, version)) = reading.try_next().await? {
             let Some(version) = version else { continue };
@@ -97,14 +100,14 @@ impl RedisConfiguration {
             if bytes > limits::ANSWER_BYTES_MAX {
                 return Err(GetError::AnswerTooLarge);
             }
-            found.insert(key.clone(), version);
+            versions.insert(key.clone(), version);
         }
-        Ok(found)
+        Ok(versions)
     }
 
     /// Adds our flags to `notify-keyspace-events`, and returns whether any was missing.
     async fn enable_notifications(&self) -> Result<bool, RedisFault> {
-        let (_, flags): (String, String) =
+        let (_name, flags): (String, String) =
             self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await?;
         let has = |flag| flags.contains(flag) || (flag != 'K' && flags.contains('A'));
         if NOTIFICATIONS.chars().all(has) {
@@ -251,11 +254,12 @@ impl ExternalWatch for ClusterPoller {
 fn version(text: &str) -> Option<Version> {
     let (value, rest) = text.split_once(SEPARATOR).unwrap_or((text, ""));
     let label = rest.split(SEPARATOR).next().unwrap_or_default();
-    let label = Some(label.to_owned());
-    let value = Some(value.to_owned());
-    value.as_deref().is_some_and(|value| !value.is_empty()).then(|| Version {
-        label,
-        value,
+    if value.is_empty() {
+        return None;
+    }
+    Some(Version {
+        label: Some(label.to_owned()),
+        value: Some(value.to_owned()),
         ..Version::default()
     })
 }

@@ -57,7 +57,7 @@ impl ReplicatedWrites {
             }
         }
         let was_behind = self.is_behind.swap(trouble.is_some(), Ordering::Relaxed);
-        if let Some(trouble) = trouble.filter(|_| !was_behind) {
+        if !was_behind && let Some(trouble) = trouble {
             tracing::warn!(
                 "the replicas of {:?} have not confirmed a strong write: {trouble}",
                 self.client

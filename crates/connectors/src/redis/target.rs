@@ -15,7 +15,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Default number of connect retries before a call fails.
 const RETRIES: u32 = 3;
 /// First and longest delay between these attempts.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(3_600);
 
@@ -48,7 +49,8 @@ pub(super) struct RedisTarget {
     /// `None` for no limit.
     pub(super) response_timeout: Option<Duration>,
     pub(super) retries: u32,
-    pub(super) backoff: (Duration, Duration),
+    pub(super) retry_delay_min: Duration,
+    pub(super) retry_delay_max: Duration,
 }
 
 impl RedisTarget {
@@ -111,10 +113,8 @@ impl RedisTarget {
                 None | Some(0) => RETRIES,
                 Some(count) => u32::try_from(count).unwrap_or(RETRIES),
             },
-            backoff: (
-                duration("redisMinRetryInterval", BACKOFF.0)?,
-                duration("redisMaxRetryInterval", BACKOFF.1)?,
-            ),
+            retry_delay_min: duration("redisMinRetryInterval", RETRY_DELAY_MIN)?,
+            retry_delay_max: duration("redisMaxRetryInterval", RETRY_DELAY_MAX)?,
         };
         if target.identity.is_some() && target.tls.is_some() && target.client(None).is_err() {
             let wanted = "a certificate in PEM form, and clientKey its key in PEM form";
@@ -198,8 +198,12 @@ impl RedisTarget {
     }
 
     fn certificates(&self) -> Option<TlsCertificates> {
-        let identity = self.identity.clone().filter(|_| self.tls.is_some())?;
-        Some(TlsCertificates { client_tls: Some(identity), root_cert: None })
+        match (self.tls, &self.identity) {
+            (Some(_), Some(identity)) => {
+                Some(TlsCertificates { client_tls: Some(identity.clone()), root_cert: None })
+            }
+            _ => None,
+        }
     }
 }
 
@@ -246,11 +250,11 @@ fn addresses(settings: &Settings<'_>) -> Result<Vec<Address>, Issue> {
         "redisPort" => port.clone(),
         _ => None,
     };
-    let found = type_catalog::addresses_in("state.redis", &setting);
-    if found.is_empty() {
+    let addresses = type_catalog::addresses_in("state.redis", &setting);
+    if addresses.is_empty() {
         return Err(settings.malformed("redisHost", "a host and a port, such as localhost:6379"));
     }
-    Ok(found.into_iter().map(|at| (at.host, at.port)).collect())
+    Ok(addresses.into_iter().map(|at| (at.host, at.port)).collect())
 }
 
 /// A duration setting; a bare number counts milliseconds. `None` if it is not set, `Some(None)` if it is negative,

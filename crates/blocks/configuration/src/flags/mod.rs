@@ -30,6 +30,6 @@ pub mod rollout;
 mod tests;
 
 pub use cache::{FLAGS_BYTES_MAX, FLAGS_MAX, FlagError, FlagSet, Flags};
-pub use document::{BadDocument, Document, Rule, Serve};
+pub use document::{BadDocument, Document, InvalidServe, Rule, Serve};
 pub use flag::{Answer, BadTarget, EvaluationError, Flag, Reason, Target, TargetingKeyMissing};
 pub use outcomes::{OUTCOMES_MAX, Outcomes};

@@ -71,8 +71,10 @@ impl Rollout {
     /// The percentage of keys that have the variant at `now`.
     #[must_use]
     pub fn percent(&self, now: Wall) -> f64 {
-        let step = self.step(now).filter(|_| self.stopped.is_none());
-        step.map_or(0.0, |(step, _)| step.percent)
+        if self.stopped.is_some() {
+            return 0.0;
+        }
+        self.step(now).map_or(0.0, |(step, _)| step.percent)
     }
 
     /// Whether some keys have the variant at `now` and others do not, so that they can be compared.
