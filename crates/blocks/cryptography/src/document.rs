@@ -107,7 +107,7 @@ pub fn seal(
     if head.len() > SEGMENT_BYTES {
         return Err(CryptoError::Head("the key's name is too long"));
     }
-    Ok((head.into(), Segments::new(&data_key, prefix, cipher, false)?))
+    Ok((head.into(), Segments::new(&data_key, prefix, cipher, Direction::Encrypt)?))
 }
 
 /// The header of an encrypted document, not yet authenticated.
@@ -177,7 +177,9 @@ impl Head {
         let head_key = head_key(&data_key.unwrap_or_default())?;
         let is_signed = hmac::verify(&head_key, &self.signed, &self.signature).is_ok();
         match data_key {
-            Some(data_key) if is_signed => Segments::new(&data_key, self.prefix, self.cipher, true),
+            Some(data_key) if is_signed => {
+                Segments::new(&data_key, self.prefix, self.cipher, Direction::Decrypt)
+            }
             _ => Err(CryptoError::Signature),
         }
     }
@@ -189,6 +191,12 @@ impl fmt::Debug for Head {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Encrypt,
+    Decrypt,
+}
+
 /// Encrypts or decrypts the content after the header, segment by segment.
 pub struct Segments {
     key: LessSafeKey,
@@ -196,7 +204,7 @@ pub struct Segments {
     number: u32,
     /// Input that is not yet encrypted or decrypted.
     buffer: BytesMut,
-    decrypts: bool,
+    direction: Direction,
 }
 
 impl Segments {
@@ -204,7 +212,7 @@ impl Segments {
         data_key: &[u8; KEY_BYTES],
         prefix: [u8; PREFIX_BYTES],
         cipher: Cipher,
-        decrypts: bool,
+        direction: Direction,
     ) -> Result<Self, CryptoError> {
         let algorithm = match cipher {
             Cipher::AesGcm => &AES_256_GCM,
@@ -212,7 +220,7 @@ impl Segments {
         };
         let key = UnboundKey::new(algorithm, &derived(data_key, &prefix, b"payload")?);
         let key = LessSafeKey::new(key.map_err(|_| CryptoError::Cipher)?);
-        Ok(Self { key, prefix, number: 0, buffer: BytesMut::new(), decrypts })
+        Ok(Self { key, prefix, number: 0, buffer: BytesMut::new(), direction })
     }
 
     /// Appends input of any length.
@@ -226,7 +234,8 @@ impl Segments {
     /// # Errors
     /// [`CryptoError::Segment`] if the segment is not authentic.
     pub fn next_segment(&mut self) -> Result<Option<Bytes>, CryptoError> {
-        let length = SEGMENT_BYTES + if self.decrypts { TAG_BYTES } else { 0 };
+        let length =
+            SEGMENT_BYTES + if self.direction == Direction::Decrypt { TAG_BYTES } else { 0 };
         if self.buffer.len() <= length {
             return Ok(None);
         }
@@ -256,7 +265,7 @@ impl Segments {
         let mut segment = BytesMut::with_capacity(length + TAG_BYTES);
         segment.extend_from_slice(&self.buffer[..length]);
         self.buffer.advance(length);
-        if self.decrypts {
+        if self.direction == Direction::Decrypt {
             let opened = self.key.open_in_place(nonce, Aad::empty(), &mut segment);
             let length = opened.map_err(|_| CryptoError::Segment(self.number))?.len();
             segment.truncate(length);

@@ -9,7 +9,7 @@ use crate::{
     api::{self, Kind, items},
     gateway_marks::GROUP,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_kubernetes::{connection::Connection, names};
 use outrigger_resources::spellings;
 use serde_json::Value;
@@ -31,8 +31,8 @@ pub(super) const BUDGET: Kind =
 /// The label of the Secrets with last good content.
 pub(super) const COPY_LABEL: &str = "outrigger.dev/last-good-copy";
 
-/// Why a pod does not run the newest files of its gateway, by namespace and app id.
-pub(super) type Refusals = BTreeMap<(String, String), String>;
+/// Why a pod does not run the newest files of its gateway, by the app of that.
+pub(super) type Refusals = BTreeMap<StorageName, String>;
 
 /// The identity of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

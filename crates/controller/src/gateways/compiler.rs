@@ -20,11 +20,21 @@ use tempfile::TempDir;
 
 /// Why a pod would refuse some files.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Mistake(String);
+pub(super) enum Mistake {
+    #[error("write openapi.file and grpcJson.proto as CONFIGMAP/KEY")]
+    ForeignFile,
+    /// The message of the loader, or of the gateway.
+    #[error("{0}")]
+    Refused(String),
+}
 
-/// A rule, by the path of its document and its index.
-pub(super) type Place = (String, usize);
+/// Where a rule is.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    /// The path of its document.
+    pub(super) document: String,
+    pub(super) index: usize,
+}
 
 /// An open rule that gets requests which another rule is meant to guard.
 #[derive(Clone, Debug)]
@@ -80,16 +90,14 @@ impl Compiler {
         let is_given =
             |named: &Path| files.keys().any(|file| is_referred(file) && root.join(file) == named);
         if !documents.iter().flat_map(GatewayResource::files).all(|file| is_given(file)) {
-            return Err(Mistake(
-                "write openapi.file and grpcJson.proto as CONFIGMAP/KEY".to_owned(),
-            ));
+            return Err(Mistake::ForeignFile);
         }
         let documents = Vec::from_iter(&documents);
         let unused = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let table = Table::compile(&documents, unused, &self.context, None).map_err(|failure| {
             // The folder has a random name, with which the status would never settle.
             let message = failure.into_issue(&Origin::file(root)).message;
-            Mistake(message.replace(&format!("{}/{FILES_FOLDER}/", root.display()), ""))
+            Mistake::Refused(message.replace(&format!("{}/{FILES_FOLDER}/", root.display()), ""))
         })?;
         let bypasses = table.bypasses(&documents).into_iter().filter_map(|bypass| {
             Some(Bypass {
@@ -121,7 +129,7 @@ pub(super) fn parse(root: &Path, files: &Files) -> Result<Vec<GatewayResource>, 
 
 fn refuse_errors(issues: &[Issue]) -> Result<(), Mistake> {
     let error = issues.iter().find(|issue| issue.severity == Severity::Error);
-    error.map_or(Ok(()), |issue| Err(Mistake(issue.message.clone())))
+    error.map_or(Ok(()), |issue| Err(Mistake::Refused(issue.message.clone())))
 }
 
 fn is_referred(path: &str) -> bool {
@@ -146,5 +154,5 @@ fn place(documents: &[&GatewayResource], rule: &Origin) -> Option<Place> {
     let document = documents.iter().find(|document| document.origin.file == rule.file)?;
     let Ok(Spec::Route(route)) = &document.spec else { return None };
     let index = route.rules.iter().position(|candidate| candidate.origin == *rule)?;
-    Some((rule.file.file_name()?.to_str()?.to_owned(), index))
+    Some(Place { document: rule.file.file_name()?.to_str()?.to_owned(), index })
 }

@@ -24,7 +24,7 @@ mod writer;
 use crate::context::Context;
 use cluster::Refusals;
 use compiler::Compiler;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, StorageName};
 use plan::Write;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -35,8 +35,8 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 /// The pause after a plan or a write has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
-/// The files of each gateway by their paths, by its namespace and app id.
-type FilesOfGateways = BTreeMap<(String, String), Arc<BTreeMap<String, Vec<u8>>>>;
+/// The files of each gateway by their paths, by its app.
+type FilesOfGateways = BTreeMap<StorageName, Arc<BTreeMap<String, Vec<u8>>>>;
 
 /// The running part of the controller.
 pub(crate) struct Gateways {
@@ -115,7 +115,7 @@ impl Gateways {
         }
     }
 
-    fn publish(&self, planned: BTreeMap<(String, String), documents::Files>) {
+    fn publish(&self, planned: BTreeMap<StorageName, documents::Files>) {
         let mut all = FilesOfGateways::new();
         for (gateway, files) in planned {
             let files = files.into_iter().map(|(path, content)| (path, Vec::from(content)));

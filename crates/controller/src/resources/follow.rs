@@ -48,8 +48,10 @@ pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
     loop {
         if files.has_changed().unwrap_or(false) {
             of_gateways.clear();
-            for ((namespace, app_id), own) in files.borrow_and_update().iter() {
-                of_gateways.push((namespace.clone(), Arc::new(Entry::of_gateway(app_id, own))));
+            for (app, of_gateway) in files.borrow_and_update().iter() {
+                let app = app.name();
+                let entry = Entry::of_gateway(app.id(), of_gateway);
+                of_gateways.push((app.namespace().to_owned(), Arc::new(entry)));
             }
         }
         follower.watches().into_iter().for_each(Watched::mark_seen);
@@ -71,11 +73,12 @@ fn publish(
     skipped: BTreeSet<String>,
 ) {
     let mut entries = BTreeMap::<String, Vec<_>>::new();
-    let own = standings.iter().map(|standing| (api::namespace(&standing.object), &standing.entry));
-    for (namespace, entry) in
-        own.chain(of_gateways.iter().map(|(namespace, entry)| (&**namespace, entry)))
-    {
-        entries.entry(namespace.to_owned()).or_default().push(Arc::clone(entry));
+    for standing in &standings {
+        let namespace = api::namespace(&standing.object).to_owned();
+        entries.entry(namespace).or_default().push(Arc::clone(&standing.entry));
+    }
+    for (namespace, entry) in of_gateways {
+        entries.entry(namespace.clone()).or_default().push(Arc::clone(entry));
     }
     let present = resources.views.borrow().clone();
     let is_first = present.is_none();

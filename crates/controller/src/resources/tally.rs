@@ -88,8 +88,14 @@ struct State {
     /// How often `connected` has changed.
     changes: u64,
     counted: Arc<Tallies>,
-    /// The changes, and the revision of the views, that `counted` is for.
-    counted_at: (u64, u64),
+    counted_at: Moment,
+}
+
+/// The state of the sidecars and of the views that a count is for.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Moment {
+    changes: u64,
+    views_revision: u64,
 }
 
 impl Sidecars {
@@ -108,14 +114,14 @@ impl Sidecars {
     }
 
     pub(super) fn report(&self, subscriber: &Arc<Subscriber>, report: Report) {
-        if let Some(sidecar) = self.change().own(subscriber) {
+        if let Some(sidecar) = self.change().sidecar_of(subscriber) {
             sidecar.report = Arc::new(report);
         }
     }
 
     pub(super) fn leave(&self, subscriber: &Arc<Subscriber>) {
         let mut state = self.change();
-        if state.own(subscriber).is_some() {
+        if state.sidecar_of(subscriber).is_some() {
             state.connected.remove(&place(subscriber));
         }
     }
@@ -126,7 +132,7 @@ impl Sidecars {
 
     pub(super) fn tallies(&self, views: &Views) -> Arc<Tallies> {
         let state = self.state();
-        let now = (state.changes, views.revision);
+        let now = Moment { changes: state.changes, views_revision: views.revision };
         if state.counted_at == now {
             return Arc::clone(&state.counted);
         }
@@ -158,7 +164,7 @@ impl Sidecars {
 
 impl State {
     /// The entry of this very stream, and not of a later one of its pod.
-    fn own(&mut self, subscriber: &Arc<Subscriber>) -> Option<&mut Sidecar> {
+    fn sidecar_of(&mut self, subscriber: &Arc<Subscriber>) -> Option<&mut Sidecar> {
         self.connected
             .get_mut(&place(subscriber))
             .filter(|sidecar| Arc::ptr_eq(&sidecar.subscriber, subscriber))
@@ -178,9 +184,9 @@ fn count(entries: &BTreeMap<String, Listed>, sidecars: &[Sidecar]) -> BTreeMap<S
     let mut tallies = BTreeMap::new();
     for (key, listed) in entries {
         let audience: Vec<&Sidecar> = match &listed.entry.audience {
-            Audience::Scoped(apps) => BTreeSet::from_iter(apps)
+            Audience::Scoped(app_ids) => BTreeSet::from_iter(app_ids)
                 .into_iter()
-                .filter_map(|app| by_app.get(app))
+                .filter_map(|app_id| by_app.get(app_id))
                 .flatten()
                 .copied()
                 .collect(),

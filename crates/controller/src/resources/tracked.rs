@@ -230,9 +230,9 @@ fn offer(examined: &Examined, secrets: &Secrets) -> Result<Offered, Unresolved> 
         let secret = secrets.get(name).ok_or_else(|| Unresolved::Pending(name.clone()))?.clone()?;
         version.secrets.insert(name.clone(), values(name, keys, secret.as_deref())?);
         id.push('/');
-        id.extend(
-            secret.as_ref().and_then(|secret| secret["metadata"]["resourceVersion"].as_str()),
-        );
+        if let Some(secret) = &secret {
+            id.extend(secret["metadata"]["resourceVersion"].as_str());
+        }
     }
     let bytes: usize =
         version.secrets.values().flat_map(BTreeMap::values).map(|value| value.0.len()).sum();

@@ -37,7 +37,7 @@ impl Audience {
         match self {
             Self::All => true,
             Self::AllButGateways => !subscriber.is_gateway,
-            Self::Scoped(apps) => apps.contains(&subscriber.app_id),
+            Self::Scoped(app_ids) => app_ids.contains(&subscriber.app_id),
             Self::Configured(name) => subscriber.hello.configurations.contains(name),
             Self::Gateway(id) => subscriber.is_gateway && subscriber.app_id == *id,
         }
@@ -144,11 +144,11 @@ impl View {
     }
 
     fn differing_keys<'a>(&'a self, other: &'a Self) -> Vec<&'a String> {
-        let changed = self.entries.iter().filter(|(key, own)| {
+        let changed = self.entries.iter().filter(|(key, ours)| {
             other
                 .entries
                 .get(*key)
-                .is_none_or(|listed| listed.since != own.since || listed.entry != own.entry)
+                .is_none_or(|theirs| theirs.since != ours.since || theirs.entry != ours.entry)
         });
         let removed = other.entries.keys().filter(|key| !self.entries.contains_key(*key));
         changed.map(|(key, _)| key).chain(removed).collect()

@@ -17,7 +17,7 @@ use crate::{
     status::{self, EventType},
 };
 use futures_util::{StreamExt, stream};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, StorageName};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -81,16 +81,16 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
     }
 }
 
-/// Why pods do not run the files of their Gateway, by namespace and app id.
-fn refusals_of_gateways(tallies: &[Arc<Tallies>]) -> BTreeMap<(String, String), String> {
+/// Why pods do not run the files of their Gateway, by the app of that.
+fn refusals_of_gateways(tallies: &[Arc<Tallies>]) -> BTreeMap<StorageName, String> {
     let prefix = outrigger_kubernetes::feed::key("Gateway", "");
     let mut refusals = BTreeMap::new();
-    for (namespace, own) in tallies.iter().flat_map(|tally| tally.iter()) {
-        for (key, tally) in own {
+    for (namespace, by_key) in tallies.iter().flat_map(|of_replica| of_replica.iter()) {
+        for (key, tally) in by_key {
             if let Some(app_id) = key.strip_prefix(&prefix)
                 && let Some(why) = tally.refusal.as_ref().or(tally.wait.as_ref())
             {
-                refusals.insert((namespace.clone(), app_id.to_owned()), why.clone());
+                refusals.insert(StorageName::new(namespace, app_id), why.clone());
             }
         }
     }
@@ -174,8 +174,10 @@ impl Round<'_> {
     fn summarize(&self, standing: &Standing) -> Summary {
         let namespace = api::namespace(&standing.object);
         let mut tally = Tally { id: standing.entry.id().to_owned(), ..Tally::default() };
-        for part in
-            self.tallies.iter().filter_map(|tally| tally.get(namespace)?.get(&standing.entry.key))
+        for part in self
+            .tallies
+            .iter()
+            .filter_map(|of_replica| of_replica.get(namespace)?.get(&standing.entry.key))
         {
             tally.add(part);
         }

@@ -35,8 +35,10 @@ pub(super) fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {
         let mut filters = owners.flat_map(|owner| items(&owner["filters"]));
         if filters.any(|filter| matches!(text(&filter["type"]), "ExtensionRef" | "ExternalAuth")) {
             let matches = items(&rule["matches"]);
-            let everything = matches.is_empty().then_some(&Value::Null);
-            found.extend(matches.iter().chain(everything).map(|condition| (condition, rule)));
+            if matches.is_empty() {
+                found.push((&Value::Null, rule));
+            }
+            found.extend(matches.iter().map(|condition| (condition, rule)));
         }
     }
     found
@@ -58,14 +60,14 @@ impl Planner<'_> {
         let in_force = Vec::from_iter(
             guarded_matches(&route).into_iter().map(|(condition, _)| condition.clone()),
         );
-        for (one, rule) in guarded_matches(&invalid) {
-            if in_force.contains(one) {
+        for (condition, rule) in guarded_matches(&invalid) {
+            if in_force.contains(condition) {
                 continue;
             }
             // The mistake may be in the match itself.
-            for one in [one.clone(), pick(one, &["path"])] {
+            for attempt in [condition.clone(), pick(condition, &["path"])] {
                 let mut rule = closed(rule);
-                rule["matches"] = if one.is_null() { Value::Null } else { json!([one]) };
+                rule["matches"] = if attempt.is_null() { Value::Null } else { json!([attempt]) };
                 route.rules.insert(0, rule);
                 if self.compiler.check(&files_of(gateway, [&route])).is_ok() {
                     break;
@@ -90,7 +92,8 @@ impl Planner<'_> {
             let mut has_changed = false;
             for Bypass { guarded, open, path } in bypasses {
                 let find = |path: &str| routes.iter().position(|route| route.path() == path);
-                let (Some(guard), Some(rival)) = (find(&guarded.0), find(&open.0)) else {
+                let (Some(guard), Some(rival)) = (find(&guarded.document), find(&open.document))
+                else {
                     continue;
                 };
                 let why =
@@ -99,7 +102,7 @@ impl Planner<'_> {
                 let mut block = Route {
                     key: routes[guard].key.clone(),
                     name: format!("{CLOSED}{}", routes.len()),
-                    rules: vec![closed(&pick(&routes[guard].rules[guarded.1], &["matches"]))],
+                    rules: vec![closed(&pick(&routes[guard].rules[guarded.index], &["matches"]))],
                     resolved: Resolved::default(),
                     needs: Files::new(),
                     ..routes[rival].clone()
@@ -113,7 +116,7 @@ impl Planner<'_> {
                     routes.push(block);
                     has_changed = true;
                 } else {
-                    let rule = &mut routes[rival].rules[open.1];
+                    let rule = &mut routes[rival].rules[open.index];
                     let replacement = closed(&pick(rule, &["matches"]));
                     has_changed |= *rule != replacement;
                     *rule = replacement;

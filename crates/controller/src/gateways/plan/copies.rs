@@ -30,7 +30,9 @@ impl Planner<'_> {
         let key = Key::new(SECRET, &self.cluster.own_namespace, &name);
         let files = good.or_else(|| decode(self.cluster.get(&key)?))?;
         // If they are too large, the copy is deleted, so that an outdated one cannot come back.
-        self.copies.extend(encode(&files).map(|data| (key, data)));
+        if let Some(data) = encode(&files) {
+            self.copies.insert(key, data);
+        }
         Some(files)
     }
 

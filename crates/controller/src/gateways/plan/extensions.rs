@@ -59,7 +59,9 @@ impl Planner<'_> {
         for (key, object) in cluster.all(COMPOSITION) {
             let (spec, refusal) = self.version_in_force(key, object, Self::check_composition);
             self.report_extension(key, object, refusal, spec.is_some());
-            self.compositions.extend(spec.map(|spec| (key.clone(), spec)));
+            if let Some(spec) = spec {
+                self.compositions.insert(key.clone(), spec);
+            }
         }
     }
 
@@ -239,9 +241,9 @@ impl Planner<'_> {
         let written = self.usable(gateway, key, self.compositions.get(key))?;
         let mut spec = written.clone();
         for (name, part) in members(&written["parts"]) {
-            let app = text(&part["app"]);
-            let endpoint = Key::new(ENDPOINT, &key.namespace, app);
-            let (id, namespace) = app.split_once('.').unwrap_or((app, &key.namespace));
+            let target = text(&part["app"]);
+            let endpoint = Key::new(ENDPOINT, &key.namespace, target);
+            let (id, namespace) = target.split_once('.').unwrap_or((target, &key.namespace));
             let address = if self.cluster.get(&endpoint).is_some() {
                 self.endpoint(gateway, &endpoint)?
             } else if is_app_id(id) {

@@ -15,6 +15,7 @@ use crate::{
     },
     last_good,
 };
+use outrigger_kernel::StorageName;
 use serde_json::{Value, json};
 
 /// The most addresses that the status of a Gateway takes.
@@ -37,13 +38,12 @@ impl Planner<'_> {
         let (settings, refusal) = self.choose_version(&mut gateway, of_class);
         self.add_listeners(&mut gateway);
         let files = self.routes(&mut gateway);
-        let pods = (key.namespace.clone(), gateway.id.clone());
-        let of_pod = self.cluster.refusals.get(&pods).map(|why| Reason::Invalid.because(why));
-        let mut obstacle = files
-            .as_ref()
-            .err()
-            .map(|mistake| Reason::Invalid.because(mistake.to_string()))
-            .or(of_pod);
+        let app = StorageName::new(&key.namespace, &gateway.id);
+        let of_pod = self.cluster.refusals.get(&app).map(|why| Reason::Invalid.because(why));
+        let mut obstacle = match &files {
+            Err(mistake) => Some(Reason::Invalid.because(mistake.to_string())),
+            Ok(_) => of_pod,
+        };
         if let Some(settings) = settings {
             let objects = workload::objects(&gateway, &settings, &self.cluster.connection);
             obstacle = self.maintain(&gateway, objects).err().or(obstacle);
@@ -52,7 +52,9 @@ impl Planner<'_> {
         let deployment = Key::new(DEPLOYMENT, &key.namespace, &gateway.id);
         if self.cluster.get(&deployment).is_none() || self.owned(&gateway, DEPLOYMENT).is_some() {
             // Without files, pods keep those that they have.
-            self.plan.files.extend(files.ok().map(|files| (pods, files)));
+            if let Ok(files) = files {
+                self.plan.files.insert(app, files);
+            }
         }
         self.report_gateway(&gateway, refusal.as_ref(), obstacle);
     }

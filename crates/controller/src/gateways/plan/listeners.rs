@@ -175,7 +175,13 @@ impl Planner<'_> {
                 .wrong_kind
                 .because(format!("{reference} is not of a kind that has certificates"))),
         };
-        let (key, object) = found.map_err(|refusal| *unresolved = Some(refusal)).ok()?;
+        let (key, object) = match found {
+            Ok(target) => target,
+            Err(refusal) => {
+                *unresolved = Some(refusal);
+                return None;
+            }
+        };
         let mut content = content_of(object);
         // Its owner would believe that it is in force.
         let has_revocations =

@@ -39,6 +39,7 @@ use super::{
 };
 use crate::{api::SECRET, gateway_marks::GATEWAY, last_good, status::Condition};
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 use outrigger_kubernetes::names::is_name;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
@@ -54,8 +55,8 @@ const REFERRED_MAX: usize = 500;
 
 #[derive(Default)]
 pub(super) struct Plan {
-    /// By namespace and app id.
-    pub(super) files: BTreeMap<(String, String), Files>,
+    /// By the app of each gateway.
+    pub(super) files: BTreeMap<StorageName, Files>,
     pub(super) writes: Vec<Write>,
     /// The Secrets and `ConfigMap`s that were looked for.
     pub(super) referred: BTreeSet<Key>,

@@ -66,9 +66,12 @@ impl Route {
 
     pub(super) fn files(&self, gateway: &Gateway<'_>) -> Files {
         // Without parents it would belong to all listeners.
-        let none = self.listeners.is_empty().then_some(NO_LISTENER);
-        let listeners = self.listeners.iter().map(String::as_str).chain(none);
+        let mut listeners = Vec::from_iter(self.listeners.iter().map(String::as_str));
+        if listeners.is_empty() {
+            listeners.push(NO_LISTENER);
+        }
         let parents: Value = listeners
+            .into_iter()
             .map(|listener| json!({"name": gateway.key.name, "sectionName": listener}))
             .collect();
         let rules: Value = self.rules.iter().map(without_empty_fields).collect();

@@ -154,8 +154,9 @@ impl<'a> Planner<'a> {
         let mut listeners = BTreeSet::new();
         for (index, parent) in &parents {
             let attachment = self.attach(gateway, key, &spec, parent);
-            listeners
-                .extend(attachment.iter().flat_map(|attachment| &attachment.listeners).copied());
+            if let Ok(attachment) = &attachment {
+                listeners.extend(attachment.listeners.iter().copied());
+            }
             let accepted = match (&attachment, &refusal) {
                 (_, Some(refusal)) | (Err(refusal), None) => condition("Accepted", Some(refusal)),
                 (Ok(attachment), None) => {

@@ -28,10 +28,10 @@ async fn a_gateway_is_programmed_once_it_has_a_pod_and_an_address() {
     scene.put(SERVICE, OBJECTS, "status: {loadBalancer: {ingress: [{hostname: lb.test}]}}");
     assert_eq!(summary(status(&scene)), "Accepted Programmed");
     assert_eq!(status(&scene)["addresses"], json!([{"type": "Hostname", "value": "lb.test"}]));
-    scene
-        .cluster
-        .refusals
-        .insert(("edge".to_owned(), "main-outrigger".to_owned()), "pod a: no".to_owned());
+    scene.cluster.refusals.insert(
+        outrigger_kernel::StorageName::new("edge", "main-outrigger"),
+        "pod a: no".to_owned(),
+    );
     scene.settle();
     assert_eq!(summary(status(&scene)), "Accepted !Programmed:Invalid");
 }
@@ -78,7 +78,7 @@ async fn the_object_of_a_stranger_is_left_alone() {
     );
     assert_eq!(*scene.get(DEPLOYMENT, "shop/own-outrigger"), before);
     assert!(scene.get(SERVICE, "shop/own-outrigger").is_null());
-    assert!(scene.plan.files.keys().all(|(namespace, _)| namespace != "shop"));
+    assert!(scene.plan.files.keys().all(|app| app.name().namespace() != "shop"));
 }
 
 #[tokio::test]

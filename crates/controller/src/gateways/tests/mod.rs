@@ -166,7 +166,7 @@ impl Scene {
     }
 
     fn files(&self) -> &super::documents::Files {
-        &self.plan.files[&("edge".to_owned(), "main-outrigger".to_owned())]
+        &self.plan.files[&outrigger_kernel::StorageName::new("edge", "main-outrigger")]
     }
 
     fn has_file_with(&self, content: &str) -> bool {
