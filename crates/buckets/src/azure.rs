@@ -11,13 +11,13 @@ const CREDENTIALS: [Key; 6] =
 impl Buckets {
     /// A client that lacks only its container.
     pub(crate) fn azure(&self) -> Result<MicrosoftAzureBuilder, OpenError> {
-        let mut given: Vec<(Key, String)> =
+        let mut entries: Vec<(Key, String)> =
             self.settings("azure_").map(|(key, value)| (key, value.clone())).collect();
         let has_credentials =
             |settings: &[(Key, String)]| settings.iter().any(|(key, _)| CREDENTIALS.contains(key));
         // The weaker settings come first.
         let mut settings = Vec::new();
-        if !has_credentials(&given) {
+        if !has_credentials(&entries) {
             settings = self.settings_of_azure_cli();
         }
         // App Service, Functions and Container Apps set both. The library reads the header's variable itself.
@@ -26,7 +26,7 @@ impl Buckets {
         {
             settings.push((Key::MsiEndpoint, endpoint.to_owned()));
         }
-        settings.append(&mut given);
+        settings.append(&mut entries);
         if !has_credentials(&settings) {
             return Err(OpenError::NoCredentials(
                 "AZURE_STORAGE_CONNECTION_STRING, or AZURE_STORAGE_ACCOUNT_NAME with AZURE_STORAGE_ACCOUNT_KEY, AZURE_STORAGE_SAS_TOKEN, \

@@ -133,8 +133,8 @@ impl Buckets {
     }
 
     fn settings<Key: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (Key, &String)> {
-        let own = self.variables.iter().filter(move |(name, _)| name.starts_with(prefix));
-        own.filter_map(|(name, value)| Some((name.parse().ok()?, value)))
+        let with_prefix = self.variables.iter().filter(move |(name, _)| name.starts_with(prefix));
+        with_prefix.filter_map(|(name, value)| Some((name.parse().ok()?, value)))
     }
 
     /// The value of the variable with this name in lower case.

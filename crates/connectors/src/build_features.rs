@@ -67,7 +67,7 @@ const FEATURES: &[Feature] = &[
 #[must_use]
 pub fn missing_for(type_name: &str) -> Option<&'static Feature> {
     let has_type = |feature: &&Feature| {
-        feature.types.iter().any(|known| known.eq_ignore_ascii_case(type_name))
+        feature.types.iter().any(|candidate| candidate.eq_ignore_ascii_case(type_name))
     };
     FEATURES.iter().filter(|feature| !feature.is_built).find(has_type)
 }

@@ -96,8 +96,8 @@ impl HttpService {
         if has_body && !headers.contains_key(header::CONTENT_TYPE) {
             headers.insert(header::CONTENT_TYPE, JSON);
         }
-        let own = self.response_timeout.map(|time| Deadline::after(&*self.world, time));
-        let due = own.map_or(due, |own| own.earliest(due));
+        let response_due = self.response_timeout.map(|time| Deadline::after(&*self.world, time));
+        let due = response_due.map_or(due, |response_due| response_due.earliest(due));
         let mut sent =
             HttpRequest::new(if has_body { body::full(request.data) } else { body::empty() });
         *sent.method_mut() = method;
@@ -118,9 +118,9 @@ impl HttpService {
             headers.insert(name.clone(), token.clone());
         }
         let is_header = |name: &str| name.starts_with(|first: char| first.is_ascii_uppercase());
-        let given = metadata.iter().filter(|(name, _)| is_header(name));
+        let entries = metadata.iter().filter(|(name, _)| is_header(name));
         let trace = metadata.iter().filter(|(name, _)| TRACE.contains(&name.as_str()));
-        for (name, value) in given.chain(trace) {
+        for (name, value) in entries.chain(trace) {
             if let (Ok(name), Ok(value)) =
                 (HeaderName::try_from(name), HeaderValue::try_from(value))
             {

@@ -138,8 +138,8 @@ impl JsonService {
             let pause = match (head.status, Pushback::read(header, self.world.wall())) {
                 (
                     StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE,
-                    Pushback::After(asked),
-                ) => asked.max(backoff.fail()),
+                    Pushback::After(retry_after),
+                ) => retry_after.max(backoff.fail()),
                 // Vault answers 412 on a standby that has not caught up with the token yet.
                 (StatusCode::TOO_MANY_REQUESTS | StatusCode::PRECONDITION_FAILED, _) => {
                     backoff.fail()

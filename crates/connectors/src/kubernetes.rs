@@ -164,21 +164,21 @@ impl KubernetesSecrets {
 
     async fn all(&self, metadata: &Metadata) -> Result<BTreeMap<String, Secret>, ReadError> {
         let secrets_path = self.secrets_path(metadata)?;
-        let mut all = BTreeMap::new();
+        let mut secrets = BTreeMap::new();
         let mut next = String::new();
         loop {
             let target = format!("{secrets_path}?limit={PAGE}&continue={}", query_value(&next));
             let list = self.read::<SecretList>(&target).await?;
             let list = list.ok_or_else(|| ReadError::NoList(secrets_path.clone()))?;
             for stored in list.items {
-                all.insert(stored.metadata.name.clone(), values(stored)?);
+                secrets.insert(stored.metadata.name.clone(), values(stored)?);
             }
-            if all.len() > SECRETS_MAX {
+            if secrets.len() > SECRETS_MAX {
                 return Err(ReadError::TooMany);
             }
             next = list.metadata.next;
             if next.is_empty() {
-                return Ok(all);
+                return Ok(secrets);
             }
         }
     }

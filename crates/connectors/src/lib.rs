@@ -97,23 +97,23 @@ impl ConnectorContext {
     /// All connectors, for the factory of this component.
     #[must_use]
     pub fn into_connectors(self) -> Connectors {
-        let mut all = Connectors::default();
-        self.add_to(&mut all, state::open);
-        self.add_to(&mut all, pubsub::open);
-        self.add_to(&mut all, locks::open);
-        self.add_to(&mut all, configuration::open);
-        self.add_to(&mut all, secrets::open);
-        self.add_to(&mut all, bindings::open);
-        all.add(move |component, settings| {
+        let mut connectors = Connectors::default();
+        self.add_to(&mut connectors, state::open);
+        self.add_to(&mut connectors, pubsub::open);
+        self.add_to(&mut connectors, locks::open);
+        self.add_to(&mut connectors, configuration::open);
+        self.add_to(&mut connectors, secrets::open);
+        self.add_to(&mut connectors, bindings::open);
+        connectors.add(move |component, settings| {
             let base = component.origin.file.parent().unwrap_or(Path::new(""));
             claim_check::open(settings, base, &self)
         });
-        all
+        connectors
     }
 
-    fn add_to<T: 'static>(&self, all: &mut Connectors, open: Open<T>) {
+    fn add_to<T: 'static>(&self, connectors: &mut Connectors, open: Open<T>) {
         let context = self.clone();
-        all.add(move |component, settings| {
+        connectors.add(move |component, settings| {
             open(&component.type_name.to_ascii_lowercase(), settings, &context)
         });
     }
@@ -160,7 +160,7 @@ fn install_crypto_provider() {
 /// Whether this build has a connector for components of type `type_name`.
 #[must_use]
 pub fn serves(type_name: &str) -> bool {
-    built_types().any(|known| known.eq_ignore_ascii_case(type_name))
+    built_types().any(|built| built.eq_ignore_ascii_case(type_name))
 }
 
 /// Whether a complete build has a connector for components of type `type_name`. What is decided by this does not change with

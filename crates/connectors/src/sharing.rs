@@ -33,10 +33,16 @@ struct Subscriber {
 }
 
 impl Membership {
-    /// Registers a reader for a subscriber that has `asked` for a group, and warns if it takes events from another.
-    pub(crate) fn join(context: &ConnectorContext, source: Source, asked: &str) -> Arc<Self> {
-        let subscriber =
-            Subscriber { component: Arc::clone(&context.component), group: asked.to_owned() };
+    /// Registers a reader for a subscriber that has asked for `requested_group`, and warns if it takes events from another.
+    pub(crate) fn join(
+        context: &ConnectorContext,
+        source: Source,
+        requested_group: &str,
+    ) -> Arc<Self> {
+        let subscriber = Subscriber {
+            component: Arc::clone(&context.component),
+            group: requested_group.to_owned(),
+        };
         let membership = Arc::new(Self { source, app_id: Arc::clone(&context.app_id), subscriber });
         if let Some(rival) = membership.register() {
             let Source { topic, group, .. } = &membership.source;
@@ -44,7 +50,7 @@ impl Membership {
             let theirs = &rival.subscriber.group;
             tracing::warn!(
                 app_id = &*membership.app_id,
-                subscribers = format!("{theirs}, {asked}"),
+                subscribers = format!("{theirs}, {requested_group}"),
                 "subscribers of the components {other} and {} read the topic {topic} as the same group {group}, so each gets only a part of its events: give each a consumerID of its own (or a component with its own consumerGroup or durableName, where that is set) {}",
                 context.component,
                 context.origin()
@@ -55,10 +61,10 @@ impl Membership {
 
     /// Returns another subscriber of the app that has the same source.
     fn register(self: &Arc<Self>) -> Option<Arc<Self>> {
-        let mut all = READERS.lock();
-        all.retain(|reader| reader.strong_count() > 0);
-        all.push(Arc::downgrade(self));
-        all.iter().filter_map(Weak::upgrade).find(|other| {
+        let mut readers = READERS.lock();
+        readers.retain(|reader| reader.strong_count() > 0);
+        readers.push(Arc::downgrade(self));
+        readers.iter().filter_map(Weak::upgrade).find(|other| {
             other.app_id == self.app_id
                 && other.source == self.source
                 && other.subscriber != self.subscriber

@@ -310,13 +310,13 @@ fn certificates(folder: &str) -> io::Result<Vec<u8>> {
     if Path::new(folder).is_file() {
         return fs::read(folder);
     }
-    let mut all = Vec::new();
+    let mut pem = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_file() {
-            all.extend(fs::read(path)?);
-            all.push(b'\n');
+            pem.extend(fs::read(path)?);
+            pem.push(b'\n');
         }
     }
-    Ok(all)
+    Ok(pem)
 }

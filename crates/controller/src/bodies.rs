@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 4 * PEER_BYTES_MAX;
 pub(crate) struct Budget(Mutex<BTreeMap<IpAddr, usize>>);
 
 /// A body, which counts until it is dropped.
-pub(crate) struct Counted<'a> {
+pub(crate) struct CountedBody<'a> {
     budget: &'a Budget,
     peer: IpAddr,
     bytes: Vec<u8>,
@@ -29,8 +29,8 @@ impl Budget {
         &self,
         peer: IpAddr,
         mut body: Incoming,
-    ) -> Result<Counted<'_>, StatusCode> {
-        let mut counted = Counted { budget: self, peer, bytes: Vec::new() };
+    ) -> Result<CountedBody<'_>, StatusCode> {
+        let mut counted = CountedBody { budget: self, peer, bytes: Vec::new() };
         while let Some(frame) = body.frame().await {
             if let Some(data) = frame.map_err(|_| StatusCode::BAD_REQUEST)?.data_ref() {
                 counted.append(data)?;
@@ -40,7 +40,7 @@ impl Budget {
     }
 }
 
-impl Counted<'_> {
+impl CountedBody<'_> {
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -48,32 +48,32 @@ impl Counted<'_> {
     fn append(&mut self, data: &[u8]) -> Result<(), StatusCode> {
         let mut peers = self.budget.0.lock();
         let total: usize = peers.values().sum();
-        let own = peers.entry(self.peer).or_default();
-        if *own + data.len() > PEER_BYTES_MAX || total + data.len() > BYTES_MAX {
+        let of_peer = peers.entry(self.peer).or_default();
+        if *of_peer + data.len() > PEER_BYTES_MAX || total + data.len() > BYTES_MAX {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
         }
-        *own += data.len();
+        *of_peer += data.len();
         self.bytes.extend_from_slice(data);
         Ok(())
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CountedBody<'_> {
     fn drop(&mut self) {
         let mut peers = self.budget.0.lock();
-        peers.entry(self.peer).and_modify(|own| *own -= self.bytes.len());
+        peers.entry(self.peer).and_modify(|of_peer| *of_peer -= self.bytes.len());
         peers.retain(|_, bytes| *bytes > 0);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Budget, Counted, PEER_BYTES_MAX};
+    use super::{Budget, CountedBody, PEER_BYTES_MAX};
 
     #[test]
     fn a_client_uses_up_only_its_own_share() {
         let budget = Budget::default();
-        let body = |host: u8| Counted {
+        let body = |host: u8| CountedBody {
             budget: &budget,
             peer: [10, 0, 0, host].into(),
             bytes: Vec::new(),

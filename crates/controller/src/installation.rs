@@ -143,12 +143,12 @@ impl Installation {
         Credentials::issue(root, &self.settings.host(), self.api.world.wall())
     }
 
-    /// The root in the Secret. A deleted Secret gets the `known` root back, since pods trust no other. An emptied Secret
+    /// The root in the Secret. A deleted Secret gets the `current` root back, since pods trust no other. An emptied Secret
     /// gets a new root.
-    async fn root(&self, known: Option<&Root>) -> Result<Root, InstallError> {
+    async fn root(&self, current: Option<&Root>) -> Result<Root, InstallError> {
         let Settings { namespace, name, .. } = &self.settings;
         let Some(mut secret) = self.api.get(SECRET, namespace, name).await? else {
-            let root = known.cloned().map_or_else(Root::generate, Ok)?;
+            let root = current.cloned().map_or_else(Root::generate, Ok)?;
             let secret = json!({
                 "metadata": { "namespace": namespace, "name": name, "labels": { MANAGED_BY_LABEL: MANAGER } },
                 "data": root.secret_data(),

@@ -21,14 +21,14 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Election<'a> {
     context: &'a Context,
     leader: watch::Sender<bool>,
-    observed: Observed,
+    observed: LastSeenLease,
 }
 
 /// The last version of the Lease that was seen, and when it was first seen.
 #[derive(Default)]
-struct Observed(Option<(Value, Mono)>);
+struct LastSeenLease(Option<(Value, Mono)>);
 
-impl Observed {
+impl LastSeenLease {
     fn may_take(&mut self, lease: &Value, candidate: &str, now: Mono) -> bool {
         let version = &lease["metadata"]["resourceVersion"];
         self.0.take_if(|(seen, _)| seen != version);
@@ -39,7 +39,7 @@ impl Observed {
 
 impl<'a> Election<'a> {
     pub(crate) fn new(context: &'a Context, leader: watch::Sender<bool>) -> Self {
-        Self { context, leader, observed: Observed::default() }
+        Self { context, leader, observed: LastSeenLease::default() }
     }
 
     /// Takes part in the election until the future is dropped.
@@ -113,11 +113,11 @@ fn holder(lease: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Mono, Observed, json};
+    use super::{Duration, LastSeenLease, Mono, json};
 
     #[test]
     fn a_held_lease_is_taken_only_after_it_was_seen_unchanged_for_its_duration() {
-        let mut observed = Observed::default();
+        let mut observed = LastSeenLease::default();
         for (second, version, holder, may_take) in [
             (100, "1", "other", false),
             (114, "2", "other", false),

@@ -67,9 +67,9 @@ impl Watched {
     }
 
     pub(crate) async fn synced(&self) {
-        let mut own = self.clone();
-        while !own.is_synced() {
-            own.changed().await;
+        let mut receiver = self.clone();
+        while !receiver.is_synced() {
+            receiver.changed().await;
         }
     }
 
@@ -96,9 +96,9 @@ impl Watched {
 
 /// Objects that others refer to, such as Secrets. Each has its own watch, so no other object of its kind reaches the controller.
 #[derive(Default)]
-pub(crate) struct Referred(BTreeMap<(Kind, String, String), Watched>);
+pub(crate) struct ReferredObjects(BTreeMap<(Kind, String, String), Watched>);
 
-impl Referred {
+impl ReferredObjects {
     /// The watch of one object. The first call starts it.
     pub(crate) fn watch(&mut self, api: &Api, kind: Kind, namespace: &str, name: &str) -> &Watched {
         self.0.entry((kind, namespace.to_owned(), name.to_owned())).or_insert_with(|| {

@@ -106,7 +106,7 @@ pub fn reviewed_pod(response: &Value) -> Result<ReviewedPod, Refusal> {
     let user = reviewed_user(response)?;
     // An authenticator that knows nothing of audiences accepts a token without naming ours.
     let audiences = response["status"]["audiences"].as_array();
-    if !audiences.is_some_and(|all| all.iter().any(|audience| audience == AUDIENCE)) {
+    if !audiences.is_some_and(|names| names.iter().any(|audience| audience == AUDIENCE)) {
         return Err(Refusal::OtherAudience);
     }
     pod_of(user).ok_or(Refusal::NoPod)

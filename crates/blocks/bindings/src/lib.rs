@@ -275,7 +275,7 @@ impl Request {
     /// The metadata value for `name`, ignoring case.
     #[must_use]
     pub fn entry(&self, name: &str) -> Option<&str> {
-        let found = self.metadata.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.as_str())
+        let entry = self.metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        entry.map(|(_, value)| value.as_str())
     }
 }

@@ -36,8 +36,8 @@ impl Values {
         &'a self,
         keys: &'a [String],
     ) -> impl Iterator<Item = (&'a String, &'a (u64, Version))> {
-        let all = keys.is_empty().then(|| self.by_key.iter()).into_iter().flatten();
-        all.chain(keys.iter().filter_map(|key| self.by_key.get_key_value(key)))
+        let whole_store = keys.is_empty().then(|| self.by_key.iter()).into_iter().flatten();
+        whole_store.chain(keys.iter().filter_map(|key| self.by_key.get_key_value(key)))
     }
 
     /// Applies the changes that a follower has reported, with the `revisions` that it has seen. Returns whether the copy is within its size limit.

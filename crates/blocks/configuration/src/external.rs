@@ -166,10 +166,10 @@ impl AnyFollower {
     pub fn move_to(&mut self, store: &AnyStore) {
         let (keys, seen) = match self {
             Self::Embedded(old) => {
-                let known = old.seen.iter().filter(|(_, revision)| **revision != 0);
+                let stored = old.seen.iter().filter(|(_, revision)| **revision != 0);
                 (
                     old.keys.clone(),
-                    known.map(|(key, _)| (key.clone(), Version::default())).collect(),
+                    stored.map(|(key, _)| (key.clone(), Version::default())).collect(),
                 )
             }
             Self::External(old) => (old.keys.clone(), std::mem::take(&mut old.seen)),
@@ -246,30 +246,30 @@ impl ExternalFollower {
             return Ok(BTreeMap::new());
         };
         let requested = if to_read.is_empty() { &self.keys } else { to_read };
-        let found = match self.store.get(requested).await {
+        let versions = match self.store.get(requested).await {
             // No keys were named, and all keys together are too large to cache.
             Err(GetError::AnswerTooLarge) if requested.is_empty() => {
                 self.to_read = None;
                 return Ok(BTreeMap::new());
             }
-            found => found?,
+            versions => versions?,
         };
         let compared: BTreeSet<String> = match requested.is_empty() {
-            true => self.seen.keys().chain(found.keys()).cloned().collect(),
+            true => self.seen.keys().chain(versions.keys()).cloned().collect(),
             false => requested.iter().cloned().collect(),
         };
         self.to_read = None;
-        Ok(self.differences(compared, found))
+        Ok(self.differences(compared, versions))
     }
 
     fn differences(
         &mut self,
         compared: BTreeSet<String>,
-        mut found: BTreeMap<String, Version>,
+        mut versions: BTreeMap<String, Version>,
     ) -> BTreeMap<String, Version> {
         let mut changed = BTreeMap::new();
         for key in compared {
-            match found.remove(&key) {
+            match versions.remove(&key) {
                 Some(now) if self.seen.get(&key) != Some(&now) => {
                     self.seen.insert(key.clone(), now.clone());
                     changed.insert(key, now);

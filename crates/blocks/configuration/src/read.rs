@@ -36,16 +36,16 @@ impl Store {
     /// # Errors
     /// See [`GetError`].
     pub async fn get(&self, keys: &[String]) -> Result<BTreeMap<String, Version>, GetError> {
-        let mut found = BTreeMap::new();
+        let mut versions = BTreeMap::new();
         let mut bytes = 0;
         let complete = self.visit(keys, |key, current| {
             if current.version.value.is_some() {
                 bytes += current.bytes;
-                found.insert(key, current.version);
+                versions.insert(key, current.version);
             }
             bytes <= ANSWER_BYTES_MAX
         });
-        if complete.await? { Ok(found) } else { Err(GetError::AnswerTooLarge) }
+        if complete.await? { Ok(versions) } else { Err(GetError::AnswerTooLarge) }
     }
 
     /// The history of `key`, newest first, at most `limit` versions. The first is the current version.

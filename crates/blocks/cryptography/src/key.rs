@@ -48,7 +48,7 @@ impl Wrapping {
     }
 
     pub(crate) fn numbered(number: u8) -> Option<Self> {
-        [Self::Aes, Self::Rsa].into_iter().find(|known| known.number() == number)
+        [Self::Aes, Self::Rsa].into_iter().find(|wrapping| wrapping.number() == number)
     }
 
     fn name(self) -> &'static str {
@@ -153,9 +153,9 @@ impl Key {
     }
 
     fn from_pem(content: &[u8]) -> Result<Self, CryptoError> {
-        let found = pem::parse(content).map_err(|error| bad(&error))?;
-        let der = found.contents();
-        match found.tag() {
+        let block = pem::parse(content).map_err(|error| bad(&error))?;
+        let der = block.contents();
+        match block.tag() {
             "PUBLIC KEY" => Self::public(der),
             "RSA PUBLIC KEY" => Self::public(&rsa_der::public(der)),
             "PRIVATE KEY" => Self::private(der),
@@ -218,7 +218,7 @@ impl Key {
     }
 
     fn check(&self, wrapping: Wrapping, operation: &str) -> Result<(), CryptoError> {
-        if self.uses.as_ref().is_some_and(|uses| !uses.iter().any(|known| known == operation)) {
+        if self.uses.as_ref().is_some_and(|uses| !uses.iter().any(|allowed| allowed == operation)) {
             return Err(CryptoError::Key(format!("the key is not for the operation {operation}")));
         }
         match &self.algorithm {

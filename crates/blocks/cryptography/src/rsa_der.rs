@@ -32,14 +32,14 @@ fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length = parts.iter().map(|part| part.len()).sum::<usize>();
     let bytes = length.to_be_bytes();
     let bytes = &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..];
-    let mut all = vec![tag];
+    let mut encoded = vec![tag];
     match u8::try_from(length) {
-        Ok(short) if short < 0x80 => all.push(short),
+        Ok(short) if short < 0x80 => encoded.push(short),
         _ => {
-            all.push(0x80 | u8::try_from(bytes.len()).unwrap_or_default());
-            all.extend(bytes);
+            encoded.push(0x80 | u8::try_from(bytes.len()).unwrap_or_default());
+            encoded.extend(bytes);
         }
     }
-    all.extend(parts.concat());
-    all
+    encoded.extend(parts.concat());
+    encoded
 }

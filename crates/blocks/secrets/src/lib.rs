@@ -170,9 +170,9 @@ impl SecretStore for FileSecrets {
         name: &'a str,
         _: &'a Metadata,
     ) -> BoxFuture<'a, Result<Secret, SecretError>> {
-        let found =
+        let secret =
             self.secrets.get(name).cloned().ok_or_else(|| SecretError::NotFound(name.to_owned()));
-        Box::pin(std::future::ready(found))
+        Box::pin(std::future::ready(secret))
     }
 
     fn bulk<'a>(
@@ -211,24 +211,24 @@ impl SecretStore for EnvSecrets {
         name: &'a str,
         _: &'a Metadata,
     ) -> BoxFuture<'a, Result<Secret, SecretError>> {
-        let found = self
+        let secret = self
             .variables
             .get(name)
             .map(|value| BTreeMap::from([(name.to_owned(), value.clone())]))
             .ok_or_else(|| SecretError::NotFound(name.to_owned()));
-        Box::pin(std::future::ready(found))
+        Box::pin(std::future::ready(secret))
     }
 
     fn bulk<'a>(
         &'a self,
         _: &'a Metadata,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Secret>, SecretError>> {
-        let all = self
+        let secrets = self
             .variables
             .iter()
             .map(|(name, value)| (name.clone(), BTreeMap::from([(name.clone(), value.clone())])))
             .collect();
-        Box::pin(std::future::ready(Ok(all)))
+        Box::pin(std::future::ready(Ok(secrets)))
     }
 }
 

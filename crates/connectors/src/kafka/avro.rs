@@ -403,11 +403,11 @@ fn scalar(schema: &Schema, json: &Json) -> Option<Avro> {
         (Schema::String, _) => json.as_str().map(Avro::from),
         (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
         (Schema::Fixed(fixed), Json::String(text)) => bytes(text)
-            .filter(|all| all.len() == fixed.size)
-            .map(|all| Avro::Fixed(fixed.size, all)),
-        (Schema::Enum(known), Json::String(text)) => {
-            let found = (0..).zip(&known.symbols).find(|(_, symbol)| *symbol == text);
-            found.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
+            .filter(|content| content.len() == fixed.size)
+            .map(|content| Avro::Fixed(fixed.size, content)),
+        (Schema::Enum(enumeration), Json::String(text)) => {
+            let matching = (0..).zip(&enumeration.symbols).find(|(_, symbol)| *symbol == text);
+            matching.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
         }
         _ => None,
     }
@@ -439,7 +439,7 @@ fn is_rounded(value: &Avro, json: &Json) -> bool {
         _ => return false,
     };
     json.as_i64().is_some_and(|whole| kept as i128 != whole.into())
-        || json.as_f64().is_some_and(|given| given.to_bits() != kept.to_bits())
+        || json.as_f64().is_some_and(|written| written.to_bits() != kept.to_bits())
 }
 
 fn float(number: f64) -> Json {
@@ -482,11 +482,11 @@ fn padded(holder: &Attributes, mut value: Avro) -> Avro {
 /// The branches of `union` with their indexes, in the order in which they are tried: a number takes the one that keeps the most
 /// of its digits.
 fn branches(union: &UnionSchema) -> impl Iterator<Item = (u32, &Schema)> {
-    let mut all: Vec<_> = (0..).zip(union.variants()).collect();
-    all.sort_by_key(|(_, branch)| {
+    let mut indexed: Vec<_> = (0..).zip(union.variants()).collect();
+    indexed.sort_by_key(|(_, branch)| {
         (matches!(branch, Schema::Float), matches!(branch, Schema::Double))
     });
-    all.into_iter()
+    indexed.into_iter()
 }
 
 fn type_name(schema: &Schema) -> String {

@@ -119,10 +119,10 @@ pub(super) fn rounded_numbers(document: &[u8]) -> Vec<u64> {
         let number = literal.parse::<Number>().ok().filter(Number::is_f64)?;
         (!is_same(&number.to_string(), literal)).then(|| bits(&number))
     };
-    let mut all =
+    let mut numbers =
         Vec::from_iter(TOKEN.find_iter(document).filter_map(|token| rounded(token.as_bytes())));
-    all.sort_unstable();
-    all
+    numbers.sort_unstable();
+    numbers
 }
 
 fn bits(number: &Number) -> u64 {

@@ -107,8 +107,9 @@ fn holder(
         let name = format!("{}.{}", branch["type"].as_str()?, branch["logicalType"].as_str()?);
         LOGICAL_BRANCHES.contains(&&*name).then_some(name)
     };
-    let names =
-        schema[held].as_array().map(|all| (BRANCHES, all.iter().filter_map(name).collect()));
+    let names = schema[held]
+        .as_array()
+        .map(|branches| (BRANCHES, branches.iter().filter_map(name).collect()));
     members.chain(mark).chain(names).chain([(held, reduced(&schema[held]))]).collect()
 }
 

@@ -6,7 +6,7 @@
 
 use super::{
     offsets::{Epoch, OffsetTracker, PartitionId},
-    record::Fetched,
+    record::FetchedRecord,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +28,7 @@ pub(super) struct Backlog {
 
 #[derive(Default)]
 struct Queue {
-    records: VecDeque<Fetched>,
+    records: VecDeque<FetchedRecord>,
     weight: usize,
     is_paused: bool,
     /// The offset after the last record that was fetched.
@@ -46,7 +46,7 @@ impl Backlog {
         self.weight -= self.queues.remove(&partition).map_or(0, |queue| queue.weight);
     }
 
-    pub(super) fn push(&mut self, record: Fetched) {
+    pub(super) fn push(&mut self, record: FetchedRecord) {
         if let Some(queue) = self.queues.get_mut(&record.partition) {
             self.weight += record.weight;
             queue.weight += record.weight;
@@ -56,7 +56,7 @@ impl Backlog {
     }
 
     /// Whether `record` is the first that its partition ever had, or comes before one that was pushed.
-    pub(super) fn starts_over(&self, record: &Fetched) -> bool {
+    pub(super) fn starts_over(&self, record: &FetchedRecord) -> bool {
         record.offset == 0
             || self.queues.get(&record.partition).is_some_and(|queue| record.offset < queue.next)
     }
@@ -82,22 +82,22 @@ impl Backlog {
     /// A partition that is full and not paused yet.
     pub(super) fn overflowing(&self) -> Option<PartitionId> {
         let is_full = |queue: &Queue| is_full(queue.weight, self.weight, self.share());
-        let found = self.queues.iter().find(|(_, queue)| !queue.is_paused && is_full(queue));
-        found.map(|(partition, _)| *partition)
+        let full = self.queues.iter().find(|(_, queue)| !queue.is_paused && is_full(queue));
+        full.map(|(partition, _)| *partition)
     }
 
     /// Counts the full partitions as paused, and returns those that were not.
     pub(super) fn pause(&mut self) -> Vec<PartitionId> {
         let total = self.weight;
         let share = self.share();
-        self.switch(true, |own| is_full(own, total, share))
+        self.switch(true, |weight| is_full(weight, total, share))
     }
 
     /// Counts the partitions that have half of their room again as resumed, and returns those that were paused.
     pub(super) fn resume(&mut self) -> Vec<PartitionId> {
         let total = self.weight;
         let share = self.share();
-        self.switch(false, |own| total < TOTAL_MAX && (total < POOL / 2 || own <= share / 2))
+        self.switch(false, |weight| total < TOTAL_MAX && (total < POOL / 2 || weight <= share / 2))
     }
 
     /// The same for all partitions.
@@ -122,7 +122,7 @@ impl Backlog {
         max: usize,
         growth: usize,
         offsets: &mut OffsetTracker,
-    ) -> Vec<(Fetched, Epoch)> {
+    ) -> Vec<(FetchedRecord, Epoch)> {
         let mut taken = Vec::new();
         let mut total = offsets.weight();
         let share = self.share();
@@ -154,14 +154,14 @@ impl Backlog {
     }
 }
 
-/// Whether a partition that has `own` of `total` bytes may have no more.
-fn is_full(own: usize, total: usize, share: usize) -> bool {
-    total >= TOTAL_MAX || (total >= POOL && own >= share)
+/// Whether a partition that has `weight` of `total` bytes may have no more.
+fn is_full(weight: usize, total: usize, share: usize) -> bool {
+    total >= TOTAL_MAX || (total >= POOL && weight >= share)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Backlog, Fetched, OffsetTracker, TOTAL_MAX};
+    use super::{Backlog, FetchedRecord, OffsetTracker, TOTAL_MAX};
     use std::collections::BTreeSet;
 
     fn backlog_of(partitions: i32) -> Backlog {
@@ -174,7 +174,7 @@ mod tests {
     fn fill(backlog: &mut Backlog, partition: i32, weight: usize) {
         while !backlog.queues[&partition].is_paused {
             let offset = backlog.queues[&partition].next;
-            backlog.push(Fetched::empty(partition, offset, weight));
+            backlog.push(FetchedRecord::empty(partition, offset, weight));
             backlog.pause();
         }
     }

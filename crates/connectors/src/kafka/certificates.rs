@@ -17,6 +17,7 @@ pub(super) fn authorities(settings: &Settings<'_>) -> Result<Option<String>, Iss
 
 /// PEM text as OpenSSL reads it: without indentation, and with line breaks for the literal `\n` of environment variables.
 pub(super) fn canonical_pem(text: &str) -> Option<String> {
-    let parts = pem::parse_many(text.replace("\\n", "\n")).ok().filter(|all| !all.is_empty())?;
+    let parts =
+        pem::parse_many(text.replace("\\n", "\n")).ok().filter(|blocks| !blocks.is_empty())?;
     Some(parts.iter().map(pem::encode).collect())
 }

@@ -5,7 +5,7 @@ use super::{
     client::TICK,
     fault::KafkaFault,
     offsets::{Epoch, OffsetTracker, PartitionId},
-    record::Fetched,
+    record::FetchedRecord,
 };
 use outrigger_events::{Receipt, Streak};
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -98,7 +98,7 @@ impl Inbox {
     }
 
     /// Adds records, and wakes the reader.
-    pub(super) fn push(&self, records: Vec<Fetched>) {
+    pub(super) fn push(&self, records: Vec<FetchedRecord>) {
         let mut state = self.state();
         records.into_iter().for_each(|record| state.backlog.push(record));
         drop(state);
@@ -113,13 +113,17 @@ impl Inbox {
         &self,
         max: usize,
         growth: usize,
-    ) -> Result<Vec<(Fetched, Epoch)>, KafkaFault> {
+    ) -> Result<Vec<(FetchedRecord, Epoch)>, KafkaFault> {
         let state = &mut *self.state();
         if state.is_over() {
             return Err(state.fault.clone().unwrap_or_else(KafkaFault::ended));
         }
         let taken = state.backlog.take(max, growth, &mut state.offsets);
-        if state.awaited.take_if(|(one, goal)| state.backlog.weight_of(*one) <= *goal).is_some() {
+        if state
+            .awaited
+            .take_if(|(partition, goal)| state.backlog.weight_of(*partition) <= *goal)
+            .is_some()
+        {
             self.progress.notify_all();
         }
         Ok(taken)
@@ -127,7 +131,7 @@ impl Inbox {
 }
 
 /// The receipt of a record. Its group has the epoch in the upper half, and the partition in the lower.
-pub(super) fn receipt(record: &Fetched, epoch: Epoch) -> Receipt {
+pub(super) fn receipt(record: &FetchedRecord, epoch: Epoch) -> Receipt {
     let group = u64::from(epoch) << Epoch::BITS | u64::from(record.partition.unsigned_abs());
     Receipt { group, number: record.offset.unsigned_abs() }
 }

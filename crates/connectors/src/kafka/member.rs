@@ -14,7 +14,7 @@ use super::{
     fault::{KafkaFault, RECREATED},
     inbox::Inbox,
     origin::Origin,
-    record::Fetched,
+    record::FetchedRecord,
     start,
 };
 use crate::CONNECT_WITHIN;
@@ -267,7 +267,7 @@ impl Member<'_> {
         while records.len() < BATCH_RECORDS_MAX && bytes <= bytes_max && error.is_none() {
             match self.consumer.poll(std::mem::take(&mut wait)) {
                 Some(Ok(record)) => {
-                    let record = Fetched::copy(&record);
+                    let record = FetchedRecord::copy(&record);
                     bytes += record.weight;
                     records.push(record);
                 }

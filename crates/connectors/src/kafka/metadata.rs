@@ -12,21 +12,21 @@ pub(super) fn named_key(metadata: &BTreeMap<String, String>) -> Option<&str> {
 }
 
 pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
-    let found = metadata.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-    found.map(|(_, text)| text.as_str()).filter(|text| !text.is_empty())
+    let entry = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    entry.map(|(_, text)| text.as_str()).filter(|text| !text.is_empty())
 }
 
 /// URL-encodes `text` as for a query string.
 pub(super) fn escaped(text: impl AsRef<[u8]>) -> String {
     let text = text.as_ref();
-    text.iter().fold(String::with_capacity(text.len()), |mut all, &byte| {
+    text.iter().fold(String::with_capacity(text.len()), |mut encoded, &byte| {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                all.push(char::from(byte));
+                encoded.push(char::from(byte));
             }
-            b' ' => all.push('+'),
-            _ => drop(write!(all, "%{byte:02X}")),
+            b' ' => encoded.push('+'),
+            _ => drop(write!(encoded, "%{byte:02X}")),
         }
-        all
+        encoded
     })
 }

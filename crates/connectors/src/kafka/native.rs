@@ -123,10 +123,10 @@ pub(super) fn topic_setting(
         }
         result(c::rd_kafka_ConfigResource_error(*resources))?;
         let entries = c::rd_kafka_ConfigResource_configs(*resources, &raw mut count);
-        let found = (0..count)
+        let setting_entry = (0..count)
             .map(|index| *entries.add(index))
             .find(|entry| CStr::from_ptr(c::rd_kafka_ConfigEntry_name(*entry)) == setting);
-        let value = found
+        let value = setting_entry
             .map(|entry| c::rd_kafka_ConfigEntry_value(entry))
             .filter(|pointer| !pointer.is_null());
         Ok(value
@@ -182,9 +182,9 @@ unsafe fn described_id(
 pub(super) fn offset_labels(list: &TopicPartitionList) -> impl Iterator<Item = &[u8]> {
     // SAFETY: the list is alive while it is borrowed, and has `count` elements. Their metadata are null or have their size.
     (0..list.count()).map(|index| unsafe {
-        let one = &*(*list.ptr()).elems.add(index);
-        let bytes = one.metadata.cast::<u8>().cast_const();
-        if bytes.is_null() { &[][..] } else { slice::from_raw_parts(bytes, one.metadata_size) }
+        let element = &*(*list.ptr()).elems.add(index);
+        let bytes = element.metadata.cast::<u8>().cast_const();
+        if bytes.is_null() { &[][..] } else { slice::from_raw_parts(bytes, element.metadata_size) }
     })
 }
 

@@ -57,8 +57,8 @@ impl Options {
     pub(super) fn read(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let excluded_headers = settings.text("excludeHeaderMetaRegex").map(Regex::new).transpose();
         let size = |name, default| {
-            let found = settings.integer(name, 0..=i64::from(i32::MAX))?.filter(|size| *size > 0);
-            Ok::<_, Issue>(found.and_then(|size| usize::try_from(size).ok()).unwrap_or(default))
+            let bytes = settings.integer(name, 0..=i64::from(i32::MAX))?.filter(|size| *size > 0);
+            Ok::<_, Issue>(bytes.and_then(|size| usize::try_from(size).ok()).unwrap_or(default))
         };
         let interval = |name, seconds: u32| {
             Ok::<_, Issue>(
@@ -191,18 +191,18 @@ fn one_of(
     words: &[&'static str],
 ) -> Result<&'static str, Issue> {
     let text = settings.text(name).map_or(words[0], str::trim);
-    let found = words.iter().copied().find(|word| word.eq_ignore_ascii_case(text));
-    found.ok_or_else(|| settings.malformed(name, &format!("one of {}", words.join(", "))))
+    let matching = words.iter().copied().find(|word| word.eq_ignore_ascii_case(text));
+    matching.ok_or_else(|| settings.malformed(name, &format!("one of {}", words.join(", "))))
 }
 
 fn brokers(settings: &Settings<'_>) -> Result<String, Issue> {
     let written = settings.required("brokers")?;
     let setting = |name: &str| (name == "brokers").then(|| written.to_owned());
-    let found = type_catalog::addresses_in("pubsub.kafka", &setting);
-    if found.is_empty() {
+    let addresses = type_catalog::addresses_in("pubsub.kafka", &setting);
+    if addresses.is_empty() {
         return Err(settings.malformed("brokers", "hosts and ports, such as localhost:9092"));
     }
-    Ok(found.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+    Ok(addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
 /// A duration setting; a bare number counts in `unit`.

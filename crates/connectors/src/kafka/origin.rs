@@ -56,8 +56,11 @@ pub(super) fn leader_of(
     timeout: Duration,
 ) -> Result<i32, Code> {
     let metadata = client.fetch_metadata(Some(topic), timeout).map_err(|error| code_of(&error))?;
-    let partitions = metadata.topics().iter().flat_map(|found| found.partitions());
-    partitions.map(|one| one.leader()).find(|leader| *leader >= 0).ok_or(Code::LeaderNotAvailable)
+    let partitions = metadata.topics().iter().flat_map(|entry| entry.partitions());
+    partitions
+        .map(|partition| partition.leader())
+        .find(|leader| *leader >= 0)
+        .ok_or(Code::LeaderNotAvailable)
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Original {
 
     /// The value that `json` was decoded from; `None` if it has been edited.
     pub(super) fn value_of(&self, json: &[u8]) -> Nullable {
-        let (_, value) = self.value.as_ref().filter(|(known, _)| *known == digest_of(json))?;
+        let (_, value) = self.value.as_ref().filter(|(digest, _)| *digest == digest_of(json))?;
         decoded(Some(value))
     }
 

@@ -24,7 +24,10 @@ impl Partitioner for ByKey {
             || (self.next.fetch_add(1, Ordering::Relaxed) % count.unsigned_abs()).cast_signed();
         match key {
             Some(key) => (hash(key).cast_signed() % count).abs(),
-            None => (0..count).map(|_| next()).find(|one| has_leader(*one)).unwrap_or_else(next),
+            None => (0..count)
+                .map(|_| next())
+                .find(|partition| has_leader(*partition))
+                .unwrap_or_else(next),
         }
     }
 }

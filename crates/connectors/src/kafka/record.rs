@@ -40,7 +40,7 @@ const PLACE: [&str; 4] = ["__offset", "__partition", "__timestamp", "__topic"];
 const HEADER_OVERHEAD: usize = 64;
 
 /// A record that was fetched. It becomes a message, which is several times as large, only when the reader takes it.
-pub(super) struct Fetched {
+pub(super) struct FetchedRecord {
     pub(super) partition: PartitionId,
     pub(super) offset: i64,
     /// The bytes that it takes.
@@ -52,7 +52,7 @@ pub(super) struct Fetched {
     headers: Vec<(Box<[u8]>, Nullable)>,
 }
 
-impl Fetched {
+impl FetchedRecord {
     pub(super) fn copy(record: &BorrowedMessage<'_>) -> Self {
         let value = record.payload().map(Bytes::copy_from_slice);
         let mut weight = size_of::<Self>() + record.payload_len() + record.key_len();
@@ -154,7 +154,10 @@ fn new(
 }
 
 /// The metadata for the key and the headers of `record`, and the [`Original`] unless they lead to the same record again.
-fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, Option<String>) {
+fn metadata(
+    record: &FetchedRecord,
+    options: &Options,
+) -> (BTreeMap<String, String>, Option<String>) {
     let key = record.key.as_deref();
     let headers = record.headers.iter();
     let headers = headers.map(|(name, value)| (String::from_utf8_lossy(name), value.as_deref()));
@@ -197,11 +200,11 @@ fn metadata(record: &Fetched, options: &Options) -> (BTreeMap<String, String>, O
 /// The message of a record.
 pub(super) fn incoming(
     topic: &str,
-    record: Fetched,
+    record: FetchedRecord,
     receipt: Receipt,
     options: &Options,
 ) -> Received {
-    let Fetched { timestamp, .. } = record;
+    let FetchedRecord { timestamp, .. } = record;
     let partition = record.partition.to_string();
     let offset = record.offset.to_string();
     let id = [&*partition, &*offset].join("-");

@@ -58,7 +58,7 @@ pub(super) struct Registry {
     /// How long the latest version of a subject is cached.
     latest_ttl: Duration,
     /// Keyed by request path, each with the time when the registry was last asked for it.
-    cache: Cache<String, (Arc<Cached>, Mono)>,
+    cache: Cache<String, (Arc<CachedSchema>, Mono)>,
     missing: MissingIds,
     context: ConnectorContext,
 }
@@ -114,7 +114,7 @@ impl MissingIds {
     }
 }
 
-struct Cached {
+struct CachedSchema {
     id: u32,
     /// Its number in its subject; 0 if it was fetched by its id.
     version: u32,
@@ -278,12 +278,12 @@ impl Registry {
         Ok(())
     }
 
-    async fn by_id(&self, id: u32) -> Result<Arc<Cached>, NoSchema> {
+    async fn by_id(&self, id: u32) -> Result<Arc<CachedSchema>, NoSchema> {
         self.schema(format!("/schemas/ids/{id}"), Duration::MAX).await
     }
 
     /// The schema at `target`, from the cache if it is younger than `ttl` or the registry is unavailable.
-    async fn schema(&self, target: String, ttl: Duration) -> Result<Arc<Cached>, NoSchema> {
+    async fn schema(&self, target: String, ttl: Duration) -> Result<Arc<CachedSchema>, NoSchema> {
         let now = self.context.world.mono();
         let cached = self.cache.get(&target);
         if let Some((schema, asked_at)) = &cached
@@ -302,7 +302,7 @@ impl Registry {
         Ok(schema)
     }
 
-    async fn load(&self, target: &str) -> Result<Arc<Cached>, NoSchema> {
+    async fn load(&self, target: &str) -> Result<Arc<CachedSchema>, NoSchema> {
         let SchemaResponse { id, version, schema, references, .. } = self.fetch(target).await?;
         let mut referenced = Vec::new();
         self.follow(references, &mut BTreeSet::new(), &mut referenced).await?;
@@ -315,7 +315,7 @@ impl Registry {
         {
             warning.call_once(|| tracing::warn!("{}", self.message(DECIMALS_WARNING)));
         }
-        Ok(Arc::new(Cached { id, version, codec }))
+        Ok(Arc::new(CachedSchema { id, version, codec }))
     }
 
     /// Adds the schemas that `references` lead to, each once.

@@ -105,11 +105,11 @@ fn committed(
     topic: &str,
     count: PartitionId,
 ) -> Result<TopicPartitionList, Code> {
-    let all = list(topic, (0..count).map(|partition| (partition, Offset::Invalid)))?;
-    if all.count() == 0 {
-        return Ok(all);
+    let request = list(topic, (0..count).map(|partition| (partition, Offset::Invalid)))?;
+    if request.count() == 0 {
+        return Ok(request);
     }
-    consumer.committed_offsets(all, TIMEOUT).map_err(|error| code_of(&error))
+    consumer.committed_offsets(request, TIMEOUT).map_err(|error| code_of(&error))
 }
 
 /// The offsets that the beginning or the end of `partitions` have.

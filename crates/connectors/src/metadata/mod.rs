@@ -53,21 +53,21 @@ pub enum ServedBy {
 #[must_use]
 pub fn keys(type_name: &str, version: &str, served: ServedBy) -> MetadataKeys {
     let is_replaced = served == ServedBy::Embedded && crate::has_connector(type_name);
-    let mut found = MetadataKeys::default();
+    let mut keys = MetadataKeys::default();
     for table in TABLES.iter().copied().flatten() {
         let is_own = table.names(type_name, Some(version)) && served != ServedBy::Pluggable;
         if !is_own && !table.covers_block_of(type_name) {
             continue;
         }
-        found.is_complete |= is_own;
-        found.keys.extend(table.keys.iter().map(|key| match key.support {
+        keys.is_complete |= is_own;
+        keys.keys.extend(table.keys.iter().map(|key| match key.support {
             Support::Embedded if served == ServedBy::Embedded => used(key.names, key.about),
             // A notice says that the whole system is not used.
             _ if is_own && is_replaced => MetadataKey { support: Support::Needless, ..*key },
             _ => *key,
         }));
     }
-    found
+    keys
 }
 
 /// The tables of a type, which may end in a version such as `/v2`, in Markdown, or all tables. `None` for a type that has no table of its own.
@@ -79,9 +79,9 @@ pub fn page(type_name: Option<&str>) -> Option<String> {
         .split_once('/')
         .map_or((type_name, None), |(name, version)| (name, Some(version)));
     tables().find(|table| table.names(type_name, version))?;
-    let own =
+    let relevant =
         tables().filter(|one| one.names(type_name, version) || one.covers_block_of(type_name));
-    Some(own.map(Table::render).collect())
+    Some(relevant.map(Table::render).collect())
 }
 
 impl Table {
@@ -89,15 +89,16 @@ impl Table {
     fn names(&self, type_name: &str, version: Option<&str>) -> bool {
         // Every version but `v2` is served as `v1`.
         let version = version.map(|version| if version == "v2" { "v2" } else { "v1" });
-        self.types.split(' ').any(|known| {
-            let (known, only) = known.split_once('/').map_or((known, None), |(k, v)| (k, Some(v)));
-            known.eq_ignore_ascii_case(type_name)
+        self.types.split(' ').any(|listed| {
+            let (listed, only) =
+                listed.split_once('/').map_or((listed, None), |(k, v)| (k, Some(v)));
+            listed.eq_ignore_ascii_case(type_name)
                 && only.zip(version).is_none_or(|(only, version)| only == version)
         })
     }
 
     fn covers_block_of(&self, type_name: &str) -> bool {
-        let mut blocks = self.types.split(' ').filter_map(|known| known.strip_suffix('*'));
+        let mut blocks = self.types.split(' ').filter_map(|listed| listed.strip_suffix('*'));
         blocks.any(|block| type_name.to_ascii_lowercase().starts_with(block))
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct JetStream {
     durable: Option<(String, String)>,
     consumer: consumer::Config,
     /// The consumers that have been read, by name.
-    known: Mutex<BTreeMap<String, KnownConsumer>>,
+    consumers: Mutex<BTreeMap<String, KnownConsumer>>,
     /// By name: since when a consumer that is to skip the backlog could not be created. What follows is no backlog.
     wanted_since: Mutex<BTreeMap<String, DateTime>>,
     /// Whether `concurrency` is `parallel`, if the component names it.
@@ -112,7 +112,7 @@ impl JetStream {
             stream: settings.text("streamName").map(str::to_owned),
             durable: settings.text("durableName").map(|name| (name.to_owned(), group.to_owned())),
             consumer,
-            known: Mutex::default(),
+            consumers: Mutex::default(),
             wanted_since: Mutex::default(),
             parallel,
             rate,
@@ -132,8 +132,8 @@ impl JetStream {
         if let Some(name) = &self.stream {
             return Ok(name.clone());
         }
-        let found = connection.jetstream.stream_by_subject(topic).await;
-        found.map_err(|error| match error.kind() {
+        let answer = connection.jetstream.stream_by_subject(topic).await;
+        answer.map_err(|error| match error.kind() {
             GetStreamByNameErrorKind::NotFound => NatsError::NoStream { topic: topic.to_owned() },
             _ => NatsError::client(&error),
         })
@@ -175,23 +175,23 @@ impl JetStream {
             })
         };
         let unsuitable = |mismatch| NatsError::Unsuitable { consumer: which.clone(), mismatch };
-        let mut found = find().await?;
-        if found.is_none()
+        let mut current = find().await?;
+        if current.is_none()
             && let Err(why) = self.create(&handle, &which, topic).await
         {
             // Another subscription may have been faster.
-            found = Some(find().await?.ok_or(why)?);
+            current = Some(find().await?.ok_or(why)?);
         }
-        match found {
+        match current {
             None => {}
-            Some(found) if found.config.filter_subject.is_empty() => {
+            Some(current) if current.config.filter_subject.is_empty() => {
                 return Err(unsuitable(Mismatch::NoFilter(topic.to_owned())));
             }
-            Some(found) if found.config.filter_subject != topic => {
-                return Err(unsuitable(Mismatch::OtherSubject(found.config.filter_subject)));
+            Some(current) if current.config.filter_subject != topic => {
+                return Err(unsuitable(Mismatch::OtherSubject(current.config.filter_subject)));
             }
-            Some(found) if found.config.deliver_subject.is_some() => {
-                if found.config.ack_policy != AckPolicy::Explicit || found.config.headers_only {
+            Some(current) if current.config.deliver_subject.is_some() => {
+                if current.config.ack_policy != AckPolicy::Explicit || current.config.headers_only {
                     tracing::warn!(
                         "{which} loses data: it does not acknowledge each event by itself, or delivers only headers; delete it, or choose another durableName"
                     );
@@ -200,18 +200,18 @@ impl JetStream {
                     handle.get_consumer(&name).await.map_err(|error| NatsError::client(&*error))?;
                 let messages =
                     pushed.messages().await.map_err(|error| NatsError::client(&error))?;
-                return Ok((Source::Push(Box::new(messages)), found));
+                return Ok((Source::Push(Box::new(messages)), current));
             }
-            Some(found) if found.config.ack_policy != AckPolicy::Explicit => {
+            Some(current) if current.config.ack_policy != AckPolicy::Explicit => {
                 return Err(unsuitable(Mismatch::AckPolicy));
             }
-            Some(found) if found.config.headers_only => {
+            Some(current) if current.config.headers_only => {
                 return Err(unsuitable(Mismatch::HeadersOnly));
             }
-            Some(found) if !found.config.priority_groups.is_empty() => {
+            Some(current) if !current.config.priority_groups.is_empty() => {
                 return Err(unsuitable(Mismatch::PriorityGroups));
             }
-            Some(found) => update(&handle, &found, &self.consumer, &self.server.origin).await?,
+            Some(current) => update(&handle, &current, &self.consumer, &self.server.origin).await?,
         }
         let consumer: Consumer<pull::Config> =
             handle.get_consumer(&name).await.map_err(|error| NatsError::client(&*error))?;
@@ -225,21 +225,21 @@ impl JetStream {
         let handle = connection.jetstream.get_stream_no_info(stream).await;
         let handle = handle.map_err(|error| NatsError::client(&error))?;
         let name = self.name(topic, group);
-        self.known.lock().remove(&name);
+        self.consumers.lock().remove(&name);
         handle.delete_consumer(&name).await.map(drop).map_err(|error| NatsError::client(&error))
     }
 
-    /// The terms of the consumer `found`, after its limit on deliveries was lifted if that is possible.
-    async fn terms(&self, connection: &NatsConnection, found: &consumer::Info) -> Terms {
-        let lifted = lift(connection, found, self.consumer.max_deliver).await;
-        if let (Err(why), Some(max)) = (&lifted, deliveries_max(&found.config)) {
-            let consumer::Info { name, stream_name: stream, .. } = found;
+    /// The terms of the consumer `info`, after its limit on deliveries was lifted if that is possible.
+    async fn terms(&self, connection: &NatsConnection, info: &consumer::Info) -> Terms {
+        let lifted = lift(connection, info, self.consumer.max_deliver).await;
+        if let (Err(why), Some(max)) = (&lifted, deliveries_max(&info.config)) {
+            let consumer::Info { name, stream_name: stream, .. } = info;
             tracing::warn!(%why,
                 "the consumer {name} keeps its max_deliver, so NATS drops an event after {max} deliveries, even interrupted ones, without a dead letter: run `nats consumer edit {stream} {name} --max-deliver=-1`, and set maxDeliver in the component {}",
                 self.server.origin
             );
         }
-        Terms::of(lifted.as_ref().unwrap_or(&found.config), &self.consumer, self.rate)
+        Terms::of(lifted.as_ref().unwrap_or(&info.config), &self.consumer, self.rate)
     }
 
     async fn create(
@@ -254,9 +254,9 @@ impl JetStream {
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
-        let known = self.known.lock().get(name).cloned();
-        if let Some(known) = known {
-            config.deliver_policy = known.resumption(handle, config.deliver_policy).await?;
+        let earlier = self.consumers.lock().get(name).cloned();
+        if let Some(earlier) = earlier {
+            config.deliver_policy = earlier.resumption(handle, config.deliver_policy).await?;
             tracing::warn!(
                 from = ?config.deliver_policy,
                 "the consumer {name} is missing in the stream {stream}, and is created again; events may be repeated {}",
@@ -354,9 +354,9 @@ impl ExternalBroker for JetStream {
             self.wanted_since.lock().remove(&name);
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
-            let known = KnownConsumer::of(&info, connection, self.known.lock().get(&name));
-            known.unsettled.trim(self.context.world.mono());
-            self.known.lock().insert(name.clone(), known.clone());
+            let consumer = KnownConsumer::of(&info, connection, self.consumers.lock().get(&name));
+            consumer.unsettled.trim(self.context.world.mono());
+            self.consumers.lock().insert(name.clone(), consumer.clone());
             let addresses =
                 server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
             let system = addresses.chain([info.stream_name.clone()]).collect();
@@ -367,13 +367,13 @@ impl ExternalBroker for JetStream {
                 source,
                 disconnects,
                 terms,
-                &known,
+                &consumer,
                 permissions,
                 server,
                 membership,
             )
-            .noting(skips_backlog(self.consumer.deliver_policy).then(|| known.clone()))
-            .following(self.stream.is_none().then_some(known));
+            .noting(skips_backlog(self.consumer.deliver_policy).then(|| consumer.clone()))
+            .following(self.stream.is_none().then_some(consumer));
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }

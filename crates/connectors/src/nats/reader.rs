@@ -215,16 +215,19 @@ impl JetStreamReader {
 
     /// Keeps the progress of `consumer` up to date.
     pub(super) fn noting(self, consumer: Option<KnownConsumer>) -> Self {
-        Self { noted: consumer.map(|known| (known, tokio::sync::Mutex::new(Mono(0)))), ..self }
+        Self {
+            noted: consumer.map(|followed| (followed, tokio::sync::Mutex::new(Mono(0)))),
+            ..self
+        }
     }
 
     async fn note_progress(&self) {
-        let Some((known, due)) = &self.noted else { return };
+        let Some((consumer, due)) = &self.noted else { return };
         let world = &*self.server.world;
         let mut due = due.lock().await;
         if *due <= world.mono() {
             let deadline = Deadline::after(world, PROGRESS_INTERVAL);
-            let _late = within(world, deadline, Box::pin(known.note_progress())).await;
+            let _late = within(world, deadline, Box::pin(consumer.note_progress())).await;
             *due = world.mono().plus(PROGRESS_INTERVAL);
         }
     }

@@ -59,7 +59,7 @@ impl NatsServer {
         let urls = settings.required("natsURL")?.split(',').map(str::trim);
         let addresses: Result<Vec<ServerAddr>, _> =
             urls.filter(|url| !url.is_empty()).map(str::parse).collect();
-        let addresses = addresses.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
+        let addresses = addresses.ok().filter(|parsed| !parsed.is_empty()).ok_or_else(|| {
             settings.unusable("natsURL", "it is not an address such as nats://localhost:4222")
         })?;
         let pair =

@@ -48,14 +48,14 @@ pub(super) fn configure(
 impl ServerCertVerifier for CurrentTrust {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let trust = Trust::system_now().map_err(|_| CertificateError::UnknownIssuer)?;
-        trust.verify_server_cert(own, intermediates, name, ocsp, now)
+        trust.verify_server_cert(end_entity, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(

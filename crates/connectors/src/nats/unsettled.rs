@@ -43,10 +43,10 @@ impl Unsettled {
 
     /// The handles for acknowledging those of `receipts` that are unsettled, each with the time at which it was read.
     pub(super) fn ackers(&self, receipts: &[Receipt], now: Mono) -> Vec<(Arc<Acker>, Mono)> {
-        let mut all = self.all();
+        let mut entries = self.all();
         let acker = |receipt: &Receipt| {
             let entry =
-                all.get_mut(&receipt.number).filter(|entry| entry.group == receipt.group)?;
+                entries.get_mut(&receipt.number).filter(|entry| entry.group == receipt.group)?;
             entry.used_at = now;
             Some((Arc::clone(&entry.acker), entry.read_at))
         };
@@ -59,10 +59,10 @@ impl Unsettled {
     }
 
     pub(super) fn remove(&self, receipts: &[Receipt]) {
-        let mut all = self.all();
+        let mut entries = self.all();
         for Receipt { group, number } in receipts {
-            if all.get(number).is_some_and(|entry| entry.group == *group) {
-                all.remove(number);
+            if entries.get(number).is_some_and(|entry| entry.group == *group) {
+                entries.remove(number);
             }
         }
     }

@@ -20,11 +20,11 @@ pub(super) async fn delete(
     topic: &str,
     group: &str,
 ) -> Result<(), DeleteGroupError> {
-    let own = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
+    let client_id = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
     // Connecting with another app's client id would take its session. What the app itself wants is unknown while it is down.
-    if !group.starts_with(&format!("{own}--")) {
+    if !group.starts_with(&format!("{client_id}--")) {
         return Err(DeleteGroupError::Invalid(format!(
-            "only the groups of triggers can be deleted, which begin with {own}--; for a subscription or a pull, add the topic to the setting discardTopics"
+            "only the groups of triggers can be deleted, which begin with {client_id}--; for a subscription or a pull, add the topic to the setting discardTopics"
         )));
     }
     let of_group = link.for_group(group);

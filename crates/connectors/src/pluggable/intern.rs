@@ -16,16 +16,16 @@ pub(super) fn intern(words: Vec<String>) -> &'static [&'static str] {
     static KNOWN: Mutex<BTreeSet<&'static [&'static str]>> = Mutex::new(BTreeSet::new());
     let words = words.into_iter().filter(|word| word.len() <= WORD_BYTES_MAX);
     let words: Vec<String> = words.take(WORDS_MAX).collect();
-    let mut known = KNOWN.lock();
-    if let Some(same) = known.iter().find(|list| words.iter().eq(list.iter())) {
+    let mut lists = KNOWN.lock();
+    if let Some(same) = lists.iter().find(|list| words.iter().eq(list.iter())) {
         return same;
     }
-    if known.len() >= LISTS_MAX {
+    if lists.len() >= LISTS_MAX {
         return &[];
     }
     let words: Vec<&'static str> = words.into_iter().map(|word| &*word.leak()).collect();
     let list: &'static [&'static str] = words.leak();
-    known.insert(list);
+    lists.insert(list);
     list
 }
 

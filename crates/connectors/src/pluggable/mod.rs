@@ -114,10 +114,10 @@ impl Sockets {
     ) -> BTreeMap<&'a str, (PathBuf, u64)> {
         let entries = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let socket = |path: PathBuf| {
-            let found = std::fs::metadata(&path).ok()?;
+            let metadata = std::fs::metadata(&path).ok()?;
             let created =
-                found.ctime().wrapping_mul(1_000_000_000).wrapping_add(found.ctime_nsec());
-            found.file_type().is_socket().then_some((path, created.cast_unsigned()))
+                metadata.ctime().wrapping_mul(1_000_000_000).wrapping_add(metadata.ctime_nsec());
+            metadata.file_type().is_socket().then_some((path, created.cast_unsigned()))
         };
         let sockets: Vec<_> = entries.filter_map(|entry| socket(entry.path())).collect();
         let fitting = |type_name: &str| {

@@ -415,14 +415,14 @@ impl Reader for PluggableReader {
             self.stall.send_replace(Streak::default());
             let first = first.map_err(|status| ConnectorError::new(self.link.failed(status)))?;
             let first = first.ok_or_else(|| ConnectorError::new(StreamEnd::Messages))?;
-            let mut all = vec![self.received(first)];
+            let mut received = vec![self.received(first)];
             // Add messages that are ready. An error recurs on the next call.
-            while all.len() < max
+            while received.len() < max
                 && let Some(Ok(Some(message))) = messages.next().now_or_never()
             {
-                all.push(self.received(message));
+                received.push(self.received(message));
             }
-            Ok(all)
+            Ok(received)
         })
     }
 

@@ -31,7 +31,7 @@ impl SecretStore for PluggableSecrets {
             let due = Deadline::after(&**self.0.world(), READ_TIMEOUT);
             let work = |channel| async move { client(channel).get(request).await };
             match self.0.call(due, work).await {
-                Ok(found) => Ok(found.data),
+                Ok(response) => Ok(response.data),
                 Err(CallFailure::Refused(status)) if status.code() == Code::NotFound => {
                     Err(SecretError::NotFound(name.to_owned()))
                 }
@@ -48,9 +48,10 @@ impl SecretStore for PluggableSecrets {
         Box::pin(async move {
             let due = Deadline::after(&**self.0.world(), READ_TIMEOUT);
             let work = |channel| async move { client(channel).bulk_get(request).await };
-            let found = self.0.call(due, work).await;
-            let found = found.map_err(|failed| SecretError::Unreadable(failed.to_string()))?;
-            Ok(found.data.into_iter().map(|(name, secret)| (name, secret.secrets)).collect())
+            let response = self.0.call(due, work).await;
+            let response =
+                response.map_err(|failed| SecretError::Unreadable(failed.to_string()))?;
+            Ok(response.data.into_iter().map(|(name, secret)| (name, secret.secrets)).collect())
         })
     }
 }

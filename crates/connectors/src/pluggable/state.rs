@@ -91,22 +91,25 @@ impl PluggableStore {
         let request = self.get_request(key);
         let due = self.read_deadline();
         let work = |channel| async move { client(channel).get(request).await };
-        let found = self.link.call(due, work).await?;
-        Ok(item(found.data, found.etag, found.content_type, &found.metadata))
+        let response = self.link.call(due, work).await?;
+        Ok(item(response.data, response.etag, response.content_type, &response.metadata))
     }
 
     async fn get_bulk(&self, keys: &[String]) -> Result<Vec<Option<Item>>, CallFailure> {
         let items = keys.iter().map(|key| self.get_request(key));
         let request = pb::BulkGetRequest { items: items.collect(), options: None };
         let work = |channel| async move { client(channel).bulk_get(request).await };
-        let mut found = HashMap::with_capacity(keys.len());
-        for one in self.link.call(self.read_deadline(), work).await?.items {
-            if !one.error.is_empty() {
-                return Err(CallFailure::Unreachable(format!("{}: {}", one.key, one.error)));
+        let mut by_key = HashMap::with_capacity(keys.len());
+        for entry in self.link.call(self.read_deadline(), work).await?.items {
+            if !entry.error.is_empty() {
+                return Err(CallFailure::Unreachable(format!("{}: {}", entry.key, entry.error)));
             }
-            found.insert(one.key, item(one.data, one.etag, one.content_type, &one.metadata));
+            by_key.insert(
+                entry.key,
+                item(entry.data, entry.etag, entry.content_type, &entry.metadata),
+            );
         }
-        Ok(keys.iter().map(|key| found.get(key).cloned().flatten()).collect())
+        Ok(keys.iter().map(|key| by_key.get(key).cloned().flatten()).collect())
     }
 
     fn read_deadline(&self) -> Deadline {
@@ -125,13 +128,13 @@ impl PluggableStore {
             Err(failed) => return Err(get_error(&self.link, &failed)),
         };
         let mut entries = Vec::with_capacity(response.items.len());
-        for one in response.items {
-            if !one.error.is_empty() {
+        for entry in response.items {
+            if !entry.error.is_empty() {
                 // The key may be another app's, so it is not named.
-                return Err(GetError::Store(StoreFault::Damaged(one.error)));
+                return Err(GetError::Store(StoreFault::Damaged(entry.error)));
             }
-            if let Some(item) = item(one.data, one.etag, one.content_type, &BTreeMap::new()) {
-                entries.push(Listed { key: one.key, item });
+            if let Some(item) = item(entry.data, entry.etag, entry.content_type, &BTreeMap::new()) {
+                entries.push(Listed { key: entry.key, item });
             }
         }
         Ok(Some(Listing { entries, next: Some(response.token).filter(|token| !token.is_empty()) }))
@@ -139,8 +142,8 @@ impl PluggableStore {
 
     /// Whether a transaction may have `count` changes.
     async fn fits(&self, count: usize, due: Deadline) -> Result<bool, ApplyError> {
-        let asking = || Box::pin(state_services::operations_max(&self.link, due));
-        let max = self.operations_max.get_or_try_init(asking).await;
+        let ask = || Box::pin(state_services::operations_max(&self.link, due));
+        let max = self.operations_max.get_or_try_init(ask).await;
         let max = max.map_err(|failed| get_error(&self.link, &failed).before_write())?;
         Ok(max.is_none_or(|max| count <= max))
     }
@@ -282,7 +285,7 @@ impl ExternalStore for PluggableStore {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>> {
         Box::pin(async move {
-            let found = match keys {
+            let items = match keys {
                 [] => Ok(Vec::new()),
                 [key] => self.one(key).await.map(|item| vec![item]),
                 keys => match self.get_bulk(keys).await {
@@ -290,10 +293,10 @@ impl ExternalStore for PluggableStore {
                         let reading = keys.iter().map(|key| self.one(key));
                         futures_util::future::try_join_all(reading).await
                     }
-                    found => found,
+                    items => items,
                 },
             };
-            found.map_err(|failed| get_error(&self.link, &failed))
+            items.map_err(|failed| get_error(&self.link, &failed))
         })
     }
 
@@ -430,7 +433,7 @@ fn bad_request(link: &Link, failed: &CallFailure) -> Option<StoreStatus> {
 fn own_status(failed: &CallFailure, may_retry: bool) -> Option<StoreStatus> {
     let CallFailure::Refused(status) = failed else { return None };
     let rich = rpc::Status::decode(status.details()).ok()?;
-    let detail = rich.details.iter().find(|one| one.type_url.ends_with("google.rpc.ErrorInfo"))?;
+    let detail = rich.details.iter().find(|any| any.type_url.ends_with("google.rpc.ErrorInfo"))?;
     let info = rpc::ErrorInfo::decode(detail.value.as_slice()).ok()?;
     info.metadata.get("kit_error").filter(|marked| *marked == "true")?;
     let http =

@@ -219,7 +219,7 @@ fn may_commit_a_part(sql: &str) -> bool {
 
 fn has_word(sql: &str, wanted: &[&str]) -> bool {
     let mut words = sql.split(|letter: char| !letter.is_ascii_alphabetic());
-    words.any(|word| wanted.iter().any(|one| word.eq_ignore_ascii_case(one)))
+    words.any(|word| wanted.iter().any(|candidate| word.eq_ignore_ascii_case(candidate)))
 }
 
 fn complete(message: &SimpleQueryMessage) -> Option<u64> {

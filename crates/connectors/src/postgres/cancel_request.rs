@@ -67,8 +67,11 @@ pub(super) async fn send(token: &CancelToken, server: &Listener, tls: &ClientCon
             vec![over(UnixStream::connect(path), token, "localhost", tls).await]
         }
         Listener::Tcp { host, port, name } => match lookup_host((&**host, *port)).await {
-            Ok(all) => {
-                join_all(all.map(|one| over(TcpStream::connect(one), token, name, tls))).await
+            Ok(addresses) => {
+                join_all(addresses.map(|socket_address| {
+                    over(TcpStream::connect(socket_address), token, name, tls)
+                }))
+                .await
             }
             Err(error) => vec![Err(error.into())],
         },

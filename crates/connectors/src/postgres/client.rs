@@ -187,8 +187,8 @@ impl PostgresClient {
 
     /// The connection that reads share. In a pool of one it is returned after each read.
     async fn reader(&self, due: Deadline) -> Result<Arc<Object>, PostgresFault> {
-        let found = self.0.reader().clone().filter(|object| !object.is_closed());
-        if let Some(object) = found {
+        let shared = self.0.reader().clone().filter(|object| !object.is_closed());
+        if let Some(object) = shared {
             return Ok(object);
         }
         let object = self.lease(due).await?.into_object().ok_or_else(|| self.lost())?;

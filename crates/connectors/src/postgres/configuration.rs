@@ -55,7 +55,7 @@ impl Configuration {
             [] => self.client.read(&self.select_all, &[]).await?,
             keys => self.client.read(&self.select_keys, &[&keys]).await?,
         };
-        let mut found = BTreeMap::<String, Version>::new();
+        let mut versions = BTreeMap::<String, Version>::new();
         let mut bytes = 0;
         for row in &rows {
             let key: String = row.get(0);
@@ -75,12 +75,12 @@ impl Configuration {
                 ..Version::default()
             };
             // A key can have several versions: the highest counts.
-            let rank = |one: &Version| rank(one.label.as_deref().unwrap_or_default());
-            if found.get(&key).is_none_or(|other| rank(other) < rank(&version)) {
-                found.insert(key, version);
+            let rank = |candidate: &Version| rank(candidate.label.as_deref().unwrap_or_default());
+            if versions.get(&key).is_none_or(|other| rank(other) < rank(&version)) {
+                versions.insert(key, version);
             }
         }
-        Ok(found)
+        Ok(versions)
     }
 }
 
@@ -89,19 +89,21 @@ impl Configuration {
 fn rank(label: &str) -> impl Ord + use<> {
     // Of any length.
     let numbers = |text: &str| -> Vec<(usize, String)> {
-        let all = text.split(|one: char| !one.is_ascii_digit()).filter(|digits| !digits.is_empty());
-        all.map(|digits| digits.trim_start_matches('0'))
+        let runs = text
+            .split(|character: char| !character.is_ascii_digit())
+            .filter(|digits| !digits.is_empty());
+        runs.map(|digits| digits.trim_start_matches('0'))
             .map(|digits| (digits.len(), digits.to_owned()))
             .collect()
     };
     let is_suffix = |at: &usize| {
-        label[..*at].ends_with(|one: char| one.is_ascii_digit())
+        label[..*at].ends_with(|character: char| character.is_ascii_digit())
             && label[at + 1..].starts_with(char::is_alphabetic)
     };
     let suffix_at = label.match_indices('-').map(|(at, _)| at).find(is_suffix);
     let (release, suffix) = label.split_at(suffix_at.unwrap_or(label.len()));
-    let word: String = suffix.chars().filter(|one| one.is_alphabetic()).collect();
-    let is_whole = !label.is_empty() && label.bytes().all(|one| one.is_ascii_digit());
+    let word: String = suffix.chars().filter(|character| character.is_alphabetic()).collect();
+    let is_whole = !label.is_empty() && label.bytes().all(|character| character.is_ascii_digit());
     (is_whole, numbers(release), suffix.is_empty(), word, numbers(suffix), label.to_owned())
 }
 

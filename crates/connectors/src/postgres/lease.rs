@@ -102,9 +102,9 @@ impl Lease {
             let transaction = object.transaction().await?;
             // Pipelined: one round trip for all.
             let steps = steps.iter();
-            let all = steps
+            let executions = steps
                 .map(|(sql, values)| count(prepares, transaction.client(), &cache, sql, values));
-            let counts = futures_util::future::try_join_all(all).await?;
+            let counts = futures_util::future::try_join_all(executions).await?;
             match check(&counts) {
                 Ok(()) => transaction.commit().await.map(Ok),
                 Err(refused) => transaction.rollback().await.map(|()| Err(refused)),

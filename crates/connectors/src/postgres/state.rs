@@ -344,9 +344,10 @@ impl<'a> Step<'a> {
     }
 
     fn values(&'a self, guard: Option<&'a (&str, &str)>) -> Vec<&'a (dyn ToSql + Sync)> {
-        let own: [&(dyn ToSql + Sync); 5] =
+        let columns: [&(dyn ToSql + Sync); 5] =
             [&self.key, &self.data, &self.binary, &self.lifetime, &self.etag];
-        own.into_iter()
+        columns
+            .into_iter()
             .chain(guard.into_iter().flat_map(|(key, etag)| [key as _, etag as _]))
             .collect()
     }
@@ -384,7 +385,7 @@ fn steps(changes: &[Change], version: Version) -> Result<Vec<Step<'_>>, ApplyErr
 
 /// Whether `data` can be stored as JSON. The server rejects text that contains NUL.
 fn is_json(content_type: Option<&str>, data: &[u8]) -> bool {
-    content_type.is_some_and(|given| given.to_ascii_lowercase().starts_with(JSON))
+    content_type.is_some_and(|media_type| media_type.to_ascii_lowercase().starts_with(JSON))
         && serde_json::from_slice::<IgnoredAny>(data).is_ok()
         && !data.windows(6).any(|part| part == br"\u0000")
 }
@@ -518,9 +519,9 @@ impl ExternalStore for StateStore {
                 return Ok(vec![rows.first().map(|row| item(row).item)]);
             }
             let rows = self.inner.read(&self.inner.statements.get_many, &[&possible]).await?;
-            let rows = rows.iter().map(item).map(|found| (found.key, found.item));
-            let found: BTreeMap<String, Item> = rows.collect();
-            Ok(keys.iter().map(|key| found.get(key).cloned()).collect())
+            let rows = rows.iter().map(item).map(|by_key| (by_key.key, by_key.item));
+            let by_key: BTreeMap<String, Item> = rows.collect();
+            Ok(keys.iter().map(|key| by_key.get(key).cloned()).collect())
         })
     }
 
@@ -572,10 +573,10 @@ impl Guarded for StateStore {
                 [key] => self.inner.read(one, &[key, &guard]).await?,
                 _ => self.inner.read(many, &[&keys, &guard]).await?,
             };
-            let mut found: BTreeMap<_, _> =
+            let mut by_key: BTreeMap<_, _> =
                 rows.iter().map(item).map(|entry| (entry.key, entry.item)).collect();
-            let etag = found.remove(guard).map(|item| item.etag);
-            Ok((keys.iter().map(|key| found.get(key).cloned()).collect(), etag))
+            let etag = by_key.remove(guard).map(|item| item.etag);
+            Ok((keys.iter().map(|key| by_key.get(key).cloned()).collect(), etag))
         })
     }
 

@@ -78,11 +78,11 @@ impl Tables {
             attempts += 1;
         }
         // Atomic. If another process has migrated while this one waited for the lock, nothing changes.
-        let all = migrations.join(";\n");
+        let script = migrations.join(";\n");
         let count = migrations.len();
         let text = format!(
             "SELECT value FROM {settings} WHERE key = 'lock' FOR UPDATE;
-             {all};
+             {script};
              INSERT INTO {settings} AS s (key, value) VALUES ('{progress}', '{count}')
                ON CONFLICT (key) DO UPDATE SET value = greatest(s.value::int, {count})::text"
         );

@@ -47,7 +47,7 @@ impl PostgresTarget {
         let named = named.or_else(|| settings.text("url").map(|text| ("url", text)));
         let (name, text) = named.unwrap_or(("connectionString", ""));
         let mut params = pairs(text).map_err(|why| settings.unusable(name, &why.to_string()))?;
-        for (own, key) in [
+        for (setting, key) in [
             ("host", "host"),
             ("hostaddr", "hostaddr"),
             ("port", "port"),
@@ -56,7 +56,7 @@ impl PostgresTarget {
             ("password", "password"),
             ("sslRootCert", "sslrootcert"),
         ] {
-            if let Some(value) = settings.text(own) {
+            if let Some(value) = settings.text(setting) {
                 params.insert(key.to_owned(), value.to_owned());
             }
         }
@@ -77,11 +77,11 @@ impl PostgresTarget {
         let in_string = params.get("pool_max_conns").and_then(|count| count.parse().ok());
         let connections = settings.integer("maxConns", 0..=1_000)?.filter(|count| *count > 0);
         let connections = connections.or(in_string).unwrap_or(CONNECTIONS);
-        let given = params.clone();
+        let all_params = params.clone();
         let (config, tls) =
             driver(&mut params).map_err(|why| settings.unusable(name, &why.to_string()))?;
         Ok(Self {
-            hosts: Hosts::of(&config, &given)
+            hosts: Hosts::of(&config, &all_params)
                 .map_err(|why| settings.unusable(name, &why.to_string()))?,
             place: place(&params),
             origin,

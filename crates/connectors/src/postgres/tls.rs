@@ -71,11 +71,12 @@ pub(super) fn versions(
     max: Option<&str>,
 ) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     let names = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
-    let minor = |name: &str| names.iter().position(|known| known.eq_ignore_ascii_case(name));
+    let minor =
+        |name: &str| names.iter().position(|candidate| candidate.eq_ignore_ascii_case(name));
     let range = min.map_or(Some(0), minor).zip(max.map_or(Some(3), minor));
-    let all = [(3, &TLS13), (2, &TLS12)].into_iter();
+    let supported = [(3, &TLS13), (2, &TLS12)].into_iter();
     let allowed =
-        all.filter(|(minor, _)| range.is_some_and(|(min, max)| (min..=max).contains(minor)));
+        supported.filter(|(minor, _)| range.is_some_and(|(min, max)| (min..=max).contains(minor)));
     let allowed: Vec<_> = allowed.map(|(_, version)| version).collect();
 
     if allowed.is_empty() { Err(TlsError::NoVersion) } else { Ok(allowed) }

@@ -218,11 +218,12 @@ impl Intake {
         let system = self.server().access.system();
         let mut intakes = INTAKES.lock();
         intakes.retain(|intake| intake.strong_count() > 0);
-        let all = intakes.iter().filter_map(Weak::upgrade);
-        all.filter(|intake| {
-            intake.terms.queue == self.terms.queue && intake.server().access.system() == system
-        })
-        .collect()
+        let alive = intakes.iter().filter_map(Weak::upgrade);
+        alive
+            .filter(|intake| {
+                intake.terms.queue == self.terms.queue && intake.server().access.system() == system
+            })
+            .collect()
     }
 
     pub(super) fn make_room(&self) {

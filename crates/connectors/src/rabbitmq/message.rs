@@ -117,9 +117,9 @@ fn priority(text: &str) -> Option<u8> {
 
 /// The value of `name`, whatever its case, unless it is empty.
 pub(super) fn entry<'a>(metadata: &'a Metadata, name: &str) -> Option<&'a str> {
-    let found =
+    let entry =
         metadata.iter().find(|(key, text)| key.eq_ignore_ascii_case(name) && !text.is_empty());
-    found.map(|(_, text)| text.as_str())
+    entry.map(|(_, text)| text.as_str())
 }
 
 pub(super) fn text_value(text: impl Into<Vec<u8>>) -> AMQPValue {

@@ -94,8 +94,12 @@ impl Publisher {
         results
     }
 
-    pub(super) async fn send_one(&self, to: Destination<'_>, one: &Outgoing) -> Result<(), Fault> {
-        self.send(to, &[one]).await.into_iter().collect()
+    pub(super) async fn send_one(
+        &self,
+        to: Destination<'_>,
+        message: &Outgoing,
+    ) -> Result<(), Fault> {
+        self.send(to, &[message]).await.into_iter().collect()
     }
 
     async fn attempt(&self, to: Destination<'_>, messages: &[&Outgoing]) -> Vec<Result<(), Fault>> {

@@ -90,8 +90,8 @@ impl RabbitBroker {
             return Ok(Route::DeadLetter);
         }
         let Some(group) = message.metadata.get(REDRIVE_GROUP) else { return Ok(Route::Event) };
-        let known = self.queues.lock().get(&(topic.to_owned(), group.clone())).cloned();
-        Ok(match known {
+        let remembered = self.queues.lock().get(&(topic.to_owned(), group.clone())).cloned();
+        Ok(match remembered {
             Some(queue) => Route::Redrive(queue),
             None if **group == *self.own_group => Route::Redrive(queue_name(group, topic)?),
             // A publisher can set this entry too, and must not reach the queue of another topic with it.
@@ -300,8 +300,8 @@ impl RabbitBroker {
 
     async fn delete_queue(&self, topic: &str, group: &str) -> Result<(), Fault> {
         let group = self.group(group);
-        let known = self.queues.lock().remove(&(topic.to_owned(), group.to_owned()));
-        let name = known.map_or_else(|| queue_name(group, topic), Ok)?;
+        let remembered = self.queues.lock().remove(&(topic.to_owned(), group.to_owned()));
+        let name = remembered.map_or_else(|| queue_name(group, topic), Ok)?;
         let channel = self.server().channel().await?;
         let deleting = channel.queue_delete(name, QueueDeleteOptions::default());
         self.server().request(deleting).await.map(drop)
@@ -392,8 +392,8 @@ impl ExternalBroker for RabbitBroker {
     }
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
-        let own = if self.options.is_ordered { Some(1) } else { self.options.prefetch };
-        general.into_iter().chain(own.map(u32::from)).min()
+        let of_component = if self.options.is_ordered { Some(1) } else { self.options.prefetch };
+        general.into_iter().chain(of_component.map(u32::from)).min()
     }
 
     fn is_ordered(&self) -> bool {

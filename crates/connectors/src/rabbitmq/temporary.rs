@@ -24,9 +24,9 @@ impl TemporaryQueues {
     /// Restores `routing` for as long as `queue` exists.
     pub(super) fn add(&self, queue: &Arc<TemporaryQueue>, routing: &Arc<Routing>) {
         if queue.set(Arc::clone(routing)).is_ok() {
-            let mut all = self.all();
-            all.retain(|queue| queue.strong_count() > 0);
-            all.push(Arc::downgrade(queue));
+            let mut queues = self.all();
+            queues.retain(|queue| queue.strong_count() > 0);
+            queues.push(Arc::downgrade(queue));
         }
     }
 

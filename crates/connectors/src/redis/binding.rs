@@ -39,12 +39,12 @@ impl RedisBinding {
                 self.client.write::<()>(&set).await?;
             }
             "get" => {
-                let found: Option<Vec<u8>> = if takes_value(request) {
+                let stored: Option<Vec<u8>> = if takes_value(request) {
                     self.client.write(cmd("GETDEL").arg(key)).await?
                 } else {
                     self.client.read(cmd("GET").arg(key)).await?
                 };
-                response.data = found.map(Into::into);
+                response.data = stored.map(Into::into);
             }
             "delete" => self.client.write::<()>(cmd("DEL").arg(key)).await?,
             "increment" => {
@@ -56,9 +56,9 @@ impl RedisBinding {
                 }
             }
             other => {
-                let known = self.operations().join(", ");
+                let supported = self.operations().join(", ");
                 return Err(BindingError::Invalid(format!(
-                    "there is no operation {other:?}: use {known}"
+                    "there is no operation {other:?}: use {supported}"
                 )));
             }
         }

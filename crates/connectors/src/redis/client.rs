@@ -52,7 +52,7 @@ pub struct RedisClient(Arc<RedisClientInner>);
 struct RedisClientInner {
     target: RedisTarget,
     context: ConnectorContext,
-    shared: ArcSwapOption<Shared>,
+    shared: ArcSwapOption<SharedConnection>,
     /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Arc<Mutex<Option<(Mono, RedisFault)>>>,
     connections: AtomicU64,
@@ -62,7 +62,7 @@ struct RedisClientInner {
     writes: AtomicBool,
 }
 
-struct Shared {
+struct SharedConnection {
     number: u64,
     connection: Connection,
     /// The primary that the sentinels named.
@@ -73,7 +73,7 @@ struct Shared {
 type Connected = (Connection, Option<Address>);
 
 /// One page of a `SCAN`.
-pub(super) struct Scanned {
+pub(super) struct ScanPage {
     pub(super) cursor: String,
     /// Those that are not UTF-8 are left out, since no request can name them.
     pub(super) keys: Vec<String>,
@@ -211,13 +211,13 @@ impl RedisClient {
     }
 
     /// Runs a `SCAN`, in a cluster on the primary whose first slot is `slot`.
-    pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<Scanned, RedisFault> {
+    pub(super) async fn scan(&self, slot: u16, command: &Cmd) -> Result<ScanPage, RedisFault> {
         let shared = self.shared().await?;
         let mut pipeline = Pipeline::new();
         pipeline.add_command(command.clone()).cmd("INFO").arg("server");
         let scanned = |(cursor, keys): (String, Vec<Vec<u8>>),
                        info: Option<redis::InfoDict>,
-                       nodes| Scanned {
+                       nodes| ScanPage {
             cursor,
             keys: keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect(),
             run: info.and_then(|info| info.get("run_id")).unwrap_or_default(),
@@ -255,7 +255,7 @@ impl RedisClient {
             // A new connection reads the map again.
             self.0.shared.store(None);
         }
-        Ok(Scanned { is_of_another: !is_primary, ..scanned(page, info, nodes) })
+        Ok(ScanPage { is_of_another: !is_primary, ..scanned(page, info, nodes) })
     }
 
     /// Fails if a server with this `INFO` is one of several primaries, since it lists only its own keys.
@@ -359,7 +359,7 @@ impl RedisClient {
         self.explain(&std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()).for_read()
     }
 
-    async fn shared(&self) -> Result<Arc<Shared>, RedisFault> {
+    async fn shared(&self) -> Result<Arc<SharedConnection>, RedisFault> {
         match self.0.current() {
             Some(shared) => Ok(shared),
             // Boxed: connecting is rare, and its future is large.
@@ -367,7 +367,7 @@ impl RedisClient {
         }
     }
 
-    async fn connect(&self) -> Result<Arc<Shared>, RedisFault> {
+    async fn connect(&self) -> Result<Arc<SharedConnection>, RedisFault> {
         let inner = &self.0;
         let mut last_failure = inner.connecting.lock().await;
         if let Some(shared) = inner.current() {
@@ -383,7 +383,7 @@ impl RedisClient {
         let number = inner.connections.fetch_add(1, Ordering::Relaxed);
         match self.connect_with_retries(number).await {
             Ok((connection, primary)) => {
-                let shared = Arc::new(Shared { number, connection, primary });
+                let shared = Arc::new(SharedConnection { number, connection, primary });
                 inner.shared.store(Some(Arc::clone(&shared)));
                 Ok(shared)
             }
@@ -442,7 +442,7 @@ impl RedisClient {
     }
 
     /// Converts `error`, and discards the shared connection if it is no longer usable.
-    fn failed(&self, shared: &Shared, error: &RedisError) -> RedisFault {
+    fn failed(&self, shared: &SharedConnection, error: &RedisError) -> RedisFault {
         let lost = matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse);
         let moved = matches!(error.code(), Some("READONLY" | "NOAUTH"));
         if error.code() == Some("READONLY") {
@@ -470,7 +470,11 @@ impl RedisClient {
             if let Ok((connection, primary)) = client.connect_until(client.due(), connecting).await
             {
                 let number = inner.connections.fetch_add(1, Ordering::Relaxed);
-                inner.shared.store(Some(Arc::new(Shared { number, connection, primary })));
+                inner.shared.store(Some(Arc::new(SharedConnection {
+                    number,
+                    connection,
+                    primary,
+                })));
             }
             inner.context.world.sleep(FAILURE_TTL).await;
             drop(single_flight);
@@ -481,7 +485,7 @@ impl RedisClient {
 
 impl RedisClientInner {
     /// The shared connection, unless its server has ceased to be the primary.
-    fn current(&self) -> Option<Arc<Shared>> {
+    fn current(&self) -> Option<Arc<SharedConnection>> {
         let shared = self.shared.load_full()?;
         self.sentinels
             .as_ref()

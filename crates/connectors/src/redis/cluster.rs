@@ -5,11 +5,11 @@
 
 use super::target::{Address, RedisTarget, with_resp2};
 use futures_util::future::select_ok;
+use parking_lot::Mutex;
 use redis::{
     Arg, AsyncConnectionConfig, Cmd, FromRedisValue, RedisResult, Script, ScriptInvocation, Value,
     cmd,
 };
-use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
 /// The nodes that the cluster named last, which may be others than the configured ones.
@@ -19,8 +19,9 @@ pub(super) struct KnownNodes(Mutex<Vec<Address>>);
 impl KnownNodes {
     /// The node that answers first.
     pub(super) async fn first(&self, target: &RedisTarget) -> RedisResult<Address> {
-        let known = || self.0.lock();
-        let all: BTreeSet<Address> = target.addresses.iter().chain(&*known()).cloned().collect();
+        let nodes_seen = || self.0.lock();
+        let candidates: BTreeSet<Address> =
+            target.addresses.iter().chain(&*nodes_seen()).cloned().collect();
         let ask = |address: Address| {
             Box::pin(async move {
                 let config = AsyncConnectionConfig::new();
@@ -31,8 +32,8 @@ impl KnownNodes {
                 RedisResult::Ok((address, nodes_of(slots)))
             })
         };
-        let ((address, nodes), _) = select_ok(all.into_iter().map(ask)).await?;
-        *known() = nodes;
+        let ((address, nodes), _) = select_ok(candidates.into_iter().map(ask)).await?;
+        *nodes_seen() = nodes;
         Ok(address)
     }
 }

@@ -62,7 +62,7 @@ impl RedisConfiguration {
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(&cursor).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
-            let super::client::Scanned { cursor: next, keys: mut page, run: current_run, .. } =
+            let super::client::ScanPage { cursor: next, keys: mut page, run: current_run, .. } =
                 self.client.scan(0, &scan).await?;
             // A cursor is valid only for the process that has given it out.
             if run.replace(current_run.clone()).is_some_and(|earlier| earlier != current_run) {
@@ -86,8 +86,8 @@ impl RedisConfiguration {
         if keys.len() > limits::KEYS_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
-        let all = if keys.is_empty() { self.keys().await? } else { Vec::new() };
-        let keys = if keys.is_empty() { &all } else { keys };
+        let listed = if keys.is_empty() { self.keys().await? } else { Vec::new() };
+        let keys = if keys.is_empty() { &listed } else { keys };
         let reading = stream::iter(0..keys.len()).map(|at| async move {
             Ok::<_, RedisFault>((&keys[at], self.value(&keys[at]).await?))
         });

@@ -85,7 +85,7 @@ impl RedisFault {
     /// The fault of a command that was sent.
     pub(super) fn of(target: &RedisTarget, error: &RedisError) -> Self {
         // In a pipeline, the first failed command gives the cause.
-        let first = error.clone().into_server_errors().and_then(|all| all.first().cloned());
+        let first = error.clone().into_server_errors().and_then(|errors| errors.first().cloned());
         let error = &first.map_or_else(|| error.clone(), |(_, first)| RedisError::from(first));
         let text = error.to_string();
         let code = error.code().map(str::to_owned);
@@ -143,7 +143,7 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
     if error.kind() == ErrorKind::AuthenticationFailed || code == Some("WRONGPASS") {
         return "refuses the login: check redisUsername and redisPassword".to_owned();
     }
-    let known = match code {
+    let description = match code {
         Some("NOAUTH") => "asks for a password: set redisPassword",
         Some("READONLY") => {
             return format!(
@@ -205,5 +205,5 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         _ if error.kind() == ErrorKind::Io => return format!("closed the connection ({text})"),
         _ => return format!("answered: {text}"),
     };
-    known.to_owned()
+    description.to_owned()
 }

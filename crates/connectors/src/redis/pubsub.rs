@@ -162,24 +162,24 @@ impl ExternalBroker for Streams {
             let published: Result<Value, RedisFault> = if let [message] = &messages[..] {
                 self.client.write(&self.append(topic, message)).await
             } else if self.client.is_cluster() {
-                let mut all = cmd("EVAL");
-                all.arg(EACH).arg(1).arg(topic);
+                let mut batch = cmd("EVAL");
+                batch.arg(EACH).arg(1).arg(topic);
                 for add in messages.iter().map(|message| self.append(topic, message)) {
-                    all.arg(add.args_iter().len());
+                    batch.arg(add.args_iter().len());
                     for word in add.args_iter() {
                         if let Arg::Simple(word) = word {
-                            all.arg(word);
+                            batch.arg(word);
                         }
                     }
                 }
-                self.client.write(&all).await
+                self.client.write(&batch).await
             } else {
-                let mut all = Pipeline::with_capacity(messages.len());
-                all.atomic();
+                let mut batch = Pipeline::with_capacity(messages.len());
+                batch.atomic();
                 for message in &messages {
-                    all.add_command(self.append(topic, message));
+                    batch.add_command(self.append(topic, message));
                 }
-                self.client.write_all(&all).await
+                self.client.write_all(&batch).await
             };
             published.map(drop).map_err(|fault| StoreFault::from(fault).into())
         })
@@ -576,8 +576,8 @@ struct Entries {
 impl Entries {
     fn of(reply: Option<Value>) -> Self {
         let mut entries = Self::default();
-        let Some(Value::Array(all)) = reply else { return entries };
-        for (receipt, fields) in all.into_iter().filter_map(entry) {
+        let Some(Value::Array(replies)) = reply else { return entries };
+        for (receipt, fields) in replies.into_iter().filter_map(entry) {
             match fields {
                 Value::Nil => entries.trimmed.push(receipt),
                 fields => entries.messages.extend(received(receipt, fields)),
@@ -623,9 +623,9 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
         Some(data) => (data, None),
         // The dead letter shows what the entry has instead.
         None => {
-            let all: BTreeMap<_, _> =
+            let as_text: BTreeMap<_, _> =
                 fields.iter().map(|(name, value)| (name, text(value))).collect();
-            (serde_json::to_vec(&all).ok()?, Some("the entry has no field `data`".to_owned()))
+            (serde_json::to_vec(&as_text).ok()?, Some("the entry has no field `data`".to_owned()))
         }
     };
     let metadata = fields.get("metadata").map(|json| serde_json::from_slice(json));

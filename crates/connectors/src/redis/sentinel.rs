@@ -70,8 +70,8 @@ impl Sentinels {
 
     /// Turns to the next sentinel, since the primary that this one names does not work. It may be cut off from the others.
     pub(super) fn turn_to_next(&self) {
-        if let Ok(mut asked) = self.inner.asked.try_lock() {
-            *asked = (self.inner.after(&asked.0), None);
+        if let Ok(mut current) = self.inner.asked.try_lock() {
+            *current = (self.inner.after(&current.0), None);
         }
     }
 
@@ -120,9 +120,9 @@ impl SentinelsInner {
 
     /// The sentinel that is asked after the one at `address`.
     fn after(&self, address: &Address) -> Address {
-        let known = self.known.borrow();
-        let next = known.iter().filter(|one| *one > address).min();
-        next.or(known.iter().min()).unwrap_or(address).clone()
+        let addresses = self.known.borrow();
+        let next = addresses.iter().filter(|candidate| *candidate > address).min();
+        next.or(addresses.iter().min()).unwrap_or(address).clone()
     }
 
     /// Keeps the list of sentinels current. One is added only if it answers, since those behind a NAT announce addresses that do
@@ -143,16 +143,16 @@ impl SentinelsInner {
                 });
                 let others: Vec<Address> =
                     others.iter().filter_map(announced_address).take(DISCOVERED_MAX).collect();
-                let mut known = self.target.addresses.clone();
+                let mut addresses = self.target.addresses.clone();
                 for other in others.into_iter().chain([at]) {
                     let was_known = self.known.borrow().contains(&other);
-                    if !known.contains(&other)
+                    if !addresses.contains(&other)
                         && (was_known || self.in_time(self.ask_one(&other, None)).await.is_ok())
                     {
-                        known.push(other);
+                        addresses.push(other);
                     }
                 }
-                self.known.send_replace(known);
+                self.known.send_replace(addresses);
             }
             self.world.sleep(DISCOVERY_INTERVAL).await;
         }
@@ -180,8 +180,8 @@ impl SentinelsInner {
     }
 
     fn note(&self, address: &Address) {
-        self.primary.send_if_modified(|known| {
-            let is_switch = known.replace(address.clone()).is_some_and(|old| old != *address);
+        self.primary.send_if_modified(|current| {
+            let is_switch = current.replace(address.clone()).is_some_and(|old| old != *address);
             if is_switch {
                 let (host, port) = address;
                 let origin = &self.target.origin;

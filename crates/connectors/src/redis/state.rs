@@ -9,7 +9,7 @@
 //! The lifetime is that of the key. A plain string is read too, and replaced by a hash when it is written. A document that
 //! Dapr wrote with the JSON module has the same fields, and stays a document as long as its values are JSON.
 
-use super::{RedisClient, RedisFault, client::Scanned, replication::ReplicatedWrites, topology};
+use super::{RedisClient, RedisFault, client::ScanPage, replication::ReplicatedWrites, topology};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
@@ -169,7 +169,7 @@ impl RedisState {
         type Found = ((Option<Vec<u8>>, Option<String>), i64);
         let ((data, version), ttl): Found = match self.client.read_all(&reading).await {
             Err(fault) if fault.code() == Some("WRONGTYPE") => return self.get_other(key).await,
-            found => found?,
+            reply => reply?,
         };
         Ok(data.zip(version).map(|(data, etag)| self.item(data.into(), etag, ttl)))
     }
@@ -179,7 +179,7 @@ impl RedisState {
         let mut command = cmd("GET");
         match self.client.read::<Option<Vec<u8>>>(command.arg(key)).await {
             Err(fault) if fault.code() == Some("WRONGTYPE") => {}
-            found => return Ok(found?.map(|data| self.item(data.into(), String::new(), -1))),
+            stored => return Ok(stored?.map(|data| self.item(data.into(), String::new(), -1))),
         }
         #[derive(serde::Deserialize)]
         struct Document {
@@ -188,16 +188,16 @@ impl RedisState {
         }
         let mut reading = pipe();
         reading.cmd("JSON.GET").arg(key).cmd("PTTL").arg(key);
-        let (found, ttl): (Option<Vec<u8>>, i64) = match self.client.read_all(&reading).await {
+        let (stored, ttl): (Option<Vec<u8>>, i64) = match self.client.read_all(&reading).await {
             Err(fault) if fault.code().is_some() => {
                 let kind: String = self.client.read(cmd("TYPE").arg(key)).await?;
                 let foreign =
                     format!("the key {key:?} in {} is a {kind}, not state", self.location);
                 return Err(if kind == "ReJSON-RL" { fault } else { fault.saying(foreign) });
             }
-            found => found?,
+            stored => stored?,
         };
-        let document = found.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
+        let document = stored.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
         Ok(document.map(|Document { data, version }| {
             let etag = version.map(|version| version.to_string()).unwrap_or_default();
             self.item(Bytes::copy_from_slice(data.get().as_bytes()), etag, ttl)
@@ -279,7 +279,7 @@ impl RedisState {
         if scanned.is_of_another {
             scanned = self.client.scan(slot, &scan).await.map_err(RedisFault::for_read)?;
         }
-        let Scanned { cursor, keys, run, nodes, is_of_another } = scanned;
+        let ScanPage { cursor, keys, run, nodes, is_of_another } = scanned;
         let topology = topology::fingerprint(&nodes);
         if after.next().is_some_and(|earlier| earlier != topology) {
             let why = "slots of the Redis Cluster have moved while its keys were listed";
@@ -315,7 +315,7 @@ impl RedisState {
     async fn get_listed(&self, key: &str) -> Result<Option<Item>, RedisFault> {
         let fault = match self.get(key).await {
             Err(fault) if fault.code().is_some() => fault,
-            found => return found,
+            reply => return reply,
         };
         let kind: String = self.client.read(cmd("TYPE").arg(key)).await?;
         if ["hash", "string", "ReJSON-RL"].contains(&&*kind) { Err(fault) } else { Ok(None) }
@@ -383,8 +383,8 @@ impl ExternalStore for RedisState {
         Box::pin(async move {
             let checks =
                 stream::iter(0..entries.len()).map(|at| self.has_other_fields(&entries[at].key));
-            let found: Vec<bool> = checks.buffered(READS_AT_ONCE).try_collect().await?;
-            Ok(found
+            let verdicts: Vec<bool> = checks.buffered(READS_AT_ONCE).try_collect().await?;
+            Ok(verdicts
                 .into_iter()
                 .position(|is_foreign| is_foreign)
                 .map(|at| entries[at].key.clone()))
@@ -424,8 +424,8 @@ impl Guarded for RedisState {
         };
         Box::pin(async move {
             let due = Deadline::after(&*self.world, PROBE_TIME);
-            let known = within(&*self.world, due, self.takes_fences.get_or_try_init(probe)).await;
-            !matches!(known, Ok(Ok(false)))
+            let answer = within(&*self.world, due, self.takes_fences.get_or_try_init(probe)).await;
+            !matches!(answer, Ok(Ok(false)))
         })
     }
 

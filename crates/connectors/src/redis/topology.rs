@@ -24,10 +24,11 @@ pub(super) fn primaries(nodes: &str) -> impl Iterator<Item = Primary<'_>> {
 
 /// Changes with every failover and every move of a slot.
 pub(super) fn fingerprint(nodes: &str) -> String {
-    let mut all: Vec<_> = primaries(nodes).map(|one| (one.id, one.slots)).collect();
-    all.sort_unstable();
+    let mut primary: Vec<_> =
+        primaries(nodes).map(|assignments| (assignments.id, assignments.slots)).collect();
+    primary.sort_unstable();
     let mut hasher = DefaultHasher::new();
-    all.hash(&mut hasher);
+    primary.hash(&mut hasher);
     hasher.finish().to_string()
 }
 

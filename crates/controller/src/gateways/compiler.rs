@@ -68,8 +68,8 @@ impl Compiler {
 
     pub(super) fn check(&mut self, files: &Files) -> Verdict {
         let digest = digest_of(files.iter().filter(|(path, _)| is_document(path)));
-        let known = self.earlier.remove(&digest).or_else(|| self.current.remove(&digest));
-        let verdict = known.unwrap_or_else(|| self.compile(files));
+        let cached = self.earlier.remove(&digest).or_else(|| self.current.remove(&digest));
+        let verdict = cached.unwrap_or_else(|| self.compile(files));
         self.current.insert(digest, verdict.clone());
         verdict
     }

@@ -116,13 +116,13 @@ impl Gateways {
     }
 
     fn publish(&self, planned: BTreeMap<StorageName, documents::Files>) {
-        let mut all = FilesOfGateways::new();
+        let mut by_app = FilesOfGateways::new();
         for (gateway, files) in planned {
             let files = files.into_iter().map(|(path, content)| (path, Vec::from(content)));
-            all.insert(gateway, Arc::new(files.collect()));
+            by_app.insert(gateway, Arc::new(files.collect()));
         }
-        if *self.files.borrow() != all {
-            self.files.send_replace(all);
+        if *self.files.borrow() != by_app {
+            self.files.send_replace(by_app);
         }
     }
 }

@@ -10,14 +10,14 @@ use crate::{
     gateway_marks::GATEWAY,
     namespaces::Namespaces,
     trimmed,
-    watch::{Referred, Selection, Watched, any_changed},
+    watch::{ReferredObjects, Selection, Watched, any_changed},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Watches {
     kinds: BTreeMap<Kind, Watched>,
     /// Secrets and `ConfigMap`s.
-    referred: Referred,
+    referred: ReferredObjects,
     namespaces: Namespaces,
 }
 
@@ -41,18 +41,18 @@ impl Watches {
             ..Selection::default()
         };
         kinds.insert(SECRET, context.api.watch(SECRET, copies));
-        Self { kinds, referred: Referred::default(), namespaces: context.namespaces.clone() }
+        Self { kinds, referred: ReferredObjects::default(), namespaces: context.namespaces.clone() }
     }
 
     /// Waits until every watch has listed its objects: a plan from a part of them would take routes away.
     pub(super) async fn snapshot(&self, context: &Context) -> Cluster {
-        let mut all = Vec::from_iter(self.kinds.iter().map(|(kind, watched)| (*kind, watched)));
-        all.extend(self.referred.watches());
-        for (_, watched) in &all {
+        let mut watches = Vec::from_iter(self.kinds.iter().map(|(kind, watched)| (*kind, watched)));
+        watches.extend(self.referred.watches());
+        for (_, watched) in &watches {
             watched.synced().await;
         }
         let mut objects = BTreeMap::new();
-        for (kind, watched) in all {
+        for (kind, watched) in watches {
             objects
                 .extend(watched.all().into_iter().map(|object| (Key::of(kind, &object), object)));
         }
@@ -86,9 +86,9 @@ impl Watches {
     }
 
     pub(super) async fn changed(&mut self) {
-        let all = Vec::from_iter(self.kinds.values_mut().chain(self.referred.watches_mut()));
+        let watches = Vec::from_iter(self.kinds.values_mut().chain(self.referred.watches_mut()));
         tokio::select! {
-            () = any_changed(all) => {}
+            () = any_changed(watches) => {}
             () = self.namespaces.changed() => {}
         }
     }

@@ -34,7 +34,7 @@ pub struct Check {
 
 /// A document with the loader's verdict.
 #[derive(Default)]
-pub(super) struct Examined {
+pub(super) struct ExaminedDocument {
     pub(super) text: String,
     /// Where a sidecar puts it.
     file: String,
@@ -53,7 +53,7 @@ pub(super) struct Examined {
     pub(super) warnings: Vec<String>,
 }
 
-impl Examined {
+impl ExaminedDocument {
     /// `document` without a verdict, for those that the controller makes itself.
     pub(super) fn trusted(document: &Value) -> Self {
         let uid = document["metadata"]["uid"].as_str().unwrap_or_default();
@@ -82,8 +82,8 @@ impl Examined {
         }
         issues.extend(ineffective_protections(&resources));
         let messages = |severity| -> Vec<String> {
-            let found = issues.iter().filter(|issue| issue.severity == severity);
-            found
+            let of_severity = issues.iter().filter(|issue| issue.severity == severity);
+            of_severity
                 .take(MESSAGES_MAX)
                 .map(|issue| format!("{} ({}). {}", issue.message, issue.code, issue.remedy))
                 .collect()

@@ -2,14 +2,14 @@
 
 use super::{
     Resources, packed,
-    tracked::{Secrets, Standing, Tracked, Unresolved},
+    tracked::{Secrets, Standing, TrackedResource, Unresolved},
     view::Entry,
 };
 use crate::{
     api::{self, Api, Kind, SECRET},
     definitions::{KINDS, SUBSCRIPTION},
     gateways::Gateways,
-    watch::{Referred, Selection, Watched, any_changed},
+    watch::{ReferredObjects, Selection, Watched, any_changed},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -93,8 +93,8 @@ fn publish(
 struct Follower {
     kinds: BTreeMap<Kind, Watched>,
     /// By uid.
-    tracked: BTreeMap<String, Tracked>,
-    secrets: Referred,
+    tracked: BTreeMap<String, TrackedResource>,
+    secrets: ReferredObjects,
 }
 
 impl Follower {
@@ -105,7 +105,7 @@ impl Follower {
     /// The standing of each served resource, and the namespaces of the others.
     async fn scan(&mut self, resources: &Resources) -> (Vec<Arc<Standing>>, BTreeSet<String>) {
         let context = &resources.context;
-        let mut known = std::mem::take(&mut self.tracked);
+        let mut earlier = std::mem::take(&mut self.tracked);
         let mut secrets_in_use = BTreeMap::<String, BTreeSet<String>>::new();
         let mut standings = Vec::new();
         let mut skipped = BTreeSet::new();
@@ -117,7 +117,8 @@ impl Follower {
                     continue;
                 }
                 let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
-                let mut tracked = known.remove(uid).unwrap_or_else(|| Tracked::new(*kind));
+                let mut tracked =
+                    earlier.remove(uid).unwrap_or_else(|| TrackedResource::new(*kind));
                 if tracked.update(&object, resources.check) {
                     // Reading thousands of documents must not hold up the webhooks.
                     tokio::task::yield_now().await;
@@ -143,7 +144,7 @@ impl Follower {
 /// What is known of the Secrets `names`. They are added to those that the namespace has `in_use`, up to its limit.
 fn read_secrets(
     api: &Api,
-    watches: &mut Referred,
+    watches: &mut ReferredObjects,
     namespace: &str,
     names: BTreeSet<String>,
     in_use: &mut BTreeSet<String>,

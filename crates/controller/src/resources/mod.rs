@@ -31,7 +31,7 @@ use crate::{
     gateways::Gateways,
     server::{self, Body},
 };
-use examine::Examined;
+use examine::ExaminedDocument;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use outrigger_kubernetes::feed;
@@ -99,7 +99,7 @@ impl Resources {
     ///
     /// Any pod can call the webhook, so the verdict must tell nothing about other objects, such as whether a Secret exists.
     pub(crate) fn validate(&self, object: &Value) -> Verdict {
-        let examined = Examined::new(&document(object), self.check);
+        let examined = ExaminedDocument::new(&document(object), self.check);
         let refusal = (!examined.is_accepted()).then(|| examined.errors.join("\n"));
         let mut warnings = examined.warnings;
         warnings.extend(examined.unsupported);

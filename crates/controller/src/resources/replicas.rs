@@ -84,9 +84,9 @@ impl Replicas {
 
     fn trusts(&self, token: &str, context: &Context) -> bool {
         let trusted = self.trusted.lock();
-        trusted.as_ref().is_some_and(|(known, until)| {
+        trusted.as_ref().is_some_and(|(trusted_token, until)| {
             !until.expired(context.world.mono())
-                && verify_slices_are_equal(known.as_bytes(), token.as_bytes()).is_ok()
+                && verify_slices_are_equal(trusted_token.as_bytes(), token.as_bytes()).is_ok()
         })
     }
 }

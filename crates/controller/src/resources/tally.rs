@@ -1,6 +1,6 @@
 //! The sidecars that are connected to this replica, and how many of them have loaded each resource.
 
-use super::view::{Audience, Listed, Subscriber, Views};
+use super::view::{Audience, ListedEntry, Subscriber, Views};
 use outrigger_kubernetes::feed::Report;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ impl Tally {
         }
     }
 
-    fn count(&mut self, listed: &Listed, sidecar: &Sidecar) {
+    fn count(&mut self, listed: &ListedEntry, sidecar: &Sidecar) {
         let Sidecar { subscriber, report, .. } = sidecar;
         self.total += 1;
         let has_version =
@@ -176,7 +176,7 @@ fn place(subscriber: &Subscriber) -> (String, String) {
 }
 
 /// The tallies of one namespace.
-fn count(entries: &BTreeMap<String, Listed>, sidecars: &[Sidecar]) -> BTreeMap<String, Tally> {
+fn count(entries: &BTreeMap<String, ListedEntry>, sidecars: &[Sidecar]) -> BTreeMap<String, Tally> {
     let mut by_app = BTreeMap::<_, Vec<_>>::new();
     for sidecar in sidecars {
         by_app.entry(&sidecar.subscriber.app_id).or_default().push(sidecar);

@@ -5,7 +5,7 @@ use super::{
     packed::pack,
     summary::Summary,
     tally::{Sidecars, Tally},
-    tracked::{Secrets, Standing, Tracked, Unresolved},
+    tracked::{Secrets, Standing, TrackedResource, Unresolved},
     view::{Entry, Subscriber, View, Views},
     writer::Record,
 };
@@ -51,7 +51,7 @@ fn with_last_good(mut object: Value, good: &Value) -> Value {
 fn after(objects: &[Value], secret: Result<Option<Value>, Unresolved>) -> Arc<Standing> {
     let kind = KINDS.into_iter().find(|it| objects[0]["kind"] == it.name).unwrap_or(COMPONENT);
     let secrets = Secrets::from([("redis".to_owned(), secret.map(|it| it.map(Arc::new)))]);
-    let mut tracked = Tracked::new(kind);
+    let mut tracked = TrackedResource::new(kind);
     for object in objects {
         let mut object = object.clone();
         pack(&mut object);

@@ -5,9 +5,9 @@
 
 use super::{
     Check,
-    examine::{self, Examined},
+    examine::{self, ExaminedDocument},
     packed::unpack,
-    view::{Audience, Entry, Offered},
+    view::{Audience, Entry, OfferedVersion},
 };
 use crate::{
     api::{self, Kind},
@@ -44,13 +44,13 @@ pub(super) enum Unresolved {
 }
 
 /// The versions of one object.
-pub(super) struct Tracked {
+pub(super) struct TrackedResource {
     kind: Kind,
     object: Arc<Value>,
-    current: Arc<Examined>,
+    current: Arc<ExaminedDocument>,
     /// Sidecars may run it by now, so an invalid change must not send new pods back to an older version.
-    previous: Option<Arc<Examined>>,
-    last_good: Option<Arc<Examined>>,
+    previous: Option<Arc<ExaminedDocument>>,
+    last_good: Option<Arc<ExaminedDocument>>,
     /// The last outcome, and the Secrets that it was made from.
     outcome: Option<(Arc<Standing>, Secrets)>,
 }
@@ -60,15 +60,15 @@ pub(super) struct Standing {
     pub(super) kind: Kind,
     /// It is [packed](super::packed).
     pub(super) object: Arc<Value>,
-    pub(super) current: Arc<Examined>,
+    pub(super) current: Arc<ExaminedDocument>,
     pub(super) unresolved: Option<Unresolved>,
     /// The newest version that is offered.
-    pub(super) newest: Option<Arc<Examined>>,
-    pub(super) last_good: Option<Arc<Examined>>,
+    pub(super) newest: Option<Arc<ExaminedDocument>>,
+    pub(super) last_good: Option<Arc<ExaminedDocument>>,
     pub(super) entry: Arc<Entry>,
 }
 
-impl Tracked {
+impl TrackedResource {
     pub(super) fn new(kind: Kind) -> Self {
         Self {
             kind,
@@ -100,7 +100,7 @@ impl Tracked {
             last_good::read(object).map(|last_good| self.examine(&last_good, check))
             && recorded.is_accepted()
             && recorded.generation <= self.current.generation
-            && self.last_good.as_ref().is_none_or(|known| known.generation < recorded.generation)
+            && self.last_good.as_ref().is_none_or(|kept| kept.generation < recorded.generation)
         {
             self.last_good = Some(recorded);
         }
@@ -110,31 +110,31 @@ impl Tracked {
         true
     }
 
-    fn examine(&self, document: &Value, check: Check) -> Arc<Examined> {
+    fn examine(&self, document: &Value, check: Check) -> Arc<ExaminedDocument> {
         let text = examine::text(document);
-        let known = self.all().find(|examined| examined.text == text).cloned();
-        known.unwrap_or_else(|| Arc::new(Examined::new(document, check)))
+        let same = self.all().find(|examined| examined.text == text).cloned();
+        same.unwrap_or_else(|| Arc::new(ExaminedDocument::new(document, check)))
     }
 
-    fn all(&self) -> impl Iterator<Item = &Arc<Examined>> {
+    fn all(&self) -> impl Iterator<Item = &Arc<ExaminedDocument>> {
         std::iter::once(&self.current).chain(&self.previous).chain(&self.last_good)
     }
 
     /// The versions that the loader accepts, the newest first.
-    fn accepted(&self) -> Vec<&Arc<Examined>> {
+    fn accepted(&self) -> Vec<&Arc<ExaminedDocument>> {
         let mut accepted = Vec::from_iter(self.all().filter(|examined| examined.is_accepted()));
         accepted.dedup_by_key(|examined| examined.generation);
         accepted
     }
 
-    /// The Secrets that [`Tracked::standing`] needs.
+    /// The Secrets that [`TrackedResource::standing`] needs.
     pub(super) fn secret_names(&self) -> BTreeSet<String> {
         self.accepted().into_iter().flat_map(|examined| examined.secrets.keys().cloned()).collect()
     }
 
     pub(super) fn standing(&mut self, secrets: Secrets) -> Arc<Standing> {
-        if let Some((standing, known)) = &self.outcome
-            && *known == secrets
+        if let Some((standing, earlier_secrets)) = &self.outcome
+            && *earlier_secrets == secrets
         {
             return Arc::clone(standing);
         }
@@ -178,7 +178,7 @@ impl Tracked {
         standing
     }
 
-    fn entry(&self, mut versions: Vec<Offered>, problem: Option<String>) -> Entry {
+    fn entry(&self, mut versions: Vec<OfferedVersion>, problem: Option<String>) -> Entry {
         let name = api::name(&self.object);
         let key = feed::key(self.kind.name, name);
         // Valid scopes take the resource from an app at once, even if the rest of that change has to wait for a Secret.
@@ -212,18 +212,18 @@ impl Tracked {
     }
 
     /// A version that has nothing of this resource but its name.
-    fn substitute(&self, mut content: Value, generation: i64) -> Offered {
+    fn substitute(&self, mut content: Value, generation: i64) -> OfferedVersion {
         let metadata = &self.object["metadata"];
         content["apiVersion"] = json!(self.kind.api_version());
         content["kind"] = json!(self.kind.name);
         content["metadata"] =
             json!({ "name": metadata["name"], "uid": metadata["uid"], "generation": generation });
-        Offered::new(Examined::trusted(&content).version())
+        OfferedVersion::new(ExaminedDocument::trusted(&content).version())
     }
 }
 
 /// `examined` with the values that it refers to.
-fn offer(examined: &Examined, secrets: &Secrets) -> Result<Offered, Unresolved> {
+fn offer(examined: &ExaminedDocument, secrets: &Secrets) -> Result<OfferedVersion, Unresolved> {
     let mut version = examined.version();
     let mut id = format!("{}/{}", version.uid, version.generation);
     for (name, keys) in &examined.secrets {
@@ -239,7 +239,7 @@ fn offer(examined: &Examined, secrets: &Secrets) -> Result<Offered, Unresolved> 
     if bytes > SECRET_BYTES_MAX {
         return Err(Unresolved::TooLarge);
     }
-    Ok(Offered { id, scopes: examined.scopes.clone(), ..Offered::new(version) })
+    Ok(OfferedVersion { id, scopes: examined.scopes.clone(), ..OfferedVersion::new(version) })
 }
 
 /// The values of `keys` in the Secret `name`.

@@ -52,14 +52,14 @@ pub(super) struct Entry {
     /// The line of its [`Item`].
     pub(super) head: Bytes,
     /// The newest comes first.
-    pub(super) versions: Vec<Offered>,
+    pub(super) versions: Vec<OfferedVersion>,
     /// The version for a sidecar that is no longer in the audience, in place of a removal.
     pub(super) revocation: Option<Bytes>,
 }
 
 /// One version of a resource.
 #[derive(PartialEq, Eq)]
-pub(super) struct Offered {
+pub(super) struct OfferedVersion {
     /// The same in all replicas, and not derived from secret values. Empty for what the controller has made itself.
     pub(super) id: String,
     /// An older version may be for fewer apps than the audience.
@@ -67,7 +67,7 @@ pub(super) struct Offered {
     pub(super) line: Bytes,
 }
 
-impl Offered {
+impl OfferedVersion {
     pub(super) fn new(version: Version) -> Self {
         Self { id: String::new(), scopes: Vec::new(), line: feed::line(&Frame::Version(version)) }
     }
@@ -87,7 +87,7 @@ impl Entry {
             head: feed::line(&Frame::Item(Item { key: key.clone(), ..Item::default() })),
             key,
             audience: Audience::Gateway(app_id.to_owned()),
-            versions: vec![Offered::new(Version { files, ..Version::default() })],
+            versions: vec![OfferedVersion::new(Version { files, ..Version::default() })],
             revocation: None,
         }
     }
@@ -99,7 +99,7 @@ impl Entry {
 }
 
 /// An entry of a view.
-pub(super) struct Listed {
+pub(super) struct ListedEntry {
     pub(super) entry: Arc<Entry>,
     /// The revision that brought its newest version. An earlier report says nothing about that version.
     pub(super) since: u64,
@@ -109,7 +109,7 @@ pub(super) struct Listed {
 #[derive(Default)]
 pub(super) struct View {
     pub(super) revision: u64,
-    pub(super) entries: BTreeMap<String, Listed>,
+    pub(super) entries: BTreeMap<String, ListedEntry>,
     /// The revision of the view before this one.
     predecessor: u64,
     /// The keys in which the two differ, so that the streams need not each compare them.
@@ -121,9 +121,10 @@ impl View {
     fn next(self: &Arc<Self>, entries: Vec<Arc<Entry>>, revision: u64) -> Arc<Self> {
         let mut next = Self { revision, predecessor: self.revision, ..Self::default() };
         for entry in entries {
-            let known = self.entries.get(&entry.key).filter(|known| known.entry.id() == entry.id());
-            let since = known.map_or(revision, |known| known.since);
-            next.entries.insert(entry.key.clone(), Listed { entry, since });
+            let unchanged =
+                self.entries.get(&entry.key).filter(|unchanged| unchanged.entry.id() == entry.id());
+            let since = unchanged.map_or(revision, |unchanged| unchanged.since);
+            next.entries.insert(entry.key.clone(), ListedEntry { entry, since });
         }
         next.changed = next.differing_keys(self).into_iter().cloned().collect();
         if next.changed.is_empty() { Arc::clone(self) } else { Arc::new(next) }

@@ -2,7 +2,7 @@
 
 use super::{
     Resources,
-    examine::Examined,
+    examine::ExaminedDocument,
     packed::unpack,
     summary::{Readiness, Summary},
     tally::{Tallies, Tally},
@@ -121,9 +121,9 @@ impl Record {
         standing: &'a Standing,
         tally: &Tally,
         sees_all: bool,
-    ) -> Option<&'a Examined> {
-        let known = standing.last_good.as_deref();
-        let Some(newest) = standing.newest.as_deref() else { return known };
+    ) -> Option<&'a ExaminedDocument> {
+        let last_good = standing.last_good.as_deref();
+        let Some(newest) = standing.newest.as_deref() else { return last_good };
         if tally.refusal.is_some() {
             self.refused = Some(newest.generation);
         }
@@ -132,7 +132,7 @@ impl Record {
         } else {
             newest.unsupported.is_none() && self.refused != Some(newest.generation)
         };
-        if is_good && (sees_all || known.is_none()) { Some(newest) } else { known }
+        if is_good && (sees_all || last_good.is_none()) { Some(newest) } else { last_good }
     }
 }
 

@@ -90,9 +90,9 @@ pub(super) async fn invoke(
         Fault::new(&codes::OUTPUT_BINDING, message)
     };
     let components = host.components.load_full();
-    let found = components.of::<BindingComponent>().get(name);
-    let found = found.and_then(|component| Some((component, component.output.as_ref()?)));
-    let Some((component, output)) = found else {
+    let binding = components.of::<BindingComponent>().get(name);
+    let binding = binding.and_then(|component| Some((component, component.output.as_ref()?)));
+    let Some((component, output)) = binding else {
         let why = components.why_left_out(name);
         let fault = failed(&format!("couldn't find output binding {name}{why}"));
         host.metrics.observe(&Observation::refused(EdgeKind::Binding, ("", name), &fault));

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// Fewer failures in a row are not reported.
 const FAILURES_MIN: u64 = 3;
 
-struct Failing {
+struct FailureRun {
     since: Wall,
     count: u64,
     cause: String,
@@ -21,20 +21,20 @@ struct Failing {
 
 /// By binding: its failures since the last success.
 #[derive(Default)]
-struct Failures(Mutex<BTreeMap<String, Failing>>);
+struct Failures(Mutex<BTreeMap<String, FailureRun>>);
 
-fn failures(host: &Host) -> MutexGuard<'_, BTreeMap<String, Failing>> {
+fn failures(host: &Host) -> MutexGuard<'_, BTreeMap<String, FailureRun>> {
     host.part().get_or_init(Failures::default).0.lock()
 }
 
 /// Records how a call of the app for the binding `name` has ended.
 pub(super) fn note(host: &Host, name: &str, failure: Option<&String>) {
-    let mut all = failures(host);
-    let before = all.remove(name);
+    let mut by_binding = failures(host);
+    let before = by_binding.remove(name);
     if let Some(cause) = failure.cloned() {
         let (since, count) =
             before.map_or((host.world.wall(), 0), |failing| (failing.since, failing.count));
-        all.insert(name.to_owned(), Failing { since, count: count + 1, cause });
+        by_binding.insert(name.to_owned(), FailureRun { since, count: count + 1, cause });
     }
 }
 
@@ -118,10 +118,10 @@ fn hanging(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedPro
 }
 
 fn failing(host: &Host) -> Vec<ListedProblem> {
-    let mut all = failures(host);
+    let mut by_binding = failures(host);
     let components = host.components.load();
-    all.retain(|name, _| components.of::<BindingComponent>().contains_key(name));
-    let problem = |(name, failing): (&String, &Failing)| {
+    by_binding.retain(|name, _| components.of::<BindingComponent>().contains_key(name));
+    let problem = |(name, failing): (&String, &FailureRun)| {
         ListedProblem::new(
             Severity::Error,
             "binding-failing",
@@ -133,7 +133,7 @@ fn failing(host: &Host) -> Vec<ListedProblem> {
         .next("outrigger trace --failed")
         .about("target", name)
     };
-    all.iter().filter(|(_, failing)| failing.count >= FAILURES_MIN).map(problem).collect()
+    by_binding.iter().filter(|(_, failing)| failing.count >= FAILURES_MIN).map(problem).collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,10 @@ use crate::api::ConfigurationComponent;
 use outrigger_kernel::World;
 use outrigger_server::{Components, Host, fresh_id};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +21,7 @@ const FEEDS_MAX: usize = 1_000;
 /// The open feeds of one app. Dropping this ends them all.
 #[derive(Debug, Default)]
 pub(crate) struct Feeds {
-    all: Arc<Mutex<OpenFeeds>>,
+    feeds: Arc<Mutex<OpenFeeds>>,
     pub(super) stores: watch::Sender<Stores>,
 }
 
@@ -53,7 +56,7 @@ pub(super) enum OpenFeedError {
 pub(super) struct Feed {
     pub(super) id: String,
     pub(super) ended: CancellationToken,
-    all: Arc<Mutex<OpenFeeds>>,
+    feeds: Arc<Mutex<OpenFeeds>>,
 }
 
 impl Feeds {
@@ -77,33 +80,34 @@ impl Feeds {
         callback: Option<Callback>,
     ) -> Result<Feed, OpenFeedError> {
         let id = fresh_id(world);
-        let mut all = self.all.lock();
-        let existing = all.iter().find(|(_, feed)| callback.is_some() && feed.callback == callback);
+        let mut feeds = self.feeds.lock();
+        let existing =
+            feeds.iter().find(|(_, feed)| callback.is_some() && feed.callback == callback);
         if let Some((id, _)) = existing {
             return Err(OpenFeedError::Open(id.clone()));
         }
-        if all.len() >= FEEDS_MAX {
+        if feeds.len() >= FEEDS_MAX {
             return Err(OpenFeedError::TooMany);
         }
-        all.insert(id.clone(), OpenFeed { ended: until.clone(), callback });
-        Ok(Feed { id, ended: until, all: Arc::clone(&self.all) })
+        feeds.insert(id.clone(), OpenFeed { ended: until.clone(), callback });
+        Ok(Feed { id, ended: until, feeds: Arc::clone(&self.feeds) })
     }
 
     /// Ends the feed with this id. Returns whether it existed.
     pub(super) fn end(&self, id: &str) -> bool {
-        self.all.lock().remove(id).inspect(|feed| feed.ended.cancel()).is_some()
+        self.feeds.lock().remove(id).inspect(|feed| feed.ended.cancel()).is_some()
     }
 }
 
 impl Drop for Feeds {
     fn drop(&mut self) {
-        self.all.lock().values().for_each(|feed| feed.ended.cancel());
+        self.feeds.lock().values().for_each(|feed| feed.ended.cancel());
     }
 }
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        self.all.lock().remove(&self.id);
+        self.feeds.lock().remove(&self.id);
     }
 }
 

@@ -47,8 +47,8 @@ async fn subscribe(
         let update = pb::SubscribeConfigurationResponse { id: feed.id.clone(), items };
         Some((update, (follower, feed)))
     });
-    let all = stream::once(std::future::ready(opened)).chain(changes).map(Ok);
-    Ok(Response::new(Box::pin(all.take_until(ended.cancelled_owned()))))
+    let responses = stream::once(std::future::ready(opened)).chain(changes).map(Ok);
+    Ok(Response::new(Box::pin(responses.take_until(ended.cancelled_owned()))))
 }
 
 async fn end(

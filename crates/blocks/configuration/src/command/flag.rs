@@ -172,10 +172,10 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
     match args.subcommand {
         FlagCommand::List { output, target } => {
             let client = client(target)?;
-            let all = ListFlags::call(&client, []).send(WHAT).await?;
-            let percents = rollout_percents(&client, &all).await;
+            let flags = ListFlags::call(&client, []).send(WHAT).await?;
+            let percents = rollout_percents(&client, &flags).await;
             let row = |flag: &ListedFlag| list_row(flag, percents.get(&flag.name).copied());
-            let rows: Vec<Value> = all.iter().map(row).collect();
+            let rows: Vec<Value> = flags.iter().map(row).collect();
             output::rows(output.format(), &LIST_COLUMNS, &rows);
         }
         FlagCommand::Get { name, output, target } => {
@@ -261,8 +261,8 @@ impl FlagEditor {
         };
         self.put(name, flag.to_string().into(), Some(version)).await?;
         if is_new {
-            let all = ListFlags::call(&self.client, []).send(WHAT).await?;
-            let names = all.iter().map(|flag| flag.name.as_str());
+            let listing = ListFlags::call(&self.client, []).send(WHAT).await?;
+            let names = listing.iter().map(|flag| flag.name.as_str());
             output::note(&new_flag_notice(name, names));
         }
         Ok(())
@@ -270,8 +270,8 @@ impl FlagEditor {
 }
 
 /// The notice for a newly created flag. Suggests a similar name, since a typo creates a flag that no app uses.
-fn new_flag_notice<'a>(name: &str, all: impl Iterator<Item = &'a str>) -> String {
-    match spellings::nearest(name, all.filter(|other| *other != name)) {
+fn new_flag_notice<'a>(name: &str, existing: impl Iterator<Item = &'a str>) -> String {
+    match spellings::nearest(name, existing.filter(|other| *other != name)) {
         None => format!("{name} is a new flag"),
         Some(near) => format!(
             "{name} is a new flag; did you mean {near}? `outrigger flag delete {name}` removes the new one"
@@ -306,7 +306,7 @@ fn roll_out(flag: &mut Value, variant: &str, steps: Vec<Value>) {
     }
     let variants = flag.get("variants").and_then(Value::as_object);
     let variants =
-        variants.map_or(vec!["off", "on"], |all| all.keys().map(String::as_str).collect());
+        variants.map_or(vec!["off", "on"], |by_name| by_name.keys().map(String::as_str).collect());
     let others: Vec<&str> = variants.into_iter().filter(|other| *other != variant).collect();
     let off = flag.get("off").and_then(Value::as_str).unwrap_or("off");
     let other = match others[..] {
@@ -333,9 +333,9 @@ fn read_steps(text: &str) -> Result<Vec<Value>, Failure> {
 }
 
 /// How far the roll-outs that are not stopped have come, by flag. That depends on the store's clock and on the flag's history.
-async fn rollout_percents(client: &Client, all: &[ListedFlag]) -> BTreeMap<String, f64> {
+async fn rollout_percents(client: &Client, flags: &[ListedFlag]) -> BTreeMap<String, f64> {
     let mut percents = BTreeMap::new();
-    for ListedFlag { name, flag, .. } in all {
+    for ListedFlag { name, flag, .. } in flags {
         if flag["rollout"].is_null() || !flag["rollout"]["stopped"].is_null() {
             continue;
         }

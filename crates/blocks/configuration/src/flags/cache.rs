@@ -113,8 +113,8 @@ impl FlagSet {
             return Err(FlagError::TooMany);
         }
         let after = name.len() + bytes;
-        let all = self.0.values().map(|cached| cached.bytes);
-        let sum = all.sum::<usize>() + after - before.unwrap_or_default();
+        let sizes = self.0.values().map(|cached| cached.bytes);
+        let sum = sizes.sum::<usize>() + after - before.unwrap_or_default();
         let small = before.is_some_and(|before| after <= before + SMALL_BYTES);
         let room = FLAGS_BYTES_MAX + if small { RESERVE_BYTES } else { 0 };
         if sum > room { Err(FlagError::TooLarge) } else { Ok(()) }
@@ -243,8 +243,8 @@ impl Flags {
     /// See [`FlagError`].
     pub async fn read(&self, name: &str) -> Result<(Document, Version), FlagError> {
         self.store.space().check_outage().map_err(GetError::from)?;
-        let mut found = self.store.get(&[name.to_owned()]).await?;
-        let version = found.remove(name).ok_or_else(|| FlagError::NotFound(name.to_owned()))?;
+        let mut versions = self.store.get(&[name.to_owned()]).await?;
+        let version = versions.remove(name).ok_or_else(|| FlagError::NotFound(name.to_owned()))?;
         let document = Document::parse(version.value.as_deref().unwrap_or_default())?;
         Ok((document, version))
     }

@@ -147,8 +147,8 @@ impl Flag {
         });
         let variants: Vec<Variant> = variants.collect();
         let index_of = |variant: &str| {
-            let found = variants.iter().position(|known| known.name == variant);
-            found.ok_or_else(|| BadDocument::NoVariant(variant.to_owned()))
+            let position = variants.iter().position(|candidate| candidate.name == variant);
+            position.ok_or_else(|| BadDocument::NoVariant(variant.to_owned()))
         };
         let choice = |serve: &Serve| match serve {
             Serve::Variant(variant) => Ok(Choice::One(index_of(variant)?)),

@@ -30,7 +30,7 @@ impl Flags {
         let flags = running.set.load();
         let now = self.store.space().now();
         let mut observed = self.observed.lock();
-        for (name, variant) in served.split(',').filter_map(|one| one.trim().split_once('=')) {
+        for (name, variant) in served.split(',').filter_map(|pair| pair.trim().split_once('=')) {
             let Some(document) = flags.get(name).map(|flag| &flag.document) else { continue };
             let compared = document.rollout.as_ref().is_some_and(|plan| plan.is_under_way(now));
             if !compared || !document.variants.contains_key(variant) {

@@ -103,7 +103,7 @@ fn pieces(
     rest: impl Stream<Item = Result<(bool, Option<StreamPayload>), Status>> + Send + 'static,
 ) -> Chunks {
     let mut expected = 0;
-    let all = stream::iter([Ok((false, first))]).chain(rest);
+    let pieces = stream::iter([Ok((false, first))]).chain(rest);
     let piece = move |message: Result<(bool, Option<StreamPayload>), Status>| match message {
         Err(status) => Some(Err(status)),
         Ok((true, _)) => Some(Err(failed(&"options found in non-leading message").into())),
@@ -121,7 +121,7 @@ fn pieces(
         }
     };
     let mut piece = piece;
-    all.filter_map(move |message| std::future::ready(piece(message))).boxed()
+    pieces.filter_map(move |message| std::future::ready(piece(message))).boxed()
 }
 
 /// Encrypts or decrypts the chunks as they arrive.

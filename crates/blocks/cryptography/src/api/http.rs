@@ -65,24 +65,24 @@ async fn decrypt(x: &Exchange<'_>, request: Request<'_, Decrypt>) -> Result<Cont
     transformed(BytesMut::new(), segments, content)
 }
 
-/// Encrypts or decrypts all of `content`, and appends it to `all`.
+/// Encrypts or decrypts all of `content`, and appends it to `output`.
 fn transformed(
-    mut all: BytesMut,
+    mut output: BytesMut,
     mut segments: Segments,
     content: &[u8],
 ) -> Result<Content, Fault> {
-    all.reserve(content.len());
+    output.reserve(content.len());
     // In chunks, to avoid a second copy of the whole document.
     for piece in content.chunks(64 * 1024) {
         segments.push(piece);
         while let Some(segment) = segments.next_segment().map_err(|error| failed(&error))? {
-            all.extend_from_slice(&segment);
+            output.extend_from_slice(&segment);
         }
     }
     if let Some(last) = segments.finish().map_err(|error| failed(&error))? {
-        all.extend_from_slice(&last);
+        output.extend_from_slice(&last);
     }
-    Ok(Content { data: all.freeze(), media_type: Some(names::OCTET_STREAM.to_owned()) })
+    Ok(Content { data: output.freeze(), media_type: Some(names::OCTET_STREAM.to_owned()) })
 }
 
 /// The text of a header; empty if it is missing.

@@ -130,14 +130,14 @@ impl CryptoComponent {
         let started = host.world.mono();
         let finding = |_| self.keys.find(name);
         let labels = ("Crypto", &*self.name);
-        let found = self.outbound.run(host, labels, deadline, class, finding).await;
+        let outcome = self.outbound.run(host, labels, deadline, class, finding).await;
         let took = host.world.mono().since(started);
-        let ok = matches!(found, Ok(Ok(_)));
+        let ok = matches!(outcome, Ok(Ok(_)));
         host.metrics.component_operation((metrics::OPERATIONS, &self.name), "crypto_op", ok, took);
-        found.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))
+        outcome.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))
     }
 }
 
-fn class<T>(found: &Result<T, CryptoError>) -> Class {
-    if found.is_ok() { Class::Success } else { Class::Failure }
+fn class<T>(outcome: &Result<T, CryptoError>) -> Class {
+    if outcome.is_ok() { Class::Success } else { Class::Failure }
 }

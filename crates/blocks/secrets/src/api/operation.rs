@@ -74,14 +74,14 @@ pub(super) async fn get_bulk(
     let labels = (metrics::OPERATIONS, &component.name);
     let getting = component.store.bulk(metadata);
     let result = host.metrics.counted(&*host.world, labels, "bulk_get", getting).await;
-    let mut all = result.map_err(|error| {
+    let mut secrets = result.map_err(|error| {
         let message = format!("could not get secrets from secret store {store}: {error}");
         Fault::new(&codes::SECRET_GET, message)
     })?;
     host.with_configuration_of(&components, |configuration| {
-        all.retain(|name, _| may_get(configuration, store, name))
+        secrets.retain(|name, _| may_get(configuration, store, name))
     });
-    Ok(all)
+    Ok(secrets)
 }
 
 #[cfg(test)]

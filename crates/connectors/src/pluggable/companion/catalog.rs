@@ -49,7 +49,7 @@ const PLACES: [&str; 11] = [
 /// Whether the companion of this release has the type, installed or not.
 #[must_use]
 pub fn has_type(type_name: &str) -> bool {
-    names_in(TABLE).any(|known| known.eq_ignore_ascii_case(type_name))
+    names_in(TABLE).any(|listed| listed.eq_ignore_ascii_case(type_name))
 }
 
 /// The types and aliases in the first column of `table`.
@@ -60,7 +60,7 @@ pub(super) fn names_in(table: &str) -> impl Iterator<Item = &str> {
 
 /// Whether each `consumerID` of this broker gets all events of a topic.
 pub(in crate::pluggable) fn has_consumer_groups(type_name: &str) -> bool {
-    !QUEUES.iter().any(|known| known.eq_ignore_ascii_case(type_name))
+    !QUEUES.iter().any(|queue_type| queue_type.eq_ignore_ascii_case(type_name))
 }
 
 /// Whether the broker has its own rules for an event that keeps failing.
@@ -158,7 +158,7 @@ pub(in crate::pluggable) fn unsettled_max(
 }
 
 fn setting<'a>(settings: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
-    let (_, value) = settings.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?;
+    let (_, value) = settings.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?;
     Some(value)
 }
 
@@ -176,7 +176,7 @@ pub(in crate::pluggable) fn exclusive_session<'a>(
     type_name: &str,
     settings: &'a BTreeMap<String, String>,
 ) -> Option<(&'a str, &'a str)> {
-    if !MQTT.iter().any(|known| known.eq_ignore_ascii_case(type_name)) {
+    if !MQTT.iter().any(|mqtt_type| mqtt_type.eq_ignore_ascii_case(type_name)) {
         return None;
     }
     let server = setting(settings, "url")?.split_once("://")?.1.rsplit('@').next()?;

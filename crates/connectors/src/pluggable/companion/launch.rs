@@ -60,10 +60,12 @@ impl Launch {
             return Ok(path::absolute(program)?);
         }
         // With a symbolic link, these two differ. The program of the same installation comes first.
-        let installed = env::current_exe().ok().map(|own| own.canonicalize().unwrap_or(own));
+        let installed =
+            env::current_exe().ok().map(|runtime| runtime.canonicalize().unwrap_or(runtime));
         let called =
             env::args_os().next().map(PathBuf::from).filter(|path| path.components().count() > 1);
-        let beside = installed.into_iter().chain(called).map(|own| own.with_file_name(PROGRAM));
+        let beside =
+            installed.into_iter().chain(called).map(|runtime| runtime.with_file_name(PROGRAM));
         let folders = self.environment.get("PATH").into_iter().flat_map(env::split_paths);
         // A relative entry would run a file of whichever project is the current folder.
         let in_path =
@@ -121,7 +123,8 @@ impl fmt::Debug for Launch {
 }
 
 fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 /// The private folder of one run of the program. Dropping it removes it.

@@ -24,7 +24,7 @@ const ORIGINAL_MESSAGE_ID: &str = "OriginalMessageId";
 /// The name of a received property for the runtime. Apps expect the prefix, but the runtime must recognise its own entries.
 pub(in crate::pluggable) fn received_name(name: String) -> String {
     match name.strip_prefix(RECEIVED) {
-        Some(own) if own.starts_with(NOTE) || own == SCHEMA_VERSION => own.to_owned(),
+        Some(ours) if ours.starts_with(NOTE) || ours == SCHEMA_VERSION => ours.to_owned(),
         _ => name,
     }
 }

@@ -47,10 +47,10 @@ impl Planner<'_> {
         spec: &Value,
         parent: &Value,
     ) -> Result<Attachment, Refusal> {
-        let all = &gateway.listeners;
-        let mut listeners = Vec::from_iter(0..all.len());
+        let candidates = &gateway.listeners;
+        let mut listeners = Vec::from_iter(0..candidates.len());
         let mut narrow = |reason: Reason, why: &str, fits: &dyn Fn(&Listener) -> bool| {
-            listeners.retain(|index| fits(&all[*index]));
+            listeners.retain(|index| fits(&candidates[*index]));
             if listeners.is_empty() { Err(reason.because(why)) } else { Ok(()) }
         };
         let section = &parent["sectionName"];
@@ -76,14 +76,17 @@ impl Planner<'_> {
             Reason::NoMatchingListenerHostname,
             "no listener has one of the hostnames",
             &|listener| {
-                let own = text(&listener.spec["hostname"]);
+                let hostname = text(&listener.spec["hostname"]);
                 hostnames.is_empty()
-                    || hostnames.iter().map(text).any(|name| covers(own, name) || covers(name, own))
+                    || hostnames
+                        .iter()
+                        .map(text)
+                        .any(|name| covers(hostname, name) || covers(name, hostname))
             },
         )?;
 
         // The other listeners would be a way around the certificates.
-        let is_guarded = |index: &usize| all[*index].needs_client_certificates();
+        let is_guarded = |index: &usize| candidates[*index].needs_client_certificates();
         let has_backends =
             items(&spec["rules"]).iter().any(|rule| !items(&rule["backendRefs"]).is_empty());
         if has_backends && listeners.iter().any(is_guarded) && !listeners.iter().all(is_guarded) {

@@ -35,18 +35,22 @@ impl Planner<'_> {
         namespace: &str,
         id: &str,
     ) -> Result<String, Refusal> {
-        let own = &gateway.key.namespace;
-        let address = if namespace == own { id.to_owned() } else { format!("{id}.{namespace}") };
+        let gateway_namespace = &gateway.key.namespace;
+        let address = if namespace == gateway_namespace {
+            id.to_owned()
+        } else {
+            format!("{id}.{namespace}")
+        };
         // Pods look for an endpoint first, and would call it with its credentials.
-        if self.endpoint(gateway, &Key::new(ENDPOINT, own, &address)).is_ok() {
+        if self.endpoint(gateway, &Key::new(ENDPOINT, gateway_namespace, &address)).is_ok() {
             return Err(Reason::RefNotPermitted.because(format!(
                 "the Gateway has an HTTPEndpoint with the name of the app {address}"
             )));
         }
-        if namespace != own {
+        if namespace != gateway_namespace {
             // Such a grant opens the app to all apps of that namespace, which is more than a route has asked for.
             route.advice = format!(
-                "requests for the app {id} get 403 unless `outrigger namespace grant` lets the namespace {own} call it"
+                "requests for the app {id} get 403 unless `outrigger namespace grant` lets the namespace {gateway_namespace} call it"
             );
         }
         Ok(address)

@@ -29,19 +29,19 @@ const NARROW_BYTES_MAX: usize = 512 << 10;
 
 /// Each match of the rules that ask for a policy, supported or not, with its rule. Null stands for all requests.
 pub(super) fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {
-    let mut found = Vec::new();
+    let mut guarded = Vec::new();
     for rule in &route.rules {
         let owners = items(&rule["backendRefs"]).iter().chain([rule]);
         let mut filters = owners.flat_map(|owner| items(&owner["filters"]));
         if filters.any(|filter| matches!(text(&filter["type"]), "ExtensionRef" | "ExternalAuth")) {
             let matches = items(&rule["matches"]);
             if matches.is_empty() {
-                found.push((&Value::Null, rule));
+                guarded.push((&Value::Null, rule));
             }
-            found.extend(matches.iter().map(|condition| (condition, rule)));
+            guarded.extend(matches.iter().map(|condition| (condition, rule)));
         }
     }
-    found
+    guarded
 }
 
 impl Planner<'_> {

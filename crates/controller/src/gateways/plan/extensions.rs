@@ -263,8 +263,8 @@ impl Planner<'_> {
 
 /// Only `spec` is passed on, so a `jwt` that has lost its indentation would be dropped without a word.
 fn check_fields(object: &Value) -> Result<(), Refusal> {
-    let known = ["apiVersion", "kind", "metadata", "scopes", "spec", "status"];
-    match members(object).find(|(name, _)| !known.contains(&name.as_str())) {
+    let allowed = ["apiVersion", "kind", "metadata", "scopes", "spec", "status"];
+    match members(object).find(|(name, _)| !allowed.contains(&name.as_str())) {
         Some((name, _)) => {
             Err(Reason::UnsupportedValue.because(format!("there is no field {name} beside spec")))
         }

@@ -56,7 +56,7 @@ fn is_http(listener: &Value) -> bool {
     matches!(text(&listener["protocol"]), "HTTP" | "HTTPS")
 }
 
-fn check(listener: &Value, all: &[Value]) -> Result<(), Refusal> {
+fn check(listener: &Value, listeners: &[Value]) -> Result<(), Refusal> {
     let port = &listener["port"];
     let tls = &listener["tls"];
     let has_certificate =
@@ -70,7 +70,7 @@ fn check(listener: &Value, all: &[Value]) -> Result<(), Refusal> {
     } else if [HEALTH_PORT, METRICS_PORT, DIRECT_PORT].iter().any(|reserved| *port == *reserved) {
         Err(Reason::PortUnavailable
             .because(format!("the gateway's pods need port {port} for themselves")))
-    } else if all.iter().any(is_rival) {
+    } else if listeners.iter().any(is_rival) {
         Err(Reason::ProtocolConflict
             .because(format!("port {port} has listeners for HTTP and for HTTPS")))
     } else if let Some((name, _)) = unknown {
@@ -169,13 +169,13 @@ impl Planner<'_> {
         material: &Material,
         unresolved: &mut Option<Refusal>,
     ) -> Option<Files> {
-        let found = match gateway.target(reference, material.kinds) {
+        let resolved = match gateway.target(reference, material.kinds) {
             Some(key) => self.referred(gateway, &key, material.invalid).map(|object| (key, object)),
             None => Err(material
                 .wrong_kind
                 .because(format!("{reference} is not of a kind that has certificates"))),
         };
-        let (key, object) = match found {
+        let (key, object) = match resolved {
             Ok(target) => target,
             Err(refusal) => {
                 *unresolved = Some(refusal);
@@ -252,16 +252,16 @@ impl Planner<'_> {
 
 impl Listener {
     fn new(spec: &Value, gateway: &Value) -> Self {
-        let asked = items(&spec["allowedRoutes"]["kinds"]);
+        let allowed = items(&spec["allowedRoutes"]["kinds"]);
         let is_kind = |reference: &Value, kind: &Kind| {
             reference["kind"] == kind.name && reference["group"].as_str().unwrap_or(GROUP) == GROUP
         };
         let mut kinds = if is_http(spec) { vec![HTTP_ROUTE, GRPC_ROUTE] } else { Vec::new() };
         kinds.retain(|kind| {
-            asked.is_empty() || asked.iter().any(|reference| is_kind(reference, kind))
+            allowed.is_empty() || allowed.iter().any(|reference| is_kind(reference, kind))
         });
         let unknown =
-            asked.iter().find(|reference| !kinds.iter().any(|kind| is_kind(reference, kind)));
+            allowed.iter().find(|reference| !kinds.iter().any(|kind| is_kind(reference, kind)));
         let unresolved = unknown.map(|reference| {
             Reason::InvalidRouteKinds
                 .because(format!("the kind {} is not supported", reference["kind"]))

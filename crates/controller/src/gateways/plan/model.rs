@@ -27,9 +27,9 @@ impl Gateway<'_> {
     /// Whether the `scopes` of a resource let this gateway use it.
     pub(super) fn is_in(&self, scopes: &Value) -> bool {
         scopes.is_null()
-            || scopes
-                .as_array()
-                .is_some_and(|all| all.is_empty() || all.iter().any(|scope| *scope == self.id))
+            || scopes.as_array().is_some_and(|app_ids| {
+                app_ids.is_empty() || app_ids.iter().any(|scope| *scope == self.id)
+            })
     }
 }
 

@@ -101,9 +101,9 @@ fn contains(existing: &Value, wanted: &Value) -> bool {
         Value::Object(fields) => fields
             .iter()
             .all(|(name, value)| name == "resources" || contains(&existing[name], value)),
-        Value::Array(all) => {
-            all.iter().all(|item| items(existing).iter().any(|other| contains(other, item)))
-        }
+        Value::Array(wanted_items) => wanted_items
+            .iter()
+            .all(|item| items(existing).iter().any(|other| contains(other, item))),
         _ => existing == wanted || existing.is_null() && wanted.as_str() == Some(""),
     }
 }

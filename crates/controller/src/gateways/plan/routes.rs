@@ -38,8 +38,8 @@ impl<'a> Planner<'a> {
     pub(super) fn routes(&mut self, gateway: &mut Gateway<'_>) -> Result<Files, Mistake> {
         // Each namespace gets an equal share of what the smaller ones have left.
         let mut namespaces = Vec::from_iter(self.candidates(gateway).into_values());
-        namespaces.sort_by_cached_key(|all| {
-            let admitted = all
+        namespaces.sort_by_cached_key(|unranked| {
+            let admitted = unranked
                 .iter()
                 .map(|candidate| &candidate.route)
                 .filter(|route| !route.rules.is_empty());
@@ -52,20 +52,21 @@ impl<'a> Planner<'a> {
                 .sort_by(|one, other| one.route.resolved.rank.cmp(&other.route.resolved.rank));
             let share = bytes_left / (namespaces.len() + 1);
             let mut budget = Budget::new(share);
-            let mut own = Vec::from_iter(
+            let mut of_namespace = Vec::from_iter(
                 candidates
                     .into_iter()
                     .filter_map(|candidate| self.route(gateway, candidate, &mut budget)),
             );
-            let mut bytes =
-                size_of_files(&own.iter().flat_map(|route| route.files(gateway)).collect());
+            let mut bytes = size_of_files(
+                &of_namespace.iter().flat_map(|route| route.files(gateway)).collect(),
+            );
             // Closed rules may exceed the share by half. They cannot be left out, except together with the open ones.
             if bytes > share + share / 2 {
-                own.iter_mut().for_each(|route| self.withdraw(route));
+                of_namespace.iter_mut().for_each(|route| self.withdraw(route));
                 bytes = 0;
             }
             bytes_left -= bytes.min(share);
-            routes.extend(own);
+            routes.extend(of_namespace);
         }
         if gateway.files.is_empty() {
             return Ok(Files::new());
@@ -77,16 +78,17 @@ impl<'a> Planner<'a> {
     /// By namespace. A guarded route none of whose Gateways exists may have been meant for this one.
     fn candidates(&self, gateway: &Gateway<'_>) -> BTreeMap<&'a str, Vec<Candidate<'a>>> {
         let cluster = self.cluster;
-        let mut found = BTreeMap::<_, Vec<_>>::new();
+        let mut by_namespace = BTreeMap::<_, Vec<_>>::new();
         for (key, object) in cluster.all(HTTP_ROUTE).chain(cluster.all(GRPC_ROUTE)) {
-            let all = items(&object["spec"]["parentRefs"]);
+            let parent_refs = items(&object["spec"]["parentRefs"]);
             let target = |parent: &Value| key.target(parent, &[GATEWAY]);
             let parents = BTreeMap::from_iter(
-                all.iter()
+                parent_refs
+                    .iter()
                     .enumerate()
                     .filter(|(_, parent)| target(parent).as_ref() == Some(gateway.key)),
             );
-            let is_orphan = all.iter().all(|parent| {
+            let is_orphan = parent_refs.iter().all(|parent| {
                 target(parent).is_some_and(|target_key| cluster.get(&target_key).is_none())
             });
             if parents.is_empty() && !is_orphan {
@@ -97,14 +99,14 @@ impl<'a> Planner<'a> {
                 route.rules.clear();
             }
             if !is_orphan || !guarded_matches(&route).is_empty() {
-                found.entry(key.namespace.as_str()).or_default().push(Candidate {
+                by_namespace.entry(key.namespace.as_str()).or_default().push(Candidate {
                     route,
                     object,
                     parents,
                 });
             }
         }
-        found
+        by_namespace
     }
 
     fn is_admitted(&self, gateway: &Gateway<'_>, route: &Key) -> bool {

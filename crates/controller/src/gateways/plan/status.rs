@@ -92,9 +92,9 @@ impl Planner<'_> {
     pub(super) fn conditions(&self, wanted: &[Condition], object: &Value, part: &Value) -> Value {
         let previous = &part["conditions"];
         let generation = object["metadata"]["generation"].as_i64().unwrap_or_default();
-        let own = conditions(wanted, previous, generation, self.cluster.now);
+        let ours = conditions(wanted, previous, generation, self.cluster.now);
         let is_own = |condition: &Value| OWN_CONDITIONS.contains(&text(&condition["type"]));
-        replace_own(previous, items(&own), is_own)
+        replace_own(previous, items(&ours), is_own)
     }
 
     /// Writes the fields of `status` unless `object` has them.
@@ -114,27 +114,27 @@ impl Planner<'_> {
             }
             let previous = &route["status"]["parents"];
             let is_own = |entry: &Value| entry["controllerName"] == CONTROLLER;
-            let mut own = Vec::new();
+            let mut ours = Vec::new();
             for (index, wanted) in self.parents.get(key).into_iter().flatten() {
                 let parent = &route["spec"]["parentRefs"][*index];
                 let before = items(previous)
                     .iter()
                     .find(|entry| is_own(entry) && entry["parentRef"] == *parent);
                 let conditions = self.conditions(wanted, route, before.unwrap_or(&Value::Null));
-                own.push(json!({"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}));
+                ours.push(json!({"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}));
             }
-            self.set_status(key, route, &json!({"parents": replace_own(previous, &own, is_own)}));
+            self.set_status(key, route, &json!({"parents": replace_own(previous, &ours, is_own)}));
         }
     }
 }
 
-/// The list `previous` with `own` in place of our entries. If those are the same, so is the order: two controllers that each moved
+/// The list `previous` with `ours` in place of our entries. If those are the same, so is the order: two controllers that each moved
 /// their entries to the end would never stop.
-fn replace_own(previous: &Value, own: &[Value], is_own: impl Fn(&Value) -> bool) -> Value {
+fn replace_own(previous: &Value, ours: &[Value], is_own: impl Fn(&Value) -> bool) -> Value {
     let (before, others): (Vec<_>, Vec<_>) =
         items(previous).iter().partition(|entry| is_own(entry));
-    if before.len() == own.len() && own.iter().all(|entry| before.contains(&entry)) {
+    if before.len() == ours.len() && ours.iter().all(|entry| before.contains(&entry)) {
         return previous.clone();
     }
-    others.into_iter().chain(own).cloned().collect()
+    others.into_iter().chain(ours).cloned().collect()
 }

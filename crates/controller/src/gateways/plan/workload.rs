@@ -185,15 +185,15 @@ pub(super) fn objects(
 }
 
 fn metadata(gateway: &Gateway<'_>) -> Value {
-    let given = |field: &str| {
+    let inherited = |field: &str| {
         gateway.version["spec"]["infrastructure"][field].as_object().cloned().unwrap_or_default()
     };
     let name = &gateway.key.name;
-    let mut labels = Value::from(given("labels"));
+    let mut labels = Value::from(inherited("labels"));
     labels[OWN_LABEL] = gateway.id.as_str().into();
     labels[GATEWAY_LABEL] = json!(if name.len() <= LABEL_BYTES_MAX { name } else { &gateway.id });
     labels[MANAGED_BY_LABEL] = MANAGER.into();
-    json!({"labels": labels, "annotations": given("annotations")})
+    json!({"labels": labels, "annotations": inherited("annotations")})
 }
 
 /// It names no listener's port, so a change of listeners restarts nothing.

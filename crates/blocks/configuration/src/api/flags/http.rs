@@ -73,12 +73,12 @@ routes! {
 async fn list(x: &Exchange<'_>, _: Request<'_, ListFlags>) -> Result<Json<Vec<ListedFlag>>, Fault> {
     let store = find(x.host)?;
     let flags = store.flags.current().await.map_err(|error| fault(&store, &error.into()))?;
-    let one = |(name, flag): (&str, &Flag)| ListedFlag {
+    let listed = |(name, flag): (&str, &Flag)| ListedFlag {
         name: name.to_owned(),
         version: flag.version.to_string(),
         flag: json::Json::of(&flag.document),
     };
-    Ok(Json(flags.iter().map(one).collect()))
+    Ok(Json(flags.iter().map(listed).collect()))
 }
 
 async fn get(x: &Exchange<'_>, request: Request<'_, GetFlag>) -> Result<Json<StoredFlag>, Fault> {
@@ -174,7 +174,7 @@ fn parse_outcomes(body: &[u8]) -> Result<BTreeMap<String, Tally>, Fault> {
 
 /// The query parameters of an update: the expected version, the author, and the reason.
 fn update_parameters(query: &FlagChangeQuery) -> Result<(Option<u64>, Signature), Fault> {
-    let text = |given: &Parameter| given.get().unwrap_or_default().to_owned();
+    let text = |parameter: &Parameter| parameter.get().unwrap_or_default().to_owned();
     let expected = query.if_version.get().map(str::parse).transpose();
     let expected = expected.map_err(|_| malformed("ifVersion is not a valid flag version"))?;
     Ok((expected, Signature { author: text(&query.author), note: text(&query.note) }))

@@ -202,11 +202,11 @@ async fn evaluate_all(
     };
     // The ETag is a hash of the response, which may change with time as well as with a flag.
     let tag = format!("\"{:016x}\"", sticky_key(&body));
-    let known = x.parts.headers.get_all(header::IF_NONE_MATCH);
-    let known = known.iter().filter_map(|value| value.to_str().ok());
-    let is_known = known.flat_map(|tags| tags.split(',')).any(|known| {
-        let known = known.trim();
-        known == "*" || known.strip_prefix("W/").unwrap_or(known) == tag
+    let etag = x.parts.headers.get_all(header::IF_NONE_MATCH);
+    let etag = etag.iter().filter_map(|value| value.to_str().ok());
+    let is_known = etag.flat_map(|tags| tags.split(',')).any(|etag| {
+        let etag = etag.trim();
+        etag == "*" || etag.strip_prefix("W/").unwrap_or(etag) == tag
     });
     let mut reply = if is_known {
         let mut reply = empty();

@@ -90,7 +90,9 @@ pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault 
 pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
     let Some(store) = choice::in_use(components) else { return };
     let mut is_needed = false;
-    for fallback in components.calls.fallbacks().filter(|one| one.settings().flag.is_some()) {
+    for fallback in
+        components.calls.fallbacks().filter(|candidate| candidate.settings().flag.is_some())
+    {
         let flags = Arc::clone(&store.flags);
         let clock = Arc::clone(world);
         fallback.set_flag_source(move |flag| is_on(&flags, flag, &*clock));
