@@ -103,9 +103,15 @@ impl Store {
         let Change { key, expected, action } = change;
         let refused = TransactError::Refused;
         let row_key = self.current_key(key).map_err(|error| refused(error.into()))?;
+        let history_key = |number: u64| {
+            let (store, section, key) = row_key.clone();
+            (store, section, key, number)
+        };
         let (current, stored) = tx.get(&CURRENT, &row_key).await?.unzip();
         let found = current.as_ref().filter(|row| row.value.is_some()).map_or(0, |row| row.number);
-        if let Some(expected) = expected.filter(|expected| *expected != found) {
+        if let Some(expected) = *expected
+            && expected != found
+        {
             return Err(refused(ApplyError::Version { key: key.clone(), expected, found }));
         }
         let number = current.as_ref().map_or(0, |row| row.number);
@@ -113,8 +119,7 @@ impl Store {
             Action::Set { value, metadata } => (Some(value.clone()), metadata.clone()),
             Action::Delete => (None, BTreeMap::new()),
             Action::Restore { version } => {
-                let past = (row_key.0.clone(), row_key.1, row_key.2.clone(), *version);
-                let past = tx.get(&HISTORY, &past).await?.map(|(row, _)| row);
+                let past = tx.get(&HISTORY, &history_key(*version)).await?.map(|(row, _)| row);
                 let past = past.filter(|row| row.value.is_some());
                 let past = past.ok_or_else(|| {
                     refused(ApplyError::NoSuchVersion { key: key.clone(), version: *version })
@@ -142,11 +147,11 @@ impl Store {
         let may_have_lost = tx.gaps_since(stored.map_or(0, |stored| stored.revision)) > 0;
         let number = if may_have_lost { tx.read_revision() } else { number } + 1;
         let row = VersionRow { number, value, metadata, at: now.0, author, note, stamp };
-        let past = |number| (row_key.0.clone(), row_key.1, row_key.2.clone(), number);
+
         tx.put(&CURRENT, &row_key, &row, None);
-        tx.put(&HISTORY, &past(row.number), &row, None);
+        tx.put(&HISTORY, &history_key(row.number), &row, None);
         if let Some(oldest) = row.number.checked_sub(HISTORY_MAX).filter(|number| *number > 0) {
-            tx.delete(&HISTORY, &past(oldest));
+            tx.delete(&HISTORY, &history_key(oldest));
         }
         self.record_change(tx, key);
         Ok(Some(row))

@@ -180,18 +180,14 @@ impl AnyFollower {
                 follower.seen = seen.into_keys().map(|key| (key, u64::MAX)).collect();
                 Self::Embedded(Box::new(follower))
             }
-            AnyStore::External { store, world } => {
-                let watch = None;
-                let to_read = None;
-                Self::External(Box::new(ExternalFollower {
-                    store,
-                    world,
-                    keys,
-                    watch,
-                    seen,
-                    to_read,
-                }))
-            }
+            AnyStore::External { store, world } => Self::External(Box::new(ExternalFollower {
+                store,
+                world,
+                keys,
+                watch: None,
+                seen,
+                to_read: None,
+            })),
         };
     }
 }
@@ -270,9 +266,9 @@ impl ExternalFollower {
         let mut changed = BTreeMap::new();
         for key in compared {
             match versions.remove(&key) {
-                Some(now) if self.seen.get(&key) != Some(&now) => {
-                    self.seen.insert(key.clone(), now.clone());
-                    changed.insert(key, now);
+                Some(version) if self.seen.get(&key) != Some(&version) => {
+                    self.seen.insert(key.clone(), version.clone());
+                    changed.insert(key, version);
                 }
                 Some(_) => {}
                 None if self.seen.remove(&key).is_some() => {

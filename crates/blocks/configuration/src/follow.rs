@@ -44,7 +44,8 @@ impl Store {
             true
         });
         read.await?;
-        (follower.seen, follower.has_unread) = (seen, false);
+        follower.seen = seen;
+        follower.has_unread = false;
         Ok(follower)
     }
 
@@ -108,7 +109,8 @@ impl Follower {
             None => self.store.position().await?,
         };
         if recent.is_some() && keys.is_empty() {
-            (self.read, self.has_unread) = (Some(position), false);
+            self.read = Some(position);
+            self.has_unread = false;
             return Ok(BTreeMap::new());
         }
         let seen = &self.seen;

@@ -87,7 +87,7 @@ impl PluggableStore {
         self.link.has(TRANSACTIONS) && self.link.features().contains(&"TRANSACTIONAL")
     }
 
-    async fn one(&self, key: &str) -> Result<Option<Item>, CallFailure> {
+    async fn get_one(&self, key: &str) -> Result<Option<Item>, CallFailure> {
         let request = self.get_request(key);
         let due = self.read_deadline();
         let work = |channel| async move { client(channel).get(request).await };
@@ -119,13 +119,13 @@ impl PluggableStore {
     async fn evaluate(&self, query: &StoreQuery) -> Result<Option<Listing>, GetError> {
         let response = match state_services::query(&self.link, query, self.read_deadline()).await {
             Ok(response) => response,
-            Err(failed) if failed.is_unimplemented() => return Ok(None),
+            Err(failure) if failure.is_unimplemented() => return Ok(None),
             Err(CallFailure::Refused(status))
                 if status.code() == Code::InvalidArgument && status.details().is_empty() =>
             {
                 return Err(GetError::Refused(Refusal::unsupported(status.message())));
             }
-            Err(failed) => return Err(get_error(&self.link, &failed)),
+            Err(failure) => return Err(get_error(&self.link, &failure)),
         };
         let mut entries = Vec::with_capacity(response.items.len());
         for entry in response.items {
@@ -144,7 +144,7 @@ impl PluggableStore {
     async fn fits(&self, count: usize, due: Deadline) -> Result<bool, ApplyError> {
         let ask = || Box::pin(state_services::operations_max(&self.link, due));
         let max = self.operations_max.get_or_try_init(ask).await;
-        let max = max.map_err(|failed| get_error(&self.link, &failed).before_write())?;
+        let max = max.map_err(|failure| get_error(&self.link, &failure).before_write())?;
         Ok(max.is_none_or(|max| count <= max))
     }
 
@@ -197,7 +197,7 @@ impl PluggableStore {
             TransactionalStateStoreClient::new(channel).transact(request).await
         };
         let result = self.link.call(due, work).await.map(drop);
-        result.map_err(|failed| apply_error(&self.link, &failed, suspect, false))
+        result.map_err(|failure| apply_error(&self.link, &failure, suspect, Extent::Whole))
     }
 
     /// Whether a bulk write of `count` changes can be a transaction.
@@ -250,15 +250,16 @@ impl PluggableStore {
             return self.apply_each(changes, due).await;
         };
         match result {
-            Err(failed) if failed.is_unimplemented() => self.apply_each(changes, due).await,
-            result => result
-                .map_err(|failed| apply_error(&self.link, &failed, only_suspect(&changes), true)),
+            Err(failure) if failure.is_unimplemented() => self.apply_each(changes, due).await,
+            result => result.map_err(|failure| {
+                apply_error(&self.link, &failure, only_suspect(&changes), Extent::Part)
+            }),
         }
     }
 
     /// Applies the changes one by one, in request order.
     async fn apply_each(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
-        let partly = changes.len() > 1;
+        let extent = if changes.len() > 1 { Extent::Part } else { Extent::Whole };
         for change in changes {
             let suspect = Some(key_and_etag(&change));
             let result = match change {
@@ -273,7 +274,7 @@ impl PluggableStore {
                     self.link.call(due, work).await.map(drop)
                 }
             };
-            result.map_err(|failed| apply_error(&self.link, &failed, suspect, partly))?;
+            result.map_err(|failure| apply_error(&self.link, &failure, suspect, extent))?;
         }
         Ok(())
     }
@@ -287,16 +288,16 @@ impl ExternalStore for PluggableStore {
         Box::pin(async move {
             let items = match keys {
                 [] => Ok(Vec::new()),
-                [key] => self.one(key).await.map(|item| vec![item]),
+                [key] => self.get_one(key).await.map(|item| vec![item]),
                 keys => match self.get_bulk(keys).await {
-                    Err(failed) if failed.is_unimplemented() => {
-                        let reading = keys.iter().map(|key| self.one(key));
+                    Err(failure) if failure.is_unimplemented() => {
+                        let reading = keys.iter().map(|key| self.get_one(key));
                         futures_util::future::try_join_all(reading).await
                     }
                     items => items,
                 },
             };
-            items.map_err(|failed| get_error(&self.link, &failed))
+            items.map_err(|failure| get_error(&self.link, &failure))
         })
     }
 
@@ -379,43 +380,51 @@ fn only_suspect(changes: &[Change]) -> Option<(String, String)> {
     }
 }
 
-fn get_error(link: &Link, failed: &CallFailure) -> GetError {
-    match own_status(failed, true).or_else(|| bad_request(link, failed)) {
+fn get_error(link: &Link, failure: &CallFailure) -> GetError {
+    match own_status(failure, true).or_else(|| bad_request(link, failure)) {
         Some(status) => GetError::Status(status),
-        None => GetError::Store(StoreFault::Unavailable(failed.to_string())),
+        None => GetError::Store(StoreFault::Unavailable(failure.to_string())),
     }
 }
 
-/// The error for a failed write. `suspect` is the key and etag that an etag error is about; with `partly`, other changes
-/// of the request may have happened.
+/// How much of a request a failure is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Whole,
+    /// Other changes of the request may have happened.
+    Part,
+}
+
+/// The error for a failed write. `suspect` is the key and etag that an etag error is about.
 fn apply_error(
     link: &Link,
-    failed: &CallFailure,
+    failure: &CallFailure,
     suspect: Option<(String, String)>,
-    partly: bool,
+    extent: Extent,
 ) -> ApplyError {
-    if let Some(status) = own_status(failed, failed.did_nothing() && !partly) {
+    let is_whole = extent == Extent::Whole;
+    if let Some(status) = own_status(failure, failure.did_nothing() && is_whole) {
         return ApplyError::Status(status);
     }
-    if !partly && let Some(status) = bad_request(link, failed) {
+    if is_whole && let Some(status) = bad_request(link, failure) {
         return ApplyError::Status(status);
     }
-    match failed {
+    match failure {
         CallFailure::Refused(status) if is_about_etag(status) => match (status.code(), suspect) {
             (Code::InvalidArgument, Some((key, etag))) => ApplyError::EtagMalformed { key, etag },
             (Code::InvalidArgument, None) => ApplyError::SomeEtagMalformed,
             (_, Some((key, _))) => ApplyError::EtagMismatch { key },
             (_, None) => ApplyError::SomeEtagMismatch,
         },
-        failed if failed.did_nothing() && !partly => {
-            ApplyError::Store(StoreFault::Unavailable(failed.to_string()))
+        failure if failure.did_nothing() && is_whole => {
+            ApplyError::Store(StoreFault::Unavailable(failure.to_string()))
         }
-        failed => ApplyError::Store(StoreFault::Unknown(failed.to_string())),
+        failure => ApplyError::Store(StoreFault::Unknown(failure.to_string())),
     }
 }
 
 /// The statuses for a key or a value that a store of the companion cannot hold. That is no outage.
-fn bad_request(link: &Link, failed: &CallFailure) -> Option<StoreStatus> {
+fn bad_request(link: &Link, failure: &CallFailure) -> Option<StoreStatus> {
     let CallFailure::Refused(status) = failed else { return None };
     if !link.is_to_companion() || status.code() != Code::InvalidArgument || is_about_etag(status) {
         return None;
@@ -424,21 +433,23 @@ fn bad_request(link: &Link, failed: &CallFailure) -> Option<StoreStatus> {
     Some(StoreStatus {
         grpc: status.code() as u16,
         http,
-        message: failed.to_string(),
+        message: failure.to_string(),
         may_retry: false,
     })
 }
 
 /// The statuses that a component asks the API to answer with, in an `ErrorInfo` that is marked as `kit_error`.
-fn own_status(failed: &CallFailure, may_retry: bool) -> Option<StoreStatus> {
+fn own_status(failure: &CallFailure, may_retry: bool) -> Option<StoreStatus> {
     let CallFailure::Refused(status) = failed else { return None };
     let rich = rpc::Status::decode(status.details()).ok()?;
     let detail = rich.details.iter().find(|any| any.type_url.ends_with("google.rpc.ErrorInfo"))?;
     let info = rpc::ErrorInfo::decode(detail.value.as_slice()).ok()?;
-    info.metadata.get("kit_error").filter(|marked| *marked == "true")?;
+    if info.metadata.get("kit_error")? != "true" {
+        return None;
+    }
     let http =
         info.metadata.get("http_code")?.parse().ok().filter(|http| (400..600).contains(http))?;
-    Some(StoreStatus { grpc: status.code() as u16, http, message: failed.to_string(), may_retry })
+    Some(StoreStatus { grpc: status.code() as u16, http, message: failure.to_string(), may_retry })
 }
 
 /// The item in a response; an absent key has neither data nor etag.

@@ -79,7 +79,8 @@ struct Statements {
     get: Sql,
     get_many: Sql,
     /// The same two with the guard `$2`, of which only the etag is read.
-    get_with_guard: [Sql; 2],
+    get_with_guard: Sql,
+    get_many_with_guard: Sql,
     list: Sql,
     set: Sql,
     set_absent: Sql,
@@ -220,7 +221,7 @@ impl StateStoreInner {
         if self.prepared.load(Ordering::Acquire) {
             return Ok(());
         }
-        let _one = self.preparing.lock().await;
+        let _single_flight = self.preparing.lock().await;
         if !self.prepared.load(Ordering::Acquire) {
             self.tables.prepare(&mut self.client.lease(self.client.due()).await?).await?;
             self.prepared.store(true, Ordering::Release);
@@ -260,9 +261,8 @@ impl StateStoreInner {
         loop {
             match self.attempt(&steps, guard, due).await {
                 Err(fault) if fault.code().map(SqlState::code) == Some(guard::CHANGED) => {
-                    return Err(ApplyError::EtagMismatch {
-                        key: guard.unwrap_or_default().0.to_owned(),
-                    });
+                    let (guard_key, _) = guard.unwrap_or_default();
+                    return Err(ApplyError::EtagMismatch { key: guard_key.to_owned() });
                 }
                 Err(fault) if fault.is_contended() && attempts < ATTEMPTS => attempts += 1,
                 Err(fault) if fault.is_of_data() => return Err(invalid_argument(&fault)),
@@ -281,21 +281,21 @@ impl StateStoreInner {
         let values: Vec<_> = steps.iter().map(|step| step.values(guard.as_ref())).collect();
         let statements = if guard.is_some() { &self.guarded } else { &self.statements };
         let statements = steps.iter().map(|step| statements.of(step));
-        let all: Vec<(&Sql, Values<'_>)> =
+        let executions: Vec<(&Sql, Values<'_>)> =
             statements.zip(&values).map(|(sql, values)| (sql, &values[..])).collect();
-        let check = |counts: &[u64]| match steps
-            .iter()
-            .zip(counts)
-            .find(|(step, n)| !step.condition_held(**n))
-        {
-            Some((step, _)) => Err(ApplyError::EtagMismatch { key: step.key.to_owned() }),
-            None => Ok(()),
+        let check = |counts: &[u64]| {
+            for (step, count) in steps.iter().zip(counts) {
+                if !step.condition_held(*count) {
+                    return Err(ApplyError::EtagMismatch { key: step.key.to_owned() });
+                }
+            }
+            Ok(())
         };
         let mut lease = self.client.lease(due).await?;
-        match &all[..] {
+        match &executions[..] {
             [] => Ok(Ok(())),
             [(sql, values)] => Ok(check(&[lease.write(sql, values).await?])),
-            all => lease.transaction(all, check).await,
+            several => lease.transaction(several, check).await,
         }
     }
 }
@@ -376,7 +376,8 @@ fn steps(changes: &[Change], version: Version) -> Result<Vec<Step<'_>>, ApplyErr
             if step.condition != Condition::Nothing && step.condition != *condition {
                 return Err(ApplyError::EtagMismatch { key: step.key.to_owned() });
             }
-            (step.condition, step.etag) = (*condition, *etag);
+            step.condition = *condition;
+            step.etag = *etag;
         }
         steps.insert(step.key, step);
     }
@@ -388,6 +389,21 @@ fn is_json(content_type: Option<&str>, data: &[u8]) -> bool {
     content_type.is_some_and(|media_type| media_type.to_ascii_lowercase().starts_with(JSON))
         && serde_json::from_slice::<IgnoredAny>(data).is_ok()
         && !data.windows(6).any(|part| part == br"\u0000")
+}
+
+/// The parts of statements in which the versions of the table differ.
+struct Layout {
+    etag: &'static str,
+    expires: &'static str,
+    updated: &'static str,
+    /// The column that marks binary values, to follow `value`.
+    flag: &'static str,
+    /// What a write stores in those columns.
+    kept: &'static str,
+    /// What a read selects: the bytes, and whether they are binary.
+    data: &'static str,
+    /// The assignment of a new etag, to follow the others.
+    tag: &'static str,
 }
 
 impl Statements {
@@ -404,26 +420,26 @@ impl Statements {
 
     fn new(tables: &Tables, is_guarded: bool) -> Self {
         let Tables { version, state, .. } = tables;
-        // The column names and value encoding of each layout.
-        let (etag, expires, updated, flag, kept, data, tag) = match version {
-            Version::One => (
-                "xmin::text",
-                "expiredate",
-                "updatedate",
-                ", isbinary",
-                "CASE WHEN $3 THEN to_jsonb(translate(encode($2, 'base64'), E'\\n', '')) ELSE convert_from($2, 'UTF8')::jsonb END, $3",
-                "CASE WHEN isbinary THEN decode(value #>> '{}', 'base64') ELSE convert_to(value::text, 'UTF8') END, isbinary",
-                "",
-            ),
-            Version::Two => (
-                "etag::text",
-                "expires_at",
-                "updated_at",
-                "",
-                "$2",
-                "value, true",
-                ", etag = gen_random_uuid()",
-            ),
+
+        let Layout { etag, expires, updated, flag, kept, data, tag } = match version {
+            Version::One => Layout {
+                etag: "xmin::text",
+                expires: "expiredate",
+                updated: "updatedate",
+                flag: ", isbinary",
+                kept: "CASE WHEN $3 THEN to_jsonb(translate(encode($2, 'base64'), E'\\n', '')) ELSE convert_from($2, 'UTF8')::jsonb END, $3",
+                data: "CASE WHEN isbinary THEN decode(value #>> '{}', 'base64') ELSE convert_to(value::text, 'UTF8') END, isbinary",
+                tag: "",
+            },
+            Version::Two => Layout {
+                etag: "etag::text",
+                expires: "expires_at",
+                updated: "updated_at",
+                flag: "",
+                kept: "$2",
+                data: "value, true",
+                tag: ", etag = gen_random_uuid()",
+            },
         };
         let until = "now() + $4 * interval '1 millisecond'";
         let live = format!("({expires} IS NULL OR {expires} > now())");
@@ -449,7 +465,7 @@ impl Statements {
         );
         let columns =
             format!("key, {data}, {etag}, (extract(epoch FROM {expires}) * 1000)::bigint");
-        let with_guard = |(wanted, kind)| {
+        let with_guard = |wanted: &str, kind: Type| {
             let guard = format!("SELECT key, '', true, {etag}, NULL FROM {state} WHERE key = $2");
             let text = format!(
                 "SELECT {columns} FROM {state} WHERE key = {wanted} AND {live} UNION ALL {guard}"
@@ -457,7 +473,8 @@ impl Statements {
             Sql::new(text, [kind, Type::TEXT])
         };
         Self {
-            get_with_guard: [("$1", Type::TEXT), ("ANY($1)", Type::TEXT_ARRAY)].map(with_guard),
+            get_with_guard: with_guard("$1", Type::TEXT),
+            get_many_with_guard: with_guard("ANY($1)", Type::TEXT_ARRAY),
             get: Sql::new(
                 format!("SELECT {columns} FROM {state} WHERE key = $1 AND {live}"),
                 [Type::TEXT],
@@ -519,7 +536,7 @@ impl ExternalStore for StateStore {
                 return Ok(vec![rows.first().map(|row| item(row).item)]);
             }
             let rows = self.inner.read(&self.inner.statements.get_many, &[&possible]).await?;
-            let rows = rows.iter().map(item).map(|by_key| (by_key.key, by_key.item));
+            let rows = rows.iter().map(item).map(|entry| (entry.key, entry.item));
             let by_key: BTreeMap<String, Item> = rows.collect();
             Ok(keys.iter().map(|key| by_key.get(key).cloned()).collect())
         })
@@ -568,10 +585,10 @@ impl Guarded for StateStore {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<GuardedItems, GetError>> {
         Box::pin(async move {
-            let [one, many] = &self.inner.statements.get_with_guard;
+            let statements = &self.inner.statements;
             let rows = match keys {
-                [key] => self.inner.read(one, &[key, &guard]).await?,
-                _ => self.inner.read(many, &[&keys, &guard]).await?,
+                [key] => self.inner.read(&statements.get_with_guard, &[key, &guard]).await?,
+                _ => self.inner.read(&statements.get_many_with_guard, &[&keys, &guard]).await?,
             };
             let mut by_key: BTreeMap<_, _> =
                 rows.iter().map(item).map(|entry| (entry.key, entry.item)).collect();
@@ -587,14 +604,17 @@ impl Guarded for StateStore {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
+            let (guard_key, guard_etag) = guard;
             match self.inner.apply(&changes, Some(guard), due).await {
                 // A statement that matches no row may not have looked at the guard.
-                Err(ApplyError::EtagMismatch { key }) if key != guard.0 => {
-                    let (_, etag) =
-                        self.get_with_guard(guard.0, &[]).await.map_err(GetError::before_write)?;
-                    let holds = etag.as_deref() == Some(guard.1);
+                Err(ApplyError::EtagMismatch { key }) if key != guard_key => {
+                    let (_, etag) = self
+                        .get_with_guard(guard_key, &[])
+                        .await
+                        .map_err(GetError::before_write)?;
+                    let holds = etag.as_deref() == Some(guard_etag);
                     Err(ApplyError::EtagMismatch {
-                        key: if holds { key } else { guard.0.to_owned() },
+                        key: if holds { key } else { guard_key.to_owned() },
                     })
                 }
                 result => result,

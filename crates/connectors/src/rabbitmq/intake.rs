@@ -319,12 +319,8 @@ impl Intake {
     /// deliberate binding between the two exchanges looks the same.
     fn warn_of_collision(&self, exchange: &str) {
         let queue = self.terms.queue.as_str();
-        let is_other = self
-            .terms
-            .routing
-            .as_ref()
-            .is_some_and(|routing| routing.exchange.name.as_str() != exchange);
-        if is_other
+        if let Some(routing) = &self.terms.routing
+            && routing.exchange.name.as_str() != exchange
             && !exchange.is_empty()
             && let Some(group) =
                 queue.strip_suffix(exchange).and_then(|rest| rest.strip_suffix('-'))

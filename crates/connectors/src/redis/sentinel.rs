@@ -37,10 +37,16 @@ struct SentinelsInner {
     master: String,
     world: Arc<dyn World>,
     /// The listed sentinels and the discovered ones.
-    known: watch::Sender<Vec<Address>>,
-    /// The sentinel that answered last, and its connection. Locked while one is asked, so that answers stay in order.
-    asked: Mutex<(Address, Option<MultiplexedConnection>)>,
+    addresses: watch::Sender<Vec<Address>>,
+    /// The sentinel that answered last. Locked while one is asked, so that answers stay in order.
+    current: Mutex<Sentinel>,
     primary: watch::Sender<Option<Address>>,
+}
+
+#[derive(Clone)]
+struct Sentinel {
+    address: Address,
+    connection: Option<MultiplexedConnection>,
 }
 
 impl Sentinels {
@@ -49,8 +55,11 @@ impl Sentinels {
             target: target.clone(),
             master: master.to_owned(),
             world: Arc::clone(world),
-            known: watch::Sender::new(target.addresses.clone()),
-            asked: Mutex::new((target.addresses.first().cloned().unwrap_or_default(), None)),
+            addresses: watch::Sender::new(target.addresses.clone()),
+            current: Mutex::new(Sentinel {
+                address: target.addresses.first().cloned().unwrap_or_default(),
+                connection: None,
+            }),
             primary: watch::Sender::new(None),
         };
         Self { inner: Arc::new(inner), following: OnceLock::new() }
@@ -70,8 +79,8 @@ impl Sentinels {
 
     /// Turns to the next sentinel, since the primary that this one names does not work. It may be cut off from the others.
     pub(super) fn turn_to_next(&self) {
-        if let Ok(mut current) = self.inner.asked.try_lock() {
-            *current = (self.inner.after(&current.0), None);
+        if let Ok(mut current) = self.inner.current.try_lock() {
+            *current = Sentinel { address: self.inner.after(&current.address), connection: None };
         }
     }
 
@@ -96,8 +105,8 @@ impl Drop for Sentinels {
 impl SentinelsInner {
     /// Asks one sentinel after the other, beginning with the one that answered last.
     async fn ask(&self) -> RedisResult<Address> {
-        let (at, connection) = &mut *self.asked.lock().await;
-        let count = self.known.borrow().len();
+        let Sentinel { address: at, connection } = &mut *self.current.lock().await;
+        let count = self.addresses.borrow().len();
         let mut failure = RedisError::from((ErrorKind::EmptySentinelList, "no sentinel"));
         // A kept connection may be broken although its sentinel is well.
         for _ in 0..count + usize::from(connection.is_some()) {
@@ -108,7 +117,8 @@ impl SentinelsInner {
             }
             match self.in_time(self.ask_one(&from, kept)).await {
                 Ok((address, used)) => {
-                    (*at, *connection) = (from, Some(used));
+                    *at = from;
+                    *connection = Some(used);
                     self.note(&address);
                     return Ok(address);
                 }
@@ -120,7 +130,7 @@ impl SentinelsInner {
 
     /// The sentinel that is asked after the one at `address`.
     fn after(&self, address: &Address) -> Address {
-        let addresses = self.known.borrow();
+        let addresses = self.addresses.borrow();
         let next = addresses.iter().filter(|candidate| *candidate > address).min();
         next.or(addresses.iter().min()).unwrap_or(address).clone()
     }
@@ -129,7 +139,7 @@ impl SentinelsInner {
     /// not work here.
     async fn discover(&self) {
         loop {
-            let (at, connection) = self.asked.lock().await.clone();
+            let Sentinel { address: at, connection } = self.current.lock().await.clone();
             let mut ask = cmd("SENTINEL");
             ask.arg("SENTINELS").arg(&self.master);
             if let Some(mut connection) = connection
@@ -145,14 +155,14 @@ impl SentinelsInner {
                     others.iter().filter_map(announced_address).take(DISCOVERED_MAX).collect();
                 let mut addresses = self.target.addresses.clone();
                 for other in others.into_iter().chain([at]) {
-                    let was_known = self.known.borrow().contains(&other);
+                    let was_known = self.addresses.borrow().contains(&other);
                     if !addresses.contains(&other)
                         && (was_known || self.in_time(self.ask_one(&other, None)).await.is_ok())
                     {
                         addresses.push(other);
                     }
                 }
-                self.known.send_replace(addresses);
+                self.addresses.send_replace(addresses);
             }
             self.world.sleep(DISCOVERY_INTERVAL).await;
         }
@@ -194,7 +204,7 @@ impl SentinelsInner {
     /// Asks at every event, and every [`POLL_INTERVAL`]. While no sentinel answers, the last known primary stays in use.
     async fn follow(&self) {
         loop {
-            let at = self.asked.lock().await.0.clone();
+            let at = self.current.lock().await.address.clone();
             let subscribing = async {
                 let mut events =
                     with_resp2(&self.target.sentinel(&at)?)?.get_async_pubsub().await?;
@@ -203,7 +213,7 @@ impl SentinelsInner {
             };
             let mut events = self.in_time(subscribing).await.ok();
             while self.ask().await.is_ok()
-                && self.asked.lock().await.0 == at
+                && self.current.lock().await.address == at
                 && let Some(events) = &mut events
             {
                 let due = Deadline::after(&*self.world, POLL_INTERVAL);
@@ -217,7 +227,7 @@ impl SentinelsInner {
 
     /// Limits `work` to one sentinel's share of the connect timeout.
     async fn in_time<T>(&self, work: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
-        let count = u32::try_from(self.known.borrow().len()).unwrap_or(u32::MAX);
+        let count = u32::try_from(self.addresses.borrow().len()).unwrap_or(u32::MAX);
         let share = (self.target.connect_timeout / count).max(ANSWER_WITHIN_MIN);
         let outcome = within(&*self.world, Deadline::after(&*self.world, share), work).await;
         outcome.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))

@@ -12,7 +12,9 @@
 use super::{RedisClient, RedisFault, client::ScanPage, replication::ReplicatedWrites, topology};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
+use outrigger_kernel::{
+    BoxFuture, Deadline, Wall, World, logical::HybridStamp, whole_millis, within,
+};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded,
@@ -142,6 +144,14 @@ return 0
 /// The key and the etag of a shard's guard.
 type Guard<'a> = Option<(&'a str, &'a str)>;
 
+/// Whether the changes of a request must be applied together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Atomicity {
+    Transaction,
+    /// It may be split.
+    Bulk,
+}
+
 /// A state store in Redis.
 pub(crate) struct RedisState {
     client: RedisClient,
@@ -166,8 +176,8 @@ impl RedisState {
     async fn get(&self, key: &str) -> Result<Option<Item>, RedisFault> {
         let mut reading = pipe();
         reading.cmd("HMGET").arg(key).arg("data").arg("version").cmd("PTTL").arg(key);
-        type Found = ((Option<Vec<u8>>, Option<String>), i64);
-        let ((data, version), ttl): Found = match self.client.read_all(&reading).await {
+        type Reply = ((Option<Vec<u8>>, Option<String>), i64);
+        let ((data, version), ttl): Reply = match self.client.read_all(&reading).await {
             Err(fault) if fault.code() == Some("WRONGTYPE") => return self.get_other(key).await,
             reply => reply?,
         };
@@ -195,7 +205,7 @@ impl RedisState {
                     format!("the key {key:?} in {} is a {kind}, not state", self.location);
                 return Err(if kind == "ReJSON-RL" { fault } else { fault.saying(foreign) });
             }
-            stored => stored?,
+            reply => reply?,
         };
         let document = stored.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
         Ok(document.map(|Document { data, version }| {
@@ -211,11 +221,12 @@ impl RedisState {
         Item { data, content_type: None, etag, expires_at, stamp: HybridStamp::default() }
     }
 
-    /// Checks the request, and applies it before `due`. Unless it `is_transaction`, it may be split.
+    /// Checks the request, and applies it before `due`.
     async fn apply_in_time(
         &self,
         changes: Vec<Change>,
-        (is_transaction, guard): (bool, Guard<'_>),
+        atomicity: Atomicity,
+        guard: Guard<'_>,
         due: Deadline,
     ) -> Result<(), ApplyError> {
         if changes.len() > OPERATIONS_MAX {
@@ -232,15 +243,14 @@ impl RedisState {
         if due.expired(self.world.mono()) {
             return Err(ApplyError::TooLate);
         }
-        let outcome =
-            within(&*self.world, due, self.apply_all(&changes, is_transaction, guard)).await;
+        let outcome = within(&*self.world, due, self.apply_all(&changes, atomicity, guard)).await;
         outcome.unwrap_or(Err(ApplyError::Store(StoreFault::Elapsed)))
     }
 
     async fn apply_all(
         &self,
         changes: &[Change],
-        is_transaction: bool,
+        atomicity: Atomicity,
         guard: Guard<'_>,
     ) -> Result<(), ApplyError> {
         let is_strong = changes.iter().any(Change::is_strong);
@@ -249,7 +259,7 @@ impl RedisState {
             // A cluster, or a proxy before several servers, cannot change keys of several slots together.
             Err(fault)
                 if fault.code() == Some("CROSSSLOT")
-                    && (!is_transaction || client.is_cluster()) =>
+                    && (atomicity == Atomicity::Bulk || client.is_cluster()) =>
             {
                 apply_separately(client, changes).await?;
             }
@@ -332,7 +342,7 @@ async fn all_of<F: Future<Output = Result<Option<Item>, RedisFault>>>(
     let sized = reading.map_err(GetError::from).and_then(|item| {
         bytes += item.as_ref().map_or(0, |item| item.data.len());
         let fits = bytes <= ANSWER_BYTES_MAX;
-        std::future::ready(fits.then_some(item).ok_or(GetError::AnswerTooLarge))
+        std::future::ready(if fits { Ok(item) } else { Err(GetError::AnswerTooLarge) })
     });
     sized.try_collect().await
 }
@@ -352,7 +362,7 @@ impl ExternalStore for RedisState {
     }
 
     fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(self.apply_in_time(changes, (true, None), due))
+        Box::pin(self.apply_in_time(changes, Atomicity::Transaction, None, due))
     }
 
     fn apply_bulk(
@@ -360,7 +370,7 @@ impl ExternalStore for RedisState {
         changes: Vec<Change>,
         due: Deadline,
     ) -> BoxFuture<'_, Result<(), ApplyError>> {
-        Box::pin(self.apply_in_time(changes, (false, None), due))
+        Box::pin(self.apply_in_time(changes, Atomicity::Bulk, None, due))
     }
 
     fn list<'a>(
@@ -440,8 +450,8 @@ impl Guarded for RedisState {
             if let [key] = keys {
                 let mut reading = pipe();
                 reading.cmd("HMGET").arg(key).arg("data").arg("version").cmd("PTTL").arg(key);
-                type Found = ((Option<Vec<u8>>, Option<String>), i64, Option<String>);
-                match self.client.read_all::<Found>(reading.add_command(etag.clone())).await {
+                type Reply = ((Option<Vec<u8>>, Option<String>), i64, Option<String>);
+                match self.client.read_all::<Reply>(reading.add_command(etag.clone())).await {
                     Ok(((data, version), ttl, etag)) => {
                         let item = data
                             .zip(version)
@@ -462,7 +472,7 @@ impl Guarded for RedisState {
         changes: Vec<Change>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), ApplyError>> {
-        Box::pin(self.apply_in_time(changes, (true, Some(guard)), due))
+        Box::pin(self.apply_in_time(changes, Atomicity::Transaction, Some(guard), due))
     }
 
     fn evicts(&self) -> BoxFuture<'_, Option<String>> {
@@ -481,6 +491,7 @@ async fn apply_together(
     changes: &[Change],
     guard: Guard<'_>,
 ) -> Result<Result<(), ApplyError>, RedisFault> {
+    // Both scripts return the number of the key whose condition fails, or 0. It stays -1 where `SET` cannot do the work.
     let mut failed: i64 = -1;
     if let [change @ Change::Set(set)] = changes
         && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
@@ -495,8 +506,8 @@ async fn apply_together(
         failed = client.run(&APPLY, &script(changes, guard)).await?;
     }
     let mut keys = guard.map(|(key, _)| key).into_iter().chain(changes.iter().map(Change::key));
-    let failed = usize::try_from(failed - 1).ok().and_then(|index| keys.nth(index));
-    Ok(failed.map_or(Ok(()), |key| Err(ApplyError::EtagMismatch { key: key.to_owned() })))
+    let failed_key = usize::try_from(failed - 1).ok().and_then(|index| keys.nth(index));
+    Ok(failed_key.map_or(Ok(()), |key| Err(ApplyError::EtagMismatch { key: key.to_owned() })))
 }
 
 /// Applies one change after the other, up to the first that fails.
@@ -524,13 +535,17 @@ fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
             (None, Concurrency::FirstWrite | Concurrency::IfAbsent) => "absent",
             (None, Concurrency::LastWrite) => "any",
         };
-        let first = change.concurrency() == Concurrency::FirstWrite;
+        let is_first_write = change.concurrency() == Concurrency::FirstWrite;
         run.key(change.key());
         match change {
             Change::Delete(_) => run.arg("del").arg(wanted).arg("").arg(0).arg(0),
             Change::Set(set) => {
                 let ttl = milliseconds(set.ttl);
-                run.arg("set").arg(wanted).arg(&set.data[..]).arg(ttl).arg(i32::from(first))
+                run.arg("set")
+                    .arg(wanted)
+                    .arg(&set.data[..])
+                    .arg(ttl)
+                    .arg(i32::from(is_first_write))
             }
         };
     }
@@ -543,7 +558,7 @@ fn milliseconds(ttl: Ttl) -> u64 {
     const MAX: u64 = i64::MAX as u64 / 1_024;
     match ttl {
         Ttl::Never | Ttl::After(Duration::ZERO) => 0,
-        Ttl::After(ttl) => u64::try_from(ttl.as_millis()).unwrap_or(MAX).clamp(1, MAX),
+        Ttl::After(ttl) => whole_millis(ttl).clamp(1, MAX),
     }
 }
 

@@ -10,7 +10,7 @@
 use super::{Flags, observed::Observed, rollout::Tally};
 use outrigger_kernel::Deadline;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -38,7 +38,11 @@ impl Flags {
             }
             let of_flag = observed.tallies.entry(name.to_owned()).or_default();
             let tally = of_flag.entry(variant.to_owned()).or_default();
-            *(if succeeded { &mut tally.succeeded } else { &mut tally.failed }) += 1;
+            if succeeded {
+                tally.succeeded += 1;
+            } else {
+                tally.failed += 1;
+            }
         }
         if !observed.tallies.is_empty() && !std::mem::replace(&mut observed.reporting, true) {
             let reporting = report_observed(Arc::downgrade(self));
@@ -66,8 +70,7 @@ impl Flags {
     pub(crate) fn observe_unanswered(self: &Arc<Self>, trace_id: u128) {
         let mut observed = self.observed.lock();
         let of_call = observed.served.iter().filter(|(id, _)| *id == trace_id);
-        let variants =
-            std::collections::BTreeSet::from_iter(of_call.map(|(_, variant)| variant.clone()));
+        let variants = BTreeSet::from_iter(of_call.map(|(_, variant)| variant.clone()));
         observed.served.retain(|(id, _)| *id != trace_id);
         drop(observed);
         variants.iter().for_each(|variant| self.observe(variant, false));
