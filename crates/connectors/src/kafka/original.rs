@@ -48,7 +48,8 @@ impl Original {
 
     /// Notes that `json` was decoded from `value`, which has the schema `id`.
     pub(super) fn keep_value(&mut self, id: u32, value: &[u8], json: &[u8]) {
-        (self.schema, self.value) = (Some(id), Some((digest_of(json), STANDARD.encode(value))));
+        self.schema = Some(id);
+        self.value = Some((digest_of(json), STANDARD.encode(value)));
     }
 
     /// The value that `json` was decoded from; `None` if it has been edited.
