@@ -425,7 +425,7 @@ fn apply_error(
 
 /// The statuses for a key or a value that a store of the companion cannot hold. That is no outage.
 fn bad_request(link: &Link, failure: &CallFailure) -> Option<StoreStatus> {
-    let CallFailure::Refused(status) = failed else { return None };
+    let CallFailure::Refused(status) = failure else { return None };
     if !link.is_to_companion() || status.code() != Code::InvalidArgument || is_about_etag(status) {
         return None;
     }
@@ -440,7 +440,7 @@ fn bad_request(link: &Link, failure: &CallFailure) -> Option<StoreStatus> {
 
 /// The statuses that a component asks the API to answer with, in an `ErrorInfo` that is marked as `kit_error`.
 fn own_status(failure: &CallFailure, may_retry: bool) -> Option<StoreStatus> {
-    let CallFailure::Refused(status) = failed else { return None };
+    let CallFailure::Refused(status) = failure else { return None };
     let rich = rpc::Status::decode(status.details()).ok()?;
     let detail = rich.details.iter().find(|any| any.type_url.ends_with("google.rpc.ErrorInfo"))?;
     let info = rpc::ErrorInfo::decode(detail.value.as_slice()).ok()?;

@@ -7,7 +7,7 @@
 //! Only flags with a roll-out under way are counted, and only variants that they have, so there are never more tallies than the
 //! store has variants, whatever an app names.
 
-use super::{Flags, observed::Observed, rollout::Tally};
+use super::{Flags, rollout::Tally};
 use outrigger_kernel::Deadline;
 use std::{
     collections::{BTreeMap, BTreeSet},

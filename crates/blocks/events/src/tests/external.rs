@@ -249,7 +249,7 @@ impl Reader for Hand {
                 }
             }
             if self.log.loses_answer.swap(false, Ordering::Relaxed) {
-                return Err("the connection was lost".to_owned());
+                return Err(ConnectorError::new("the connection was lost"));
             }
             Ok(())
         })
