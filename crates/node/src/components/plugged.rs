@@ -63,7 +63,9 @@ impl Builder<'_> {
         }
         let types = components.iter().map(|component| component.type_name.as_str());
         let offers = self.node.sockets.find(types).await.into_iter();
-        self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
+        self.offers = offers
+            .map(|(kind, offer)| (kind.to_owned(), offer.map_err(|error| error.to_string())))
+            .collect();
         for kind in contested {
             self.keep_with_socket(kind);
         }
@@ -121,7 +123,7 @@ impl Builder<'_> {
     ) -> Result<Option<Arc<Link>>, Failure> {
         let sockets = &self.node.sockets;
         if let Some(Ok(offer)) = self.offers.get(&component.type_name) {
-            let app = storage_name(&self.app.namespace, &self.app.id);
+            let app = self.assembly.typed_storage_name();
             let name = &component.head.name;
             let settings = self.prepared(component, settings.clone());
             let opening =

@@ -39,8 +39,8 @@ impl Engines {
         url: &str,
         folder: &Path,
     ) -> Result<Arc<Shared>, ShareError> {
-        let failed = |error: String| ShareError::Failed(error.into());
-        let server = postgres::Server::read(url).map_err(failed)?;
+        let server =
+            postgres::Server::read(url).map_err(|error| ShareError::Failed(error.into()))?;
         let world = Arc::clone(&self.host);
         let has_started = Arc::new(AtomicBool::new(false));
         let started = Arc::clone(&has_started);
