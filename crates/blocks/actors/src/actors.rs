@@ -1,17 +1,13 @@
 //! [`Actors`] and its state. Its operations are in `routing.rs`, `hosting.rs`, `write.rs` and `reminders.rs`.
 
 use crate::{
-    locked, placement::Placement, ports::Peers, shared::Shared, stay::Hosting, table::ActorType,
+    placement::Placement, ports::Peers, shared::Shared, stay::Hosting, table::ActorType,
 };
 use outrigger_keyspace::Space;
 use outrigger_server::storage_name;
 use outrigger_work::Drain;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, atomic::AtomicBool},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt, sync::{Arc, atomic::AtomicBool}, time::Duration};
 use tokio::sync::{Notify, watch};
 
 /// The actors as one app sees them: all of its namespace can be called, and some may be hosted.
@@ -67,7 +63,7 @@ impl Actors {
     }
 
     pub(crate) fn hosted(&self, actor_type: &str) -> Option<Arc<ActorType>> {
-        locked(&self.types).get(actor_type).cloned()
+        self.types.lock().get(actor_type).cloned()
     }
 }
 

@@ -8,7 +8,6 @@
 //! So a long turn neither loses its writes when its slot moves, nor holds up the other actors of the slot.
 
 use crate::{
-    locked,
     stay::Hosting,
     table::ActorType,
     tables::{CLAIMS, Claim},
@@ -21,11 +20,8 @@ use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{KeyRange, Level, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{Row, Scan, Slot, planted::Bug, until_done};
-use std::{
-    future::pending,
-    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::pending, sync::{Arc, atomic::Ordering::Relaxed}, time::Duration};
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
@@ -118,7 +114,7 @@ impl ActorType {
         let idle = Mutex::new(
             idle.into_iter().filter(|id| busy.binary_search(id).is_err()).collect::<Vec<_>>(),
         );
-        let next = || locked(&idle).pop();
+        let next = || idle.lock().pop();
         let retire_idle = |_| async {
             while let Some(id) = next() {
                 self.retire(&id, tenure).await;

@@ -1,8 +1,7 @@
 //! Hosting: while the app is there, this process is a member of the group of each of its types, and deactivates idle actors.
 
 use crate::{
-    Actors, locked,
-    ports::App,
+    Actors, ports::App,
     stay::{Hosting, TypeSettings},
     table::{Actor, ActorType},
     tables::{ACTIVATIONS, INSTANCES, Nothing, SLOTS, Seen, TYPES},
@@ -57,7 +56,7 @@ impl Actors {
         shared.app_generation.fetch_add(1, Relaxed);
         let hosting = |(name, settings): (String, TypeSettings)| {
             let of = Arc::clone(
-                locked(&self.types)
+                self.types.lock()
                     .entry(name)
                     .or_insert_with_key(|name| ActorType::new(shared, name)),
             );
@@ -79,7 +78,7 @@ impl Actors {
             )
         };
         let hostings: Vec<_> = types.into_iter().map(hosting).collect();
-        locked(&self.hostings).clone_from(&hostings);
+        self.hostings.lock().clone_from(&hostings);
         let is_new = self.is_app_new.load(Relaxed);
         let prepare = || async {
             self.note_instance(&instance).await?;
@@ -109,7 +108,7 @@ impl Actors {
                 () = Box::pin(noting) => {}
             }
         }
-        locked(&self.hostings).clear();
+        self.hostings.lock().clear();
     }
 
     /// Follows [`Actors::host`] when the runtime stops. If a turn that goes on calls an actor that has no host any more, this hosts
@@ -122,7 +121,7 @@ impl Actors {
         let world = self.shared.world();
         let ended = CancellationToken::new();
         let stopped = world.mono();
-        let hosted = locked(&self.types).clone();
+        let hosted = self.types.lock().clone();
         let has_turn = |of: &Arc<ActorType>| {
             let open = |_: &Arc<str>, actor: &Actor| {
                 actor.turn().filter(|it| !it.is_late && it.since <= stopped).map(drop)

@@ -60,9 +60,3 @@ pub use ports::{
 pub use reminders::{Reminder, Setting};
 pub use stay::TypeSettings;
 pub use tenure::Ownership;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -1,8 +1,7 @@
 //! Reminders: jobs of an actor. The owner of its slot fires each as a turn, and records the result before that turn ends.
 
 use crate::{
-    Actors, locked,
-    ports::{Cause, Request},
+    Actors, ports::{Cause, Request},
     table::ActorType,
     tables::{DUE, DueKey, FAILING, Nothing, REMINDERS, slot_of},
     tenure::Tenure,
@@ -12,12 +11,8 @@ use outrigger_jobs::{CallFailure, Job, LastCall};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_work::{Limit, RETRY_DELAY, Scan, TimeUnit, Timers, until_done};
-use std::{
-    collections::BTreeSet,
-    future::pending,
-    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, future::pending, sync::{Arc, atomic::Ordering::Relaxed}, time::Duration};
 use tokio::sync::Notify;
 
 /// How many due reminders are read at once.
@@ -188,7 +183,7 @@ impl ActorType {
             TimeUnit::Millis,
         );
         let firing = Arc::new((Mutex::new(BTreeSet::<String>::new()), Notify::new()));
-        let is_busy = |key: &DueKey| locked(&firing.0).contains(&key.3);
+        let is_busy = |key: &DueKey| firing.0.lock().contains(&key.3);
         loop {
             // Not interrupted, so that a slow store cannot keep it from ending.
             let mut due = timers.due_now(DUE_AT_ONCE, is_busy).await;
@@ -200,7 +195,7 @@ impl ActorType {
                 }
             }
             for key in due.into_iter().map(|row| row.key) {
-                if !locked(&firing.0).insert(key.3.clone()) {
+                if !firing.0.lock().insert(key.3.clone()) {
                     continue;
                 }
                 let place = Arc::clone(&tenure.hosting.firing).acquire_owned().await;
@@ -219,7 +214,7 @@ impl ActorType {
                         this.world().sleep(RETRY_DELAY).await;
                     }
                     drop(place);
-                    locked(&firing.0).remove(&key.3);
+                    firing.0.lock().remove(&key.3);
                     firing.1.notify_one();
                 });
             }

@@ -4,7 +4,6 @@
 
 use crate::{
     actors::Actors,
-    locked,
     placement::{Owners, Placement},
     ports::{ActorError, Call, Cause, Message, Order, Reply, Report, Response, Timer},
     tables::slot_of,
@@ -49,7 +48,7 @@ impl Actors {
     pub async fn set_timer(&self, actor: (&str, &str), timer: Timer) -> Result<(), ActorError> {
         if let Some(tenure) = self.tenure_of_turn(actor).filter(|it| it.closed.is_cancelled()) {
             // The app may end before the actor has a host again, and the old timer must not resume then.
-            let hosted = locked(&self.types).get(actor.0).cloned();
+            let hosted = self.types.lock().get(actor.0).cloned();
             if let Some(of) = hosted {
                 of.remove_timer(&tenure, actor.1, &timer.name);
             }
@@ -147,7 +146,7 @@ impl Actors {
             if owners.status.slots.is_empty() {
                 *wait = FIRST_HOST_TIMEOUT;
             } else if owners.status.members.is_empty()
-                && locked(&self.types).contains_key(actor_type)
+                && self.types.lock().contains_key(actor_type)
             {
                 self.missed.notify_waiters();
                 // The caller may be a deactivation hook, which the stop waits for.
@@ -216,7 +215,7 @@ impl Actors {
     }
 
     fn placement(&self, actor_type: &str) -> Arc<Placement> {
-        let mut all = locked(&self.placements);
+        let mut all = self.placements.lock();
         if let Some(known) = all.get(actor_type) {
             return Arc::clone(known);
         } else if all.len() >= PLACEMENTS_MAX {

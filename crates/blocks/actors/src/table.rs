@@ -2,7 +2,6 @@
 //! it is [visited](Visit).
 
 use crate::{
-    locked,
     ports::{Activation, Report},
     shared::Shared,
     tables::{SLOTS, slot_of},
@@ -10,10 +9,8 @@ use crate::{
 };
 use outrigger_kernel::{Mono, World};
 use outrigger_work::Slots;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::DropGuard;
 
@@ -157,7 +154,7 @@ impl ActorType {
     }
 
     pub(crate) fn partition(&self, slot: u32) -> MutexGuard<'_, Partition> {
-        locked(&self.partitions[slot as usize])
+        self.partitions[slot as usize].lock()
     }
 
     /// The ownership of a slot, while it starts turns.
@@ -186,7 +183,7 @@ impl ActorType {
         let mut idle = Vec::new();
         let now = self.world().mono();
         for partition in &self.partitions {
-            for (id, actor) in &locked(partition).actors {
+            for (id, actor) in &partition.lock().actors {
                 let waiting = actor.busy.as_ref().map_or(0, |it| it.waiting);
                 let timers = actor.timer_count();
                 report.waiting += waiting;

@@ -5,10 +5,8 @@ use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use outrigger_work::Slot;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio_util::sync::CancellationToken;
 

@@ -4,8 +4,7 @@
 
 use crate::{
     ActorError, Actors, App, Call, Cause, Message, Peers, Reply, Request, Response, Setting, Timer,
-    TypeSettings, api::problems, locked,
-};
+    TypeSettings, api::problems, };
 use futures_util::future::join_all;
 use outrigger_jobs::{Job, NewJob};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
@@ -13,13 +12,8 @@ use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_server::problems::Apps;
 use outrigger_sim::SimWorld;
 use outrigger_work::LEASE;
-use std::{
-    sync::{
-        Arc, Mutex, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, Weak, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -62,7 +56,7 @@ impl App for Shop {
             Request::Timer(timer) => &timer.name,
             Request::Deactivate { .. } => "deactivate",
         };
-        locked(&self.seen).push(name.to_owned());
+        self.seen.lock().push(name.to_owned());
         Box::pin(async move {
             match name {
                 "recurse" => {
@@ -169,7 +163,7 @@ impl Shop {
 
     /// Takes what the app has been asked.
     fn seen(&self) -> String {
-        std::mem::take(&mut *locked(&self.seen)).join(" ")
+        std::mem::take(&mut *self.seen.lock()).join(" ")
     }
 }
 

@@ -5,7 +5,6 @@
 //! serves. The marker is an expired claim on no actor, because hosts of 0.3 delete those too, as they begin to serve.
 
 use crate::{
-    locked,
     ports::{ActorError, Cause, Request, Timer, is_unnamed},
     reminders::after_call,
     table::ActorType,
@@ -44,7 +43,7 @@ impl ActorType {
     /// Removes a timer, whether it runs or has been paused by the end of `tenure`.
     pub(crate) fn remove_timer(self: &Arc<Self>, tenure: &Tenure, id: &str, name: &str) {
         self.visit(id).with(|actor| actor.rare().timers.remove(name));
-        locked(&tenure.paused_timers).retain(|(of, it)| &**of != id || it.name != name);
+        tenure.paused_timers.lock().retain(|(of, it)| &**of != id || it.name != name);
     }
 
     fn start_timer(
@@ -88,7 +87,7 @@ impl ActorType {
                 }
                 timers.remove(&timer.name);
                 if timer.job.is_some() && tenure.awaits_restart() && !is_unnamed(&id, &timer.name) {
-                    locked(&tenure.paused_timers).push((Arc::clone(&id), timer));
+                    tenure.paused_timers.lock().push((Arc::clone(&id), timer));
                 }
             });
         });
@@ -137,7 +136,7 @@ impl ActorType {
         let slot = tenure.slot.number;
         // In this order, since the tasks of timers are still moving them from their actors to the tenure.
         let running = self.select(slot, |_, actor| (actor.timer_count() > 0).then_some(()));
-        let has_timers = !running.is_empty() || !locked(&tenure.paused_timers).is_empty();
+        let has_timers = !running.is_empty() || !tenure.paused_timers.lock().is_empty();
         if !has_timers || !tenure.awaits_restart() {
             return;
         }
@@ -161,7 +160,7 @@ impl ActorType {
             return;
         }
         let Some(previous) = self.partition(tenure.slot.number).tenure.clone() else { return };
-        let paused = std::mem::take(&mut *locked(&previous.paused_timers));
+        let paused = std::mem::take(&mut *previous.paused_timers.lock());
         for (id, timer) in paused {
             // They were within the limit before.
             drop(self.start_timer(Arc::clone(tenure), &id, timer));

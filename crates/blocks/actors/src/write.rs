@@ -1,8 +1,7 @@
 //! The writes of an actor: one at a time, and only by the host that has activated it under the current ownership.
 
 use crate::{
-    Actors, locked,
-    ports::{ActorError, Cause},
+    Actors, ports::{ActorError, Cause},
     table::Visit,
     tables::{SLOTS, slot_of},
     tenure::{Ownership, Tenure},
@@ -53,7 +52,7 @@ impl Actors {
 
     /// Has every actor deactivated before its next turn.
     pub(crate) fn mark_all_stale(&self) {
-        for of in locked(&self.types).values() {
+        for of in self.types.lock().values() {
             (0..SLOTS).for_each(|slot| {
                 of.partition(slot).actors.values_mut().for_each(|it| it.is_stale = true)
             });

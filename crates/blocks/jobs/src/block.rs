@@ -12,13 +12,8 @@ use outrigger_server::{
     roles::{Callbacks, Diagnostics, Lifecycle, Roles, Scaling, Storage},
 };
 use outrigger_work::{Drain, RETRY_DELAY};
-use std::{
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The block of jobs.
@@ -171,6 +166,6 @@ impl Running {
 
     /// Stops the previous task from starting jobs.
     fn run_until(&self, stop: Option<DropGuard>) {
-        *self.stop.lock().unwrap_or_else(PoisonError::into_inner) = stop;
+        *self.stop.lock() = stop;
     }
 }

@@ -4,7 +4,7 @@ use crate::{
     store::Jobs,
     tables::{FAILED, FailurePolicy, JOBS, Job, Missed, RUNNING, STEERING, Steering, WrittenTimes},
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_millis};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::spellings::Schedule;
 use outrigger_work::Scan;
@@ -178,7 +178,7 @@ impl Jobs {
         check(name.trim())?;
         check(name)?;
         let job = Job::planned(new, now)?;
-        let window_ms = window.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        let window_ms = window.map(|it| whole_millis(it));
         let body = async |tx: Tx| {
             let mut steering = Steering { window_ms, ..Steering::default() };
             if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {

@@ -8,13 +8,8 @@ use crate::{CallFailure, Confirm, FailurePolicy, Handler, Job, JobError, Jobs, M
 use outrigger_kernel::{BoxFuture, TaskHandle, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
-use std::{
-    sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, OnceLock, atomic::{AtomicBool, AtomicU64, Ordering::Relaxed}}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -74,10 +69,10 @@ impl Handler for App {
             if self.is_unreachable.load(Relaxed) {
                 return Err(CallFailure::Away("refused".to_owned()));
             }
-            self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));
-            self.times.lock().unwrap().push(job.scheduled_time().0 / 1_000);
+            self.calls.lock().push((name.to_owned(), self.world.wall().0 / 1_000));
+            self.times.lock().push(job.scheduled_time().0 / 1_000);
             let result = {
-                let (left, is_final) = &mut *self.fails.lock().unwrap();
+                let (left, is_final) = &mut *self.fails.lock();
                 let failure = if *is_final { CallFailure::Final } else { CallFailure::Failed };
                 let result = if *left > 0 { Err(failure("no".to_owned())) } else { Ok(()) };
                 *left = left.saturating_sub(1);
@@ -139,7 +134,7 @@ impl Setup {
     }
 
     fn calls_of(&self, app: &App) -> Vec<u64> {
-        let calls = std::mem::take(&mut *app.calls.lock().unwrap());
+        let calls = std::mem::take(&mut *app.calls.lock());
         calls.into_iter().map(|(_, at)| at - self.start).collect()
     }
 
@@ -201,16 +196,16 @@ async fn failed_calls_follow_the_failure_policy() {
     let _process = setup.process();
     let due = Some(Wall((setup.start + 5) * 1_000));
     let once = NewJob { due, ..NewJob::default() };
-    *setup.app.fails.lock().unwrap() = (2, false);
+    *setup.app.fails.lock() = (2, false);
     setup.jobs.add("a", once.clone(), false).await.unwrap();
     setup.pass(20).await;
     assert_eq!(setup.calls(), [5, 6, 7]);
-    *setup.app.fails.lock().unwrap() = (9, false);
+    *setup.app.fails.lock() = (9, false);
     let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
     setup.jobs.add("b", NewJob { failure_policy, ..once.clone() }, false).await.unwrap();
     setup.pass(5).await;
     assert_eq!(setup.calls().len(), 1);
-    *setup.app.fails.lock().unwrap() = (9, true);
+    *setup.app.fails.lock() = (9, true);
     setup.jobs.add("c", once, false).await.unwrap();
     setup.pass(5).await;
     assert_eq!(setup.calls().len(), 1);
@@ -246,7 +241,7 @@ async fn jobs_are_kept_by_name() {
 async fn a_job_that_is_deleted_replaced_or_expired_is_not_called() {
     let setup = Setup::new();
     let _process = setup.process();
-    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    *setup.app.fails.lock() = (usize::MAX, false);
     let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 1_000 });
     for name in ["deleted", "replaced"] {
         setup.jobs.add(name, NewJob { failure_policy, ..every("@every 1s") }, false).await.unwrap();

@@ -20,12 +20,8 @@ use outrigger_work::{Scan, until_done};
 use outrigger_workflow::{
     self as workflow, Destination, Extension, REPEATED, Until, WorkflowError, Workflows,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, fmt, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -121,7 +117,7 @@ impl Sagas {
     }
 
     fn cache(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Definition>>> {
-        self.0.definitions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.definitions.lock()
     }
 
     /// Makes these the sagas that can be started, and stores them in the background. Returns their versions by name.

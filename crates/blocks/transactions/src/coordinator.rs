@@ -5,7 +5,7 @@ use crate::tables::{
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within, whole_millis};
 use outrigger_keyspace::{Durability, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::json::Json;
 use outrigger_work::{Drain, RETRY_DELAY, planted::Bug};
@@ -205,7 +205,7 @@ impl Coordinator {
                 fingerprint: proposal.fingerprint.clone(),
                 parties: proposal.parties.iter().map(|(party, _)| party.clone()).collect(),
                 began_ms: self.0.space.now().0,
-                timeout_ms: u64::try_from(proposal.timeout.as_millis()).unwrap_or(u64::MAX),
+                timeout_ms: whole_millis(proposal.timeout),
                 trace: proposal.trace.clone(),
                 ..Transaction::default()
             };

@@ -1,6 +1,5 @@
 //! Helpers for the tasks of an engine.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
 /// Runs `work` until it ends or `stop` is cancelled. If both have happened, `work` is not polled again.
@@ -10,9 +9,4 @@ pub(crate) async fn until_stopped(stop: &CancellationToken, work: impl Future<Ou
         () = stop.cancelled() => {}
         () = work => {}
     }
-}
-
-/// Locks a mutex, ignoring poisoning.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,7 +10,6 @@ use crate::{
     read::record,
     record::Destination,
     runner::spawn_runner,
-    sync::locked,
     vault::Vault,
     workers::{Limits, Response},
 };
@@ -20,16 +19,8 @@ use outrigger_proto::workflows as pb;
 use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
 use outrigger_server::Host;
 use outrigger_work::LEASE;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    iter::successors,
-    sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt, iter::successors, sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// How long closing waits for results to be stored, and for the group to be left.
@@ -283,7 +274,7 @@ impl Workflows {
         if !versions.is_empty() {
             self.expect_instances();
         }
-        *locked(&self.0.defined) = Defined { versions, stored };
+        *self.0.defined.lock() = Defined { versions, stored };
     }
 
     /// This engine and those of the app's extensions.
@@ -313,7 +304,7 @@ impl Workflows {
     /// The engine that defines `name`, and the version with which that starts.
     pub(crate) async fn definer(&self, name: &str) -> Result<Option<(&Self, String)>, StoreFault> {
         let found = self.engines().skip(1).find_map(|engine| {
-            let defined = locked(&engine.0.defined);
+            let defined = engine.0.defined.lock();
             Some((engine, defined.versions.get(name)?.clone(), defined.stored.clone()))
         });
         let Some((engine, version, stored)) = found else { return Ok(None) };

@@ -6,7 +6,7 @@ use super::{
     store::UsedStore,
     stream::StreamApp,
 };
-use crate::{ActorError, Actors, App, Cause, Message, Peers, Response, locked, ports::Report};
+use crate::{ActorError, Actors, App, Cause, Message, Peers, Response, ports::Report};
 use bytes::Bytes;
 use outrigger_calls::{Health, RuntimeService};
 use outrigger_kernel::BoxFuture;
@@ -21,10 +21,8 @@ use outrigger_server::{
 use outrigger_state::api::Scope;
 use outrigger_work::{LEASE, RETRY_DELAY};
 use prost::Message as _;
-use std::{
-    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, Weak, atomic::Ordering::Relaxed}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -136,11 +134,11 @@ impl Service {
 
     /// Hosts the actors of an app that listens.
     pub(crate) fn start(self: &Arc<Self>, host: &Arc<Host>, health: HealthWatch) {
-        locked(&self.health).clone_from(&health);
+        self.health.lock().clone_from(&health);
         let Some(app) = HttpApp::new(host, health.clone(), &self.store) else { return };
         let this = Arc::clone(self);
         let stop = self.leaving.child_token();
-        *locked(&self.attached) = Some(stop.clone().drop_guard());
+        *self.attached.lock() = Some(stop.clone().drop_guard());
         self.actors.shared.spawn("actors", async move {
             while let Some(types) =
                 stop.run_until_cancelled(app.until_configured(&this.types)).await
@@ -154,7 +152,7 @@ impl Service {
 
     /// The app's process has ended.
     pub(crate) fn detach(&self) {
-        *locked(&self.attached) = None;
+        *self.attached.lock() = None;
         self.actors.forget_app();
     }
 
@@ -172,7 +170,7 @@ impl Service {
             };
             let is_ready = async || {
                 until_latest_is(true).await;
-                let health = locked(&this.health).clone();
+                let health = this.health.lock().clone();
                 until_health(&health, Health::Healthy).await;
             };
             while stop
@@ -218,7 +216,7 @@ impl Service {
             }
         };
         self.types.send_replace(Some(types.clone()));
-        let health = locked(&self.health).clone();
+        let health = self.health.lock().clone();
         let warning = stay.run_until_cancelled(Box::pin(
             self.warn_of_other_state(types.keys().cloned().collect()),
         ));
@@ -261,7 +259,7 @@ impl Service {
     /// Whether the app's types are known, and this host has its share of each.
     pub(crate) fn is_running(&self) -> bool {
         let named = self.types.borrow().as_ref().map(Types::len);
-        let hostings = locked(&self.actors.hostings);
+        let hostings = self.actors.hostings.lock();
         named.is_some_and(|count| {
             count == 0
                 || !hostings.is_empty() && hostings.iter().all(|(_, it)| it.is_placed.load(Relaxed))
@@ -270,7 +268,7 @@ impl Service {
 
     /// What this host has of each of its types, with up to `limit` actors.
     pub(crate) fn reports(&self, limit: usize) -> Vec<(String, Report)> {
-        let hostings = locked(&self.actors.hostings).clone();
+        let hostings = self.actors.hostings.lock().clone();
         hostings.into_iter().map(|(of, _)| (of.name.clone(), of.report(limit))).collect()
     }
 }

@@ -2,8 +2,7 @@
 
 use super::names::{Actor, check};
 use crate::{
-    ActorError, Actors, Cause, Request, locked,
-    tables::{STORES, StoreName},
+    ActorError, Actors, Cause, Request, tables::{STORES, StoreName},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
@@ -18,7 +17,8 @@ use outrigger_state::{
     api::{Scope, StateComponent},
 };
 use outrigger_work::until_done;
-use std::{sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::time::Duration;
 
 /// The timeout of the read that shows whether the store answers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ fn is_other_store(before: &StoreName, own: &StoreName) -> bool {
 impl UsedStore {
     /// Its name. The first that exists is kept.
     pub(super) fn choose(&self, host: &Host) -> String {
-        let mut used = locked(&self.0);
+        let mut used = self.0.lock();
         if let Some((name, _)) = &*used {
             return name.clone();
         }
@@ -59,13 +59,13 @@ impl UsedStore {
 
     /// Its name, once actors have needed a store.
     pub(super) fn name(&self) -> Option<String> {
-        locked(&self.0).as_ref().map(|(name, _)| name.clone())
+        self.0.lock().as_ref().map(|(name, _)| name.clone())
     }
 
     /// Whether actors have a store, or have had one.
     pub(super) fn exists(&self, host: &Host) -> bool {
         self.choose(host);
-        locked(&self.0).is_some()
+        self.0.lock().is_some()
     }
 
     /// Notes which store the app's actors use, and warns if the instance before this one has used another.
@@ -147,7 +147,7 @@ impl UsedStore {
 
     /// Follows a reload of the components.
     pub(super) fn follow(&self, host: &Host, actors: &Actors) {
-        let Some((used, known)) = &mut *locked(&self.0) else { return };
+        let Some((used, known)) = &mut *self.0.lock() else { return };
         let Some(settings) = settings(host, used) else {
             return tracing::warn!(
                 "actors have no state until their store {used} is back, or until a restart"

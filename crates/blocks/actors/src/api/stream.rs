@@ -1,7 +1,7 @@
 //! The callbacks of an app that hosts its actors over a gRPC stream, which it opens.
 
 use super::{ERROR_HEADER, faults::result_too_large, guarded, http_app::machine, store::UsedStore};
-use crate::{ActorError, App, Cause, Header, Reply, Request, locked, metrics};
+use crate::{ActorError, App, Cause, Header, Reply, Request, metrics};
 use futures_util::TryFutureExt;
 use outrigger_jobs::Job;
 use outrigger_kernel::BoxFuture;
@@ -11,11 +11,8 @@ use outrigger_proto::runtime::v1::{
 };
 use outrigger_server::{Host, fresh_id};
 use prost::Message;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
@@ -48,7 +45,7 @@ struct Open<'a>(&'a StreamApp, String);
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        locked(&self.0.open).remove(&self.1);
+        self.0.open.lock().remove(&self.1);
     }
 }
 
@@ -94,7 +91,7 @@ impl StreamApp {
                 FromApp::DeactivateResponse(it) => &it.id,
                 FromApp::RequestFailed(it) => &it.id,
             };
-            let waiting = locked(&self.open).remove(id);
+            let waiting = self.open.lock().remove(id);
             drop(waiting.map(|it| it.send(answer)));
         }
         self.ended.cancel();
@@ -117,7 +114,7 @@ impl StreamApp {
         }
 
         let (sender, answer) = oneshot::channel();
-        locked(&self.open).insert(id.clone(), sender);
+        self.open.lock().insert(id.clone(), sender);
         let _open = Open(self, id);
         let sent = self.ended.run_until_cancelled(self.outgoing.send(message)).await;
         sent.and_then(Result::ok)

@@ -9,7 +9,7 @@ use crate::{
     operations::NewJob,
     tables::{FailurePolicy, Job, Missed, Steering, WrittenTimes},
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_millis};
 use outrigger_resources::spellings;
 use outrigger_server::{
     clock::rfc3339,
@@ -116,7 +116,7 @@ pub fn failure_policy(given: PolicyBody<'_>) -> Result<FailurePolicy, Fault> {
     };
     let pause = constant.interval.map(|given| spellings::duration(&unquoted(&given))).transpose();
     let pause = pause.map_err(|error| malformed(&error.to_string()))?.unwrap_or_default();
-    let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+    let pause_ms = whole_millis(pause);
     Ok(FailurePolicy { retries: count("maxRetries", constant.retries)?, pause_ms })
 }
 

@@ -29,13 +29,13 @@ async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
         (11, "2 more problems of the kind job-overdue")
     );
 
-    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    *setup.app.fails.lock() = (usize::MAX, false);
     let _process = setup.process();
     setup.pass(30).await;
     let failing = found().await;
     assert_eq!((failing.len(), &*failing[0].kind, &*failing[0].cause), (11, "job-failing", "no"));
 
-    *setup.app.fails.lock().unwrap() = (0, false);
+    *setup.app.fails.lock() = (0, false);
     setup.pass(30).await;
     assert_eq!((found().await, backlog(space, "shop").await), (Vec::new(), Ok(0)));
 }
@@ -49,7 +49,7 @@ async fn a_job_that_ends_with_a_failure_is_named_for_a_day() {
     for name in ["deleted", "left", "scheduled"] {
         setup.add(name, setup.at(1)).await;
     }
-    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    *setup.app.fails.lock() = (usize::MAX, false);
     let process = setup.process();
     setup.pass(30).await;
     process.cancel();

@@ -31,7 +31,7 @@ async fn jobs_that_catch_up_take_turns_with_the_others() {
     }
     let _process = setup.process();
     setup.pass(10).await;
-    let calls = setup.app.calls.lock().unwrap();
+    let calls = setup.app.calls.lock();
     let names: String = calls.iter().map(|(name, _)| name.as_str()).take(8).collect();
     assert_eq!(names, "abxabyab");
 }
@@ -49,7 +49,7 @@ async fn a_job_ends_with_its_repeats_or_its_lifetime() {
     assert_eq!(setup.calls(), [5, 5, 5]);
 
     // Neither a retry nor a late call starts after the end.
-    *setup.app.fails.lock().unwrap() = (9, false);
+    *setup.app.fails.lock() = (9, false);
     let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 2_000 });
     setup.add("c", NewJob { ends: setup.time(15), failure_policy, ..setup.at(10) }).await;
     setup.pass(10).await;
@@ -144,7 +144,7 @@ async fn failing_and_hanging_jobs_delay_no_other() {
     for (fails, takes) in [(200, 0), (0, 1_000)] {
         let setup = Setup::new();
         let _process = setup.process();
-        *setup.app.fails.lock().unwrap() = (fails, false);
+        *setup.app.fails.lock() = (fails, false);
         setup.app.takes.store(takes, Relaxed);
         let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 600_000 });
         for number in 0..200 {
@@ -159,7 +159,7 @@ async fn failing_and_hanging_jobs_delay_no_other() {
 #[tokio::test(start_paused = true)]
 async fn attempts_are_counted_across_restarts_and_the_last_is_shown() {
     let setup = Setup::new();
-    *setup.app.fails.lock().unwrap() = (3, false);
+    *setup.app.fails.lock() = (3, false);
     let failure_policy = Some(FailurePolicy { retries: Some(2), pause_ms: 10_000 });
     setup.add("a", NewJob { failure_policy, due: setup.time(5), ..every("@every 40s") }).await;
     let failed = |attempt, next| (attempt, Some("no"), next);
@@ -179,7 +179,7 @@ async fn attempts_are_counted_across_restarts_and_the_last_is_shown() {
 #[tokio::test(start_paused = true)]
 async fn failures_in_a_row_are_counted_over_all_runs() {
     let setup = Setup::new();
-    *setup.app.fails.lock().unwrap() = (9, false);
+    *setup.app.fails.lock() = (9, false);
     let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
     setup.add("a", NewJob { failure_policy, due: setup.time(5), ..every("@every 10s") }).await;
     let _process = setup.process();

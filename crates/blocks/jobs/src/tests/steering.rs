@@ -21,7 +21,7 @@ impl Setup {
 
     /// Takes the times that the calls so far were for, in seconds since the start.
     fn times(&self) -> Vec<u64> {
-        let times = std::mem::take(&mut *self.app.times.lock().unwrap());
+        let times = std::mem::take(&mut *self.app.times.lock());
         times.into_iter().map(|time| time - self.start).collect()
     }
 }
@@ -53,7 +53,7 @@ async fn a_requested_run_is_retried_and_leaves_the_jobs_own_time_alone() {
     let _process = setup.process();
     setup.add("a", setup.at(100)).await;
     setup.pass(5).await;
-    *setup.app.fails.lock().unwrap() = (1, false);
+    *setup.app.fails.lock() = (1, false);
     setup.order(Order::Run).await;
     setup.order(Order::Run).await;
     setup.pass(200).await;
@@ -115,7 +115,7 @@ async fn a_failing_extra_call_yields_to_the_jobs_own_times_and_to_a_pause() {
     let text = "TZ=UTC 0 * * * * *";
     let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 25_000 });
     setup.add("a", NewJob { failure_policy, ..every(text) }).await;
-    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    *setup.app.fails.lock() = (usize::MAX, false);
     let range = setup.time(60).unwrap()..=setup.time(60).unwrap();
     setup.order(Order::Backfill(Backfill::plan(text, *range.end(), &range, 1).unwrap())).await;
     setup.pass(64).await;
@@ -127,7 +127,7 @@ async fn a_failing_extra_call_yields_to_the_jobs_own_times_and_to_a_pause() {
     assert_eq!(setup.times(), [125, 60]);
     assert_eq!(setup.steering().await.controls.requested_ms, None);
 
-    *setup.app.fails.lock().unwrap() = (0, false);
+    *setup.app.fails.lock() = (0, false);
     setup.order(Order::Resume).await;
     setup.pass(5).await;
     assert_eq!(setup.times(), [120, 60]);

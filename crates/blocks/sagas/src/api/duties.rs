@@ -9,11 +9,8 @@ use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Space;
 use outrigger_resources::saga::{SchedulePolicy, TopicName, Trigger};
 use outrigger_server::Host;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -69,7 +66,7 @@ impl Duties {
     }
 
     pub(super) fn running(&self) -> MutexGuard<'_, Vec<(Duty, Stages)>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     pub(super) fn wanted(&self, host: &Host) -> Vec<Duty> {

@@ -19,10 +19,8 @@ use outrigger_server::{
 };
 use outrigger_work::until_done;
 use outrigger_workflow::{Destination, Workflows};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -9,7 +9,7 @@ use crate::{
     vault::Vault,
     workflows::Workflows,
 };
-use outrigger_kernel::{TraceContext, Wall, World};
+use outrigger_kernel::{TraceContext, Wall, World, whole_millis};
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
     Host,
@@ -128,7 +128,7 @@ impl Telemetry {
         attributes.extend(detail);
         attributes.extend(version.map(|version| ("durabletask.task.version", version.into())));
         let parts: Vec<&str> = [prefix, name].into_iter().chain(version).collect();
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        let took_ms = whole_millis(took);
         self.spans.span(FinishedSpan {
             name: parts.join("||").into(),
             kind,

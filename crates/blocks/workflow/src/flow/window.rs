@@ -3,6 +3,7 @@
 //! Starts that are close in time are counted together, at the time of the last. So the row stays small whatever the limit is, and
 //! no period ever has more starts than the limit.
 
+use outrigger_kernel::whole_micros;
 use outrigger_resources::saga::Rate;
 
 /// Into how many parts a period is divided. Starts in one part are counted together.
@@ -27,7 +28,7 @@ struct Starts {
 }
 
 fn period_us(rate: Rate) -> u64 {
-    u64::try_from(rate.period.as_micros()).unwrap_or(u64::MAX)
+    whole_micros(rate.period)
 }
 
 impl Window {

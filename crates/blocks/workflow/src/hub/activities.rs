@@ -3,12 +3,10 @@
 //! An activity counts as in flight until its runner has taken its [`Report`]. So at any moment a runner knows of each
 //! activity that this process has started: either it is in flight, or the runner has its result.
 
-use crate::{sync::locked, workers::REFUSALS_MAX};
+use crate::{workers::REFUSALS_MAX};
 use outrigger_proto::workflows::HistoryEvent;
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Mutex,
-};
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
 
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
@@ -39,23 +37,23 @@ pub(crate) struct Report {
 impl Activities {
     /// The numbers of the run's activities that are in flight.
     pub(crate) fn in_flight(&self, instance: &str, run: &str) -> BTreeSet<i32> {
-        let in_flight = locked(&self.in_flight);
+        let in_flight = self.in_flight.lock();
         let all = in_flight.get(instance).into_iter().flatten();
         all.filter(|(of, _)| of == run).map(|(_, number)| *number).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        locked(&self.in_flight).is_empty()
+        self.in_flight.lock().is_empty()
     }
 
     /// Records that an activity of `instance` is on its way to a worker.
     pub(crate) fn started(&self, instance: &str, run: String, number: i32) {
-        locked(&self.in_flight).entry(instance.to_owned()).or_default().insert((run, number));
+        self.in_flight.lock().entry(instance.to_owned()).or_default().insert((run, number));
     }
 
     /// Records that the runner of `instance` has taken `report`.
     pub(crate) fn reported(&self, instance: &str, report: &Report) {
-        let mut in_flight = locked(&self.in_flight);
+        let mut in_flight = self.in_flight.lock();
         if !report.is_late
             && let Some(all) = in_flight.get_mut(instance)
         {
@@ -68,7 +66,7 @@ impl Activities {
 
     /// Counts a refusal of an oversized activity. Returns whether it is the last one.
     pub(crate) fn is_too_large(&self, execution: &str) -> bool {
-        let mut refusals = locked(&self.refusals);
+        let mut refusals = self.refusals.lock();
         if refusals.len() >= OVERSIZED_MAX {
             refusals.clear();
         }

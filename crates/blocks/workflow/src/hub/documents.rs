@@ -6,14 +6,11 @@ use crate::{
     events::start_among,
     flow::{Flows, Rule},
     record::{Destination, Instance},
-    sync::locked,
-};
+    };
 use outrigger_proto::workflows::HistoryEvent;
 use outrigger_resources::saga::Options;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The options of each workflow that has a document, by its name.
 pub(crate) type OptionsByName = BTreeMap<String, Arc<Options>>;
@@ -85,10 +82,10 @@ impl Documents {
     }
 
     fn change(&self, change: impl FnOnce(&mut Names)) {
-        let mut names = locked(&self.names);
+        let mut names = self.names.lock();
         change(&mut names);
         let Some(options) = names.options() else { return };
-        locked(&self.options).clone_from(&options);
+        self.options.lock().clone_from(&options);
 
         let mut rules = BTreeMap::new();
         for (name, own) in &options {
@@ -102,27 +99,27 @@ impl Documents {
     }
 
     pub(crate) fn set_destinations(&self, destinations: &BTreeMap<String, Destination>) {
-        locked(&self.destinations).clone_from(destinations);
+        self.destinations.lock().clone_from(destinations);
     }
 
     pub(crate) fn all_options(&self) -> OptionsByName {
-        locked(&self.options).clone()
+        self.options.lock().clone()
     }
 
     pub(crate) fn options_of(&self, name: &str) -> Option<Arc<Options>> {
-        locked(&self.options).get(name).cloned()
+        self.options.lock().get(name).cloned()
     }
 
     /// Whether two names stand for one workflow, be it before or after a rename.
     pub(crate) fn is_same_workflow(&self, one: &str, other: &str) -> bool {
-        one == other || share_a_document(&locked(&self.options), one, other)
+        one == other || share_a_document(&self.options.lock(), one, other)
     }
 
     /// Gives `record` the destination of its workflow, unless it has one.
     pub(crate) fn add_destination(&self, record: &mut Instance) {
         if record.destination.is_none() {
             record.destination =
-                locked(&self.destinations).get(&record.name).cloned().map(Box::new);
+                self.destinations.lock().get(&record.name).cloned().map(Box::new);
         }
     }
 

@@ -3,13 +3,13 @@
 use super::activities::Report;
 use crate::{
     error::WorkflowError,
-    sync::locked,
     tables::slot_of,
     workers::{Class, Ticket},
 };
 use outrigger_proto::workflows::HistoryEvent;
 use outrigger_work::idempotency::Receipt;
-use std::{collections::BTreeMap, sync::Mutex};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 /// A signal to the runner of an instance.
@@ -64,7 +64,7 @@ pub(crate) struct Mailboxes(Mutex<BTreeMap<String, mpsc::UnboundedSender<Box<Sig
 impl Mailboxes {
     /// Sends a signal to the instance's runner. If there is none, returns the mailbox for the one that must be started.
     pub(super) fn send(&self, instance: &str, signal: Signal) -> Option<Mailbox> {
-        let mut runners = locked(&self.0);
+        let mut runners = self.0.lock();
         let mut signal = Box::new(signal);
         if let Some(runner) = runners.get(instance) {
             match runner.send(signal) {
@@ -81,18 +81,18 @@ impl Mailboxes {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        locked(&self.0).is_empty()
+        self.0.lock().is_empty()
     }
 
     /// Unregisters the instance's runner unless signals are queued for it. Returns whether the runner must exit.
     pub(crate) fn retire(&self, instance: &str, signals: &Mailbox) -> bool {
-        let mut runners = locked(&self.0);
+        let mut runners = self.0.lock();
         signals.is_empty() && runners.remove(instance).is_some()
     }
 
     /// Wakes the runners of the slots for which `is_in` holds.
     pub(crate) fn wake(&self, is_in: impl Fn(u32) -> bool) {
-        for (_, runner) in locked(&self.0).iter().filter(|(id, _)| is_in(slot_of(id))) {
+        for (_, runner) in self.0.lock().iter().filter(|(id, _)| is_in(slot_of(id))) {
             // Fails only if the runner has exited.
             drop(runner.send(Box::new(Signal::Wake)));
         }

@@ -35,7 +35,7 @@ use crate::{
     flow::{Rule, stored_rule},
     names::{new_id, owner_of},
     record::{Instance, Offer},
-    sync::{locked, until_stopped},
+    sync::until_stopped,
     vault::Vault,
     workers::{Admission, Budget, PermitSource, Workers},
 };
@@ -47,10 +47,8 @@ use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus};
 use outrigger_resources::saga::Flow;
 use outrigger_work::Tracker;
-use std::{
-    sync::{Arc, Mutex, OnceLock},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, OnceLock}, time::Duration};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -177,12 +175,12 @@ impl Hub {
     }
 
     pub(crate) fn set_retention(&self, retention: Retention) {
-        *locked(&self.retention) = retention;
+        *self.retention.lock() = retention;
     }
 
     /// The retention of an instance that ended with this status.
     pub(crate) fn retention_for(&self, end: OrchestrationStatus) -> Option<Duration> {
-        let retention = *locked(&self.retention);
+        let retention = *self.retention.lock();
         match end {
             OrchestrationStatus::Completed => retention.completed,
             OrchestrationStatus::Terminated | OrchestrationStatus::Canceled => retention.terminated,
@@ -275,7 +273,7 @@ impl Hub {
     }
 
     pub(crate) fn is_offered(&self, instance: &str) -> bool {
-        locked(&self.ownership.offered).contains_key(instance) && self.takes_offers()
+        self.ownership.offered.lock().contains_key(instance) && self.takes_offers()
     }
 
     /// Wakes an instance once few enough others are being woken. With `retries`, a stalled one is tried again.

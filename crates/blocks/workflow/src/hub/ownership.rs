@@ -2,16 +2,13 @@
 //!
 //! The tasks of the [owner](crate::owner) keep it up to date.
 
-use crate::{record::Offer, sync::locked, tables::SLOTS};
+use crate::{record::Offer, tables::SLOTS};
 use outrigger_coordination::{GroupError, Locks};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_work::{Slot, Slots};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, atomic::AtomicBool},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::AtomicBool}, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +76,7 @@ impl Ownership {
     }
 
     pub(crate) fn is_member(&self) -> bool {
-        *locked(&self.is_member)
+        *self.is_member.lock()
     }
 
     pub(crate) fn has_declined(&self, offer: &Offer) -> bool {
@@ -99,13 +96,13 @@ impl Ownership {
 
     /// The slot with this number, if this process owns it.
     pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
-        let slot = locked(&self.owned).get(&number).cloned();
+        let slot = self.owned.lock().get(&number).cloned();
         slot.filter(|slot| !slot.draining.is_cancelled() && !self.draining.is_cancelled())
     }
 
     /// The session of this process; `None` while it has neither workers nor activities in flight.
     pub(crate) fn session(&self) -> Option<String> {
-        locked(&self.session).clone()
+        self.session.lock().clone()
     }
 
     /// Changes when a worker connects or disconnects.
@@ -130,11 +127,11 @@ impl Ownership {
     }
 
     pub(crate) fn add_slot(&self, slot: Arc<Slot>) {
-        locked(&self.owned).insert(slot.number, slot);
+        self.owned.lock().insert(slot.number, slot);
     }
 
     pub(crate) fn set_session(&self, session: Option<String>) {
-        *locked(&self.session) = session;
+        *self.session.lock() = session;
     }
 
     pub(crate) fn note_worker_change(&self) {
@@ -149,7 +146,7 @@ impl Ownership {
         instance: &str,
         start_watching: impl FnOnce(&str),
     ) {
-        let mut claimants = locked(&self.claimants);
+        let mut claimants = self.claimants.lock();
         let waiting = claimants.entry(session.to_owned()).or_insert_with_key(|session| {
             start_watching(session);
             BTreeSet::new()
@@ -162,6 +159,6 @@ impl Ownership {
     /// The end is not remembered: a process that comes back makes new claims under the same session.
     pub(crate) async fn claimant_ended(&self, session: &str) -> BTreeSet<String> {
         self.slots.session_ended(session).await;
-        locked(&self.claimants).remove(session).unwrap_or_default()
+        self.claimants.lock().remove(session).unwrap_or_default()
     }
 }

@@ -4,7 +4,6 @@ use super::{offers::follow_offers, slot::own};
 use crate::{
     hub::{Hub, Ownership},
     search::keep_index,
-    sync::locked,
     workers::WorkStream,
     workflows::Workflows,
 };
@@ -53,7 +52,7 @@ fn workers_changed(workflows: &Workflows) {
     let hub = workflows.hub();
     let ownership = &hub.ownership;
     ownership.note_worker_change();
-    let mut is_member = locked(&ownership.is_member);
+    let mut is_member = ownership.is_member.lock();
     if hub.workers.count() > 0 && !std::mem::replace(&mut *is_member, true) {
         ownership.is_assigned.send_replace(false);
         let world = hub.world();
@@ -75,7 +74,7 @@ async fn be_member(hub: Arc<Hub>) {
             hub.ownership.set_session(None);
             hub.admission.permits.close_session().await;
         }
-        let mut is_member = locked(&hub.ownership.is_member);
+        let mut is_member = hub.ownership.is_member.lock();
         if closed.is_cancelled() || hub.workers.count() == 0 {
             *is_member = false;
             hub.ownership.is_assigned.send_replace(true);

@@ -4,7 +4,7 @@
 //! A process that takes an offer commits without the slot's fence. That is safe, since every commit depends on the
 //! instance's record.
 
-use crate::{hub::Hub, sync::locked, tables::OFFERS};
+use crate::{hub::Hub, tables::OFFERS};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::Level;
 use outrigger_work::{Scan, until_done};
@@ -30,7 +30,7 @@ pub(super) async fn follow_offers(hub: &Arc<Hub>) {
         };
         let rows = until_done(world, &hub.app, read).await;
         let offered = rows.iter().map(|row| (row.key.1.clone(), row.revision)).collect();
-        let known = std::mem::replace(&mut *locked(&hub.ownership.offered), offered);
+        let known = std::mem::replace(&mut *hub.ownership.offered.lock(), offered);
         let is_due = retry.expired(world.mono());
         for row in &rows {
             let retries = has_new_workers || is_due && !row.value.is_stalled;

@@ -44,7 +44,7 @@ async fn denied_calls_fail_and_never_run_even_if_they_were_sent_before_the_app_f
         let denied = "WorkflowAccessPolicyDenied";
         assert_eq!(end(&shop, "a").await.1.unwrap(), format!("{denied} {denied} charge ()"));
         assert_eq!(end(&blog, "b").await.1.unwrap(), denied);
-        assert_eq!(ran.lock().unwrap().len(), 1);
+        assert_eq!(ran.lock().len(), 1);
         assert_eq!(status(&pay, "a:0000").await, None);
         pay.start(start("own", "order", "activity:pay:x child:pay:y:")).await.unwrap();
         assert_eq!(end(&pay, "own").await.1.unwrap(), "x ()");

@@ -8,7 +8,7 @@ use outrigger_proto::workflows::{self as pb, history_event::EventType};
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 fn runs(setup: &Setup) -> usize {
-    *setup.log.runs.lock().unwrap()
+    *setup.log.runs.lock()
 }
 
 async fn awaited(workflows: &Workflows, id: &str) -> Vec<Awaited> {
@@ -162,8 +162,8 @@ async fn activities_that_queue_at_a_full_process_run_once_at_an_idle_one() {
     setup.pass(10).await;
     assert_eq!(count_unfinished(&idle).await, 1);
     assert!((3 * 699..3 * 700).contains(&runs(&setup)), "{}", runs(&setup));
-    assert_eq!(setup.log.applied.lock().unwrap().len(), runs(&setup));
-    assert!(crate::sync::locked(&full.hub().ownership.offered).is_empty());
+    assert_eq!(setup.log.applied.lock().len(), runs(&setup));
+    assert!(crate::sync::full.hub().ownership.offered.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,8 +178,8 @@ async fn activities_for_another_app_leave_a_full_process_too() {
         shop.start(start(&id.to_string(), "order", "activity:pay:charge")).await.unwrap();
     }
     setup.pass(3).await;
-    assert_eq!((count_unfinished(&shop).await, ran.lock().unwrap().len()), (1, 19));
-    assert!(crate::sync::locked(&full.hub().ownership.offered).is_empty());
+    assert_eq!((count_unfinished(&shop).await, ran.lock().len()), (1, 19));
+    assert!(crate::sync::full.hub().ownership.offered.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -353,7 +353,7 @@ async fn activities_that_nobody_waits_for_run_once_each() {
         let other = setup.scripted(&setup.app("pay"));
         setup.pass(60).await;
         let mut numbers = Vec::from_iter(
-            [own, other].iter().flat_map(|ran| ran.lock().unwrap().clone()).map(|it| it.task_id),
+            [own, other].iter().flat_map(|ran| ran.lock().clone()).map(|it| it.task_id),
         );
         numbers.sort_unstable();
         assert_eq!(numbers, Vec::from_iter(0..30), "{script}");
@@ -431,7 +431,7 @@ async fn an_activity_that_outlives_its_run_is_repeated_only_if_it_loses_its_work
         let after_restart = setup.scripted(&setup.app("shop"));
         setup.pass(120).await;
         assert_eq!(
-            [ran, after_restart].map(|it| it.lock().unwrap().len()),
+            [ran, after_restart].map(|it| it.lock().len()),
             [usize::from(is_lost), 0]
         );
     }

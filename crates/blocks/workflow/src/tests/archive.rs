@@ -93,7 +93,7 @@ async fn finished_instances_move_and_read_as_before() {
     assert_eq!(shop.history("steps").await.unwrap(), history);
     let rerun = Rerun { of: "steps".to_owned(), event: 2, ..Rerun::default() };
     assert_eq!(end(&shop, &shop.rerun(rerun).await.unwrap()).await.1.unwrap(), "4");
-    assert_eq!(*setup.log.runs.lock().unwrap(), 4);
+    assert_eq!(*setup.log.runs.lock(), 4);
 }
 
 #[tokio::test(start_paused = true)]

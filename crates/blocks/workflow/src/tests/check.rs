@@ -88,7 +88,7 @@ async fn each_kind_of_divergence_is_found_with_its_step() {
         (Code::Exits, Some("exits")),
     ] {
         let setup = with_open_instances(40).await;
-        let runs = *setup.log.runs.lock().unwrap();
+        let runs = *setup.log.runs.lock();
         let suspects = candidate(&setup, code).suspects(&[]).await.unwrap();
         assert_eq!(suspects.is_empty(), expected.is_none(), "{code:?}");
         if let Some(reason) = expected {
@@ -96,7 +96,7 @@ async fn each_kind_of_divergence_is_found_with_its_step() {
             let place = "40 instances of approval diverge at step 0 (the activity add)";
             assert!(cause.contains(place) && cause.contains(reason), "{cause}");
         }
-        assert_eq!(*setup.log.runs.lock().unwrap(), runs);
+        assert_eq!(*setup.log.runs.lock(), runs);
     }
 }
 
@@ -108,7 +108,7 @@ async fn a_process_that_only_replays_runs_no_instance() {
     setup.add_worker(&process);
     process.start(start("own", "sequence", "1")).await.unwrap();
     setup.pass(60).await;
-    assert_eq!(*setup.log.runs.lock().unwrap(), 0);
+    assert_eq!(*setup.log.runs.lock(), 0);
 }
 
 #[tokio::test(start_paused = true)]

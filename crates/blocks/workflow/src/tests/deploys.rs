@@ -81,7 +81,7 @@ fn deploy(setup: &Setup, process: &Workflows, code: Code) -> Deployment {
                     workflows.turn_done(response);
                 }
                 Work::Activity(request) => {
-                    *log.runs.lock().unwrap() += 1;
+                    *log.runs.lock() += 1;
                     workflows.activity_done(pb::ActivityResponse {
                         instance_id: request.workflow_instance.unwrap().instance_id,
                         task_id: request.task_id,
@@ -147,7 +147,7 @@ async fn a_child_stalls_with_its_event_and_its_parent_waits() {
         drop(bad);
         let _rollback = deploy(&setup, &process, Code::Good);
         assert_eq!(end(&process, PARENT).await.1.as_deref(), Some("yes"), "{code:?}");
-        assert_eq!(*setup.log.runs.lock().unwrap(), 1);
+        assert_eq!(*setup.log.runs.lock(), 1);
     }
 }
 

@@ -144,7 +144,7 @@ async fn encryption_is_switched_on_rotated_and_switched_off_under_a_running_inst
     }
     shop.raise("open", "go", Some("7".to_owned())).await.unwrap();
     assert_eq!(end(&shop, "open").await.1.unwrap(), "7");
-    assert_eq!(*setup.log.runs.lock().unwrap(), 4);
+    assert_eq!(*setup.log.runs.lock(), 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,7 +163,7 @@ async fn a_runtime_with_a_wrong_key_or_none_runs_nothing_and_loses_nothing() {
         assert_eq!(problems(&second), ["workflow-key-missing"]);
         let next = second.hub().vault.problems().remove(0).next;
         assert!(next.starts_with("add the key") && next.ends_with("EncryptionKey"), "{next}");
-        assert_eq!(*setup.log.runs.lock().unwrap(), 1);
+        assert_eq!(*setup.log.runs.lock(), 1);
         assert_eq!(lack(second.history("old").await), Some(Lack::Key));
         assert!(!setup.shows_secret().await);
 
@@ -216,7 +216,7 @@ async fn apps_with_different_keys_call_each_other() {
     from_outside.raise(child, "paid", Some(SECRET.to_owned())).await.unwrap();
     assert_eq!(end(&pay, child).await.1.unwrap(), "mail paid");
     setup.pass(5).await;
-    assert_eq!(ran.lock().unwrap().len(), 1);
+    assert_eq!(ran.lock().len(), 1);
     assert!(!setup.shows_secret().await);
     assert_eq!(lack(from_outside.get(child, Until::Now, false).await), Some(Lack::Key));
     assert_eq!(status(&from_outside, child).await, OrchestrationStatus::Completed);
@@ -261,7 +261,7 @@ async fn a_restore_and_its_rulings_need_no_key() {
     let ran = setup.scripted(&setup.app_with("pay", keys(Some('b'), None)).await);
     let child = &stopped.iter().find(|work| work.id != "a").unwrap().id;
     assert_eq!(end(&shop, child).await.1.unwrap(), "charge");
-    assert!(has_secret(&ran.lock().unwrap()[0].encode_record()));
+    assert!(has_secret(&ran.lock()[0].encode_record()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,14 +9,8 @@ use outrigger_proto::workflows::{
     workflow_action::WorkflowActionType as Action,
 };
 use prost::Message;
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, HashMap}, sync::{Arc, atomic::{AtomicU64, AtomicUsize, Ordering}}, time::Duration};
 
 /// The results of activities by execution id, each applied once however often it ran.
 #[derive(Default)]
@@ -191,7 +185,7 @@ pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, log: &Arc<Ac
                     workflows.turn_done(response);
                 }
                 Some(Work::Activity(request)) => {
-                    *log.runs.lock().unwrap() += 1;
+                    *log.runs.lock() += 1;
                     let duration_ms = Duration::from_millis(log.duration_ms.load(Ordering::SeqCst));
                     if !duration_ms.is_zero() {
                         let now = log.in_flight.fetch_add(1, Ordering::SeqCst) + 1;
@@ -200,7 +194,7 @@ pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, log: &Arc<Ac
                         log.in_flight.fetch_sub(1, Ordering::SeqCst);
                     }
                     let result = add(request.input.as_deref().unwrap_or_default(), 1);
-                    let mut applied = log.applied.lock().unwrap();
+                    let mut applied = log.applied.lock();
                     let id = request.task_execution_id;
                     let result = applied.entry(id).or_insert(result).clone();
                     drop(applied);

@@ -203,7 +203,7 @@ async fn scheduled_starts_and_reruns_queue_when_they_are_due() {
     let copy = Rerun { of: "a2".to_owned(), id: "copy".to_owned(), ..Rerun::default() };
     workflows.rerun(copy).await.unwrap();
     setup.pass(20).await;
-    assert_eq!(*setup.log.runs.lock().unwrap(), 1);
+    assert_eq!(*setup.log.runs.lock(), 1);
     finish(&workflows, "a1").await;
     assert_eq!(end(&workflows, "copy").await.0, "Completed");
     assert_no_rows(&setup, &workflows).await;

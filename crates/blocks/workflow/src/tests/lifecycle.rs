@@ -25,8 +25,8 @@ async fn every_kind_of_workflow_completes() {
         assert_eq!(workflows.start(start(name, name, "1")).await.unwrap(), name);
         assert_eq!(end(&workflows, name).await, ("Completed".to_owned(), Some(output.to_owned())));
     }
-    let run_as_often_as_applied = setup.log.applied.lock().unwrap().len();
-    assert_eq!(*setup.log.runs.lock().unwrap(), run_as_often_as_applied);
+    let run_as_often_as_applied = setup.log.applied.lock().len();
+    assert_eq!(*setup.log.runs.lock(), run_as_often_as_applied);
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,7 +38,7 @@ async fn an_activity_runs_once_however_long_it_takes() {
         workflows.start(start("a", "sequence", "1")).await.unwrap();
         assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("4"));
         setup.pass(duration_ms / 500).await;
-        assert_eq!(*setup.log.runs.lock().unwrap(), 3, "{duration_ms} ms");
+        assert_eq!(*setup.log.runs.lock(), 3, "{duration_ms} ms");
     }
 }
 
@@ -154,7 +154,7 @@ async fn a_rerun_continues_from_the_given_event() {
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "sequence", "1")).await.unwrap();
     end(&workflows, "a").await;
-    let before = *setup.log.runs.lock().unwrap();
+    let before = *setup.log.runs.lock();
     let input = Some(Some("10".to_owned()));
     let rerun = Rerun { of: "a".to_owned(), event: 1, id: "b".to_owned(), input, child: None };
     setup.pass(100).await;
@@ -164,7 +164,7 @@ async fn a_rerun_continues_from_the_given_event() {
     let again = events.iter().find(|event| event.event_id == 1).unwrap();
     assert!(again.timestamp.as_ref().map(crate::micros) >= Some(now_us));
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("12"));
-    assert_eq!(*setup.log.runs.lock().unwrap() - before, 2);
+    assert_eq!(*setup.log.runs.lock() - before, 2);
     let long = workflows.rerun(Rerun { id: "c".repeat(10_240), ..rerun.clone() }).await;
     assert_eq!(long, Err(WorkflowError::Id(10_240)));
     let none = workflows.rerun(Rerun { event: 9, id: "c".to_owned(), ..rerun }).await;
@@ -200,7 +200,7 @@ async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "family", "1")).await.unwrap();
     end(&workflows, "a").await;
-    let before = *setup.log.runs.lock().unwrap();
+    let before = *setup.log.runs.lock();
     let rerun = |id: &str, event, input: Option<&str>| Rerun {
         of: "a".to_owned(),
         event,
@@ -210,7 +210,7 @@ async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     };
     workflows.rerun(rerun("b", 1, Some("7"))).await.unwrap();
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("8"));
-    assert_eq!(*setup.log.runs.lock().unwrap() - before, 1);
+    assert_eq!(*setup.log.runs.lock() - before, 1);
     workflows.rerun(rerun("c", 0, None)).await.unwrap();
     assert_eq!(end(&workflows, "c").await.1.as_deref(), Some("5"));
     assert_eq!(end(&workflows, "c-child").await.1.as_deref(), Some("4"));

@@ -31,7 +31,7 @@ async fn history_is_passed_on_to_other_apps_and_to_the_next_run() {
         .await
         .unwrap();
     assert_eq!(end(&shop, "a").await.1.unwrap(), "(x)");
-    let chunks = ran.lock().unwrap().remove(0).propagated_history.unwrap().chunks;
+    let chunks = ran.lock().remove(0).propagated_history.unwrap().chunks;
     let inputs =
         chunks.into_iter().flat_map(|chunk| decoded(chunk.raw_events)).filter_map(|event| {
             match event.event_type {

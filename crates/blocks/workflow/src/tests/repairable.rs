@@ -26,14 +26,8 @@ use outrigger_proto::workflows::{
     self as pb, HistoryEvent, OrchestrationStatus, TaskFailureDetails, history_event::EventType,
     workflow_action::WorkflowActionType as Action,
 };
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 /// The code of all apps of a test.
 #[derive(Default)]
@@ -54,7 +48,7 @@ impl Code {
 
     /// The names of the activities that have begun, sorted.
     pub(super) fn names(&self) -> String {
-        let mut names: Vec<_> = self.ran.lock().unwrap().iter().map(|it| it.0.clone()).collect();
+        let mut names: Vec<_> = self.ran.lock().iter().map(|it| it.0.clone()).collect();
         names.sort();
         names.join(" ")
     }
@@ -101,8 +95,8 @@ fn whole_history(cache: &mut HashMap<String, Vec<Bytes>>, turn: TurnRequest) -> 
 
 async fn run(workflows: Workflows, code: Arc<Code>, request: pb::ActivityRequest, token: String) {
     let name = request.name;
-    code.ran.lock().unwrap().push((name.clone(), request.task_execution_id));
-    let attempts = code.ran.lock().unwrap().iter().filter(|it| it.0 == name).count();
+    code.ran.lock().push((name.clone(), request.task_execution_id));
+    let attempts = code.ran.lock().iter().filter(|it| it.0 == name).count();
     let seconds = if name == "slow" { 60 } else { 1 };
     workflows.hub().world().sleep(Duration::from_secs(seconds)).await;
     let failure_details = match &*name {

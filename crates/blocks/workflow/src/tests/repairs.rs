@@ -97,13 +97,13 @@ async fn only_what_has_failed_runs_again() {
         // In vain at first.
         shop.retry("a").await.unwrap();
         assert_eq!(shop.output().await, "FAILED", "{script}");
-        let vain = shop.code.ran.lock().unwrap().iter().filter(|it| it.0.contains("bad")).count();
+        let vain = shop.code.ran.lock().iter().filter(|it| it.0.contains("bad")).count();
         shop.code.fix();
         shop.retry("a").await.unwrap();
         assert_eq!(shop.output().await, output, "{script}");
 
         // All executions of a step have one id. Without the vain ones, there is one more for each step that has failed.
-        let mut executions = shop.code.ran.lock().unwrap().clone();
+        let mut executions = shop.code.ran.lock().clone();
         let count = executions.len();
         executions.sort();
         executions.dedup();
@@ -163,7 +163,7 @@ async fn after_a_compensation_an_operator_has_to_choose() {
     assert_eq!(shop.output().await, "charge yes bad ship");
     assert_eq!(shop.code.names(), "bad bad charge charge refund ship");
     // `ship` has the number of `refund`, and the second charge is wanted.
-    let mut ids = Vec::from_iter(shop.code.ran.lock().unwrap().iter().map(|it| it.1.clone()));
+    let mut ids = Vec::from_iter(shop.code.ran.lock().iter().map(|it| it.1.clone()));
     ids.sort();
     ids.dedup();
     assert_eq!(ids.len(), 6);
@@ -384,7 +384,7 @@ async fn no_attempt_of_a_chosen_step_has_the_id_with_which_it_had_succeeded() {
         shop.code.fix();
         shop.retry_from(attempt).await.unwrap();
         assert_eq!(shop.output().await, "charge* bad");
-        let ran = shop.code.ran.lock().unwrap().clone();
+        let ran = shop.code.ran.lock().clone();
         let ids = Vec::from_iter(ran.iter().filter(|it| it.0 == "charge*").map(|it| &it.1));
         assert!(matches!(ids[..], [a, b, c, d] if a == b && b != c && c == d), "{ids:?}");
     }

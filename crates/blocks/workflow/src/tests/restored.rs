@@ -16,11 +16,11 @@ async fn queued_requests_wait_for_the_ruling_on_their_parent() {
             WorkflowBlock.suspend(&shop.hub().space).await.unwrap();
             let ran = setup.scripted(&setup.app("pay"));
             setup.pass(60).await;
-            assert_eq!(ran.lock().unwrap().len(), 0, "{script}");
+            assert_eq!(ran.lock().len(), 0, "{script}");
             rule(&shop, "a", ruling).await.unwrap();
             assert_eq!(end(&shop, "a").await.0, "Completed");
             setup.pass(60).await;
-            assert_eq!(ran.lock().unwrap().len(), executions, "{script}");
+            assert_eq!(ran.lock().len(), executions, "{script}");
         }
     }
 }

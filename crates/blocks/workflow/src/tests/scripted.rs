@@ -14,7 +14,8 @@ use outrigger_proto::workflows::{
     workflow_action::WorkflowActionType as Action,
 };
 use prost::Message;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// The activities that a worker has run.
 pub(super) type Ran = Arc<Mutex<Vec<pb::ActivityRequest>>>;
@@ -41,7 +42,7 @@ impl Setup {
                         ..Default::default()
                     }),
                     Some(Work::Activity(request)) => {
-                        log.lock().unwrap().push(request.clone());
+                        log.lock().push(request.clone());
                         workflows.activity_done(pb::ActivityResponse {
                             instance_id: request.workflow_instance.unwrap().instance_id,
                             task_id: request.task_id,

@@ -86,7 +86,7 @@ async fn work_goes_to_the_process_that_has_its_code_and_runs_once() {
         start_all(&processes[0]).await;
         setup.pass(3).await;
         assert_eq!(statuses(&processes[0]).await, [OrchestrationStatus::Completed; 8], "{lacks:?}");
-        assert_eq!(*setup.log.runs.lock().unwrap(), 3 * IDS.len(), "{lacks:?}");
+        assert_eq!(*setup.log.runs.lock(), 3 * IDS.len(), "{lacks:?}");
         for id in IDS {
             let history = format!("{:?}", processes[0].history(id).await.unwrap());
             assert!(!history.contains("ExecutionStalled"), "{history}");
@@ -162,7 +162,7 @@ async fn an_activity_of_another_app_goes_to_the_process_that_knows_it() {
         caller.start(start(id, "order", "activity:shop:add")).await.unwrap();
         assert_eq!(end(&caller, id).await.1.unwrap(), "add");
     }
-    assert_eq!(ran.lock().unwrap().len(), IDS.len());
+    assert_eq!(ran.lock().len(), IDS.len());
 }
 
 #[tokio::test(start_paused = true)]

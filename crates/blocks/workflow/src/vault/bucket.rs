@@ -10,7 +10,6 @@ use super::{
 use crate::{
     metrics,
     record::{Instance, Sealed},
-    sync::locked,
     tables::{Keys, Mark, put},
 };
 use bytes::Bytes;
@@ -19,10 +18,8 @@ use outrigger_cipher::EncryptionKey;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Corrupt, Level, Record, Snapshot, Space, StoreFault, Table};
 use outrigger_server::metrics::AppMetrics;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, OnceLock}};
 use tokio::sync::watch;
 
 /// The apps whose bucket has a [`MARKER`].
@@ -230,12 +227,12 @@ impl Bucket {
     /// Records that a history could not be read. Other reads may work meanwhile, so only time makes that obsolete.
     fn note_failed_read(&self, error: &VaultError) {
         let failure = (self.stored.world().wall(), error.to_string());
-        locked(&self.failures).insert(ArchiveTask::Reading, failure);
+        self.failures.lock().insert(ArchiveTask::Reading, failure);
     }
 
     /// Records how a round of `task` has ended.
     pub(crate) fn note(&self, task: ArchiveTask, failure: Option<StoreFault>) {
-        let mut failures = locked(&self.failures);
+        let mut failures = self.failures.lock();
         let before = failures.remove(&task);
         let Some(failure) = failure else { return };
         if before.is_none() {
@@ -251,6 +248,6 @@ impl Bucket {
     }
 
     pub(crate) fn forget_failures(&self) {
-        locked(&self.failures).clear();
+        self.failures.lock().clear();
     }
 }

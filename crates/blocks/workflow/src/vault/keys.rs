@@ -10,17 +10,15 @@ use super::{
     error::{Lack, reason},
     sealing::Sealer,
 };
-use crate::{names::owner_of, sync::locked, transaction::transact};
+use crate::{names::owner_of, transaction::transact};
 use bytes::Bytes;
 use outrigger_cipher::PublicKey;
 use outrigger_keyspace::{
     Corrupt, Level, Space, StoreFault, Table, TransactError, Tx, Watch, Write,
 };
 use outrigger_work::Scan;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 use tokio::sync::{Notify, watch};
 
 const KEYS_IN_USE: Table<(String,), KeyInUse> = Table::new(0x0660);
@@ -92,17 +90,17 @@ impl Keyring {
     }
 
     fn known_sealers(&self) -> Option<Arc<Sealers>> {
-        locked(&self.known).sealers.clone()
+        self.known.lock().sealers.clone()
     }
 
     /// Whether no app is known to encrypt.
     pub(super) fn is_nothing_encrypted(&self) -> bool {
-        locked(&self.known).sealers.as_ref().is_some_and(|sealers| sealers.is_empty())
+        self.known.lock().sealers.as_ref().is_some_and(|sealers| sealers.is_empty())
     }
 
     /// Has the settings take effect in the store before the next write.
     pub(crate) fn announce_again(&self) {
-        let mut known = locked(&self.known);
+        let mut known = self.known.lock();
         known.sealers = None;
         known.generation += 1;
     }
@@ -117,7 +115,7 @@ impl Keyring {
 
     pub(crate) async fn read_sealers(&self, is_outdated: bool) -> Result<Arc<Sealers>, StoreFault> {
         let _reading = self.reading.lock().await;
-        let generation = locked(&self.known).generation;
+        let generation = self.known.lock().generation;
         let known = self.known_sealers();
         if !is_outdated && let Some(sealers) = &known {
             return Ok(Arc::clone(sealers));
@@ -132,7 +130,7 @@ impl Keyring {
             sealers.insert(row.key.0, row.value.sealer(&storage)?);
         }
         let sealers = Arc::new(sealers);
-        let mut known = locked(&self.known);
+        let mut known = self.known.lock();
         if known.generation == generation {
             known.sealers = Some(Arc::clone(&sealers));
             let missing = sealers.get(&self.app).filter(|sealer| sealer.key.is_none());
@@ -206,7 +204,7 @@ impl Keyring {
         if owner_of(engine) != self.app {
             return;
         }
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.lock();
         waiting.instances.insert((engine.to_owned(), instance.to_owned()));
         let reason = reason(fault);
         if waiting.reason != reason {
@@ -219,7 +217,7 @@ impl Keyring {
 
     /// Removes the waiting instances, each with the name of its engine.
     pub(crate) fn take_waiting(&self) -> BTreeSet<(String, String)> {
-        std::mem::take(&mut locked(&self.waiting).instances)
+        std::mem::take(&mut self.waiting.lock().instances)
     }
 
     /// Waits until an instance has begun to wait.

@@ -1,7 +1,6 @@
 //! What `outrigger doctor` says about encryption and the archive.
 
 use super::{bucket::ArchiveTask, error::Lack, view::Vault};
-use crate::sync::locked;
 use outrigger_server::problems::{ListedProblem, Severity};
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ impl Vault {
             let listed = problem(Severity::Error, "workflow-key-missing", what);
             problems.push(listed.cause(cause).next(self.keys.remedy_for(key)));
         }
-        let waiting = locked(&self.keys.waiting);
+        let waiting = self.keys.waiting.lock();
         if let Some((_, first)) = waiting.instances.first() {
             let what = match waiting.instances.len() {
                 1 => format!("the workflow {first} waits"),
@@ -37,7 +36,7 @@ impl Vault {
             problems.push(listed.cause(waiting.reason.clone()).next(next));
         }
         let now = self.stored.world().wall();
-        for (task, (since, cause)) in &*locked(&self.bucket.failures) {
+        for (task, (since, cause)) in &*self.bucket.failures.lock() {
             let what = match task {
                 ArchiveTask::Archiving => "finished workflows are not archived",
                 ArchiveTask::Deleting => {

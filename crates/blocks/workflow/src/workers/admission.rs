@@ -13,11 +13,9 @@ use super::{
     permits::PermitSource,
     pool::{Reservation, Ticket, Workers},
 };
-use crate::{record::Lane, sync::locked};
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex},
-};
+use crate::{record::Lane};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, HashMap}, sync::Arc};
 use tokio::sync::Notify;
 
 /// The total size of large turns in flight and of large activities on their way to a worker. Each exists in several
@@ -66,12 +64,12 @@ impl Admission {
     }
 
     pub(crate) fn limits(&self) -> Arc<Limits> {
-        Arc::clone(&locked(&self.limits))
+        Arc::clone(&self.limits.lock())
     }
 
     pub(crate) fn set_limits(&self, limits: Limits) {
         self.workers.set_limits([limits.turns.per_process, limits.activities.per_process]);
-        *locked(&self.limits) = Arc::new(limits);
+        *self.limits.lock() = Arc::new(limits);
     }
 
     /// A ticket, if there is one without waiting. It passes instances that are queued only if `is_served`: an instance
@@ -85,7 +83,7 @@ impl Admission {
         let Self { queues, next_in_line, memory, .. } = self;
         let others_wait = || {
             next_in_line[class.kind as usize].try_lock().is_err()
-                || locked(queues).contains_key(class)
+                || queues.lock().contains_key(class)
         };
         if !is_served && others_wait() || !self.limits().global(class.kind, &class.name).is_empty()
         {
@@ -107,7 +105,7 @@ impl Admission {
         was_asked: bool,
         start_serving: impl FnOnce(&Class),
     ) {
-        let mut queues = locked(&self.queues);
+        let mut queues = self.queues.lock();
         let queue = queues.entry(class).or_insert_with_key(|class| {
             start_serving(class);
             Queue::default()
@@ -185,14 +183,14 @@ impl Drop for Contender<'_> {
 
 impl Admission {
     fn set_contending(&self, class: &Class, is_contending: bool) {
-        if let Some(queue) = locked(&self.queues).get_mut(class) {
+        if let Some(queue) = self.queues.lock().get_mut(class) {
             queue.is_contending = is_contending;
         }
     }
 
     /// Whether work with a higher priority than any of `class` waits for the same room.
     fn is_outranked(&self, class: &Class) -> bool {
-        let queues = locked(&self.queues);
+        let queues = self.queues.lock();
         let own = queues.get(class).and_then(|queue| queue.waiting.highest_priority());
         queues.iter().any(|(other, queue)| {
             other.kind == class.kind
@@ -208,7 +206,7 @@ impl Admission {
         class: &Class,
         has_offers: impl Fn(&str) -> bool,
     ) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
-        let mut queues = locked(&self.queues);
+        let mut queues = self.queues.lock();
         let mut taken = Vec::new();
         let mut asked = Vec::new();
         let Some(Queue { waiting, ids, head, .. }) = queues.get_mut(class) else {
@@ -232,7 +230,7 @@ impl Admission {
 
     /// The head of the queue, after its previous head if that `is_served`. An empty queue is removed.
     pub(crate) fn advance(&self, class: &Class, is_served: bool) -> Option<(Arc<str>, usize)> {
-        let mut queues = locked(&self.queues);
+        let mut queues = self.queues.lock();
         let queue = queues.get_mut(class)?;
         if is_served
             && let Some((served, _)) = queue.head.and_then(|head| queue.waiting.remove(head))

@@ -10,16 +10,12 @@ use super::{
     stream::WorkStream,
     wire::{TurnRequest, Work, WorkItem},
 };
-use crate::sync::locked;
 use bytes::Bytes;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
 use prost::Message as _;
-use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    pin::pin,
-    sync::{Arc, Mutex, Weak},
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, HashMap, HashSet}, pin::pin, sync::{Arc, Weak}};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 /// The default maximum number of turns and of activities that one worker has in flight.
@@ -213,17 +209,17 @@ impl Workers {
 
     /// The number of connected workers.
     pub(crate) fn count(&self) -> usize {
-        locked(&self.state).workers.len()
+        self.state.lock().workers.len()
     }
 
     /// Whether the worker with this number is connected.
     pub(crate) fn is_connected(&self, worker: u64) -> bool {
-        locked(&self.state).worker(worker).is_some()
+        self.state.lock().worker(worker).is_some()
     }
 
     /// How many instances the workers have a turn or an activity of, and how many activities they have.
     pub(crate) fn in_flight(&self) -> (usize, usize) {
-        let state = locked(&self.state);
+        let state = self.state.lock();
         let subjects = || state.in_flight.values().map(|item| &item.subject);
         let instances: HashSet<_> = subjects().map(|(instance, _)| instance).collect();
         (instances.len(), subjects().filter(|(_, activity)| activity.is_some()).count())
@@ -231,12 +227,12 @@ impl Workers {
 
     /// Whether room is reserved for an activity that has not been sent yet.
     pub(crate) fn has_unsent_activities(&self) -> bool {
-        locked(&self.state).unsent[Kind::Activity as usize] > 0
+        self.state.lock().unsent[Kind::Activity as usize] > 0
     }
 
     /// How many activities have timed out and still occupy a worker, if they leave no room for another one.
     pub(crate) fn blocked_by(&self) -> Option<usize> {
-        let state = locked(&self.state);
+        let state = self.state.lock();
         let kind = Kind::Activity as usize;
         let overdue = state.in_flight.values().filter(|item| item.is_overdue).count();
         let room: usize = state.workers.iter().map(|worker| worker.concurrency[kind]).sum();
@@ -244,7 +240,7 @@ impl Workers {
     }
 
     pub(crate) fn set_limits(&self, limits: [Option<usize>; 2]) {
-        locked(&self.state).limits = limits;
+        self.state.lock().limits = limits;
         self.changed.notify_waiters();
     }
 
@@ -262,7 +258,7 @@ impl Workers {
 
     /// Reserves room for work of this class, if there is some.
     pub(crate) fn try_reserve(self: &Arc<Self>, class: &Class) -> Option<Reservation> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let kind = class.kind;
         let room: usize = state.able(class).map(|worker| worker.room(kind)).sum();
         let limit = state.limits[kind as usize].unwrap_or(usize::MAX);
@@ -283,7 +279,7 @@ impl Workers {
     ) -> Option<Sent> {
         let subject = (task.request.instance_id.clone(), None);
         let send = || {
-            let mut state = locked(&self.state);
+            let mut state = self.state.lock();
             if !state.workers.iter().any(|worker| recipient.admits(worker)) {
                 return Some(None);
             }
@@ -307,7 +303,7 @@ impl Workers {
         ticket: &mut Ticket,
         mut request: pb::ActivityRequest,
     ) -> Option<Sent> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let instance = request.workflow_instance.clone().unwrap_or_default();
         let run = instance.execution_id.unwrap_or_default();
         let mut subject = (instance.instance_id, Some(request.task_id));
@@ -372,7 +368,7 @@ impl Workers {
                 ((it.instance_id.clone(), Some(it.task_id)), &it.completion_token)
             }
         };
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let returned = u64::from_str_radix(token, 16).ok();
         let token = returned.or_else(|| state.tokens.get(&subject).copied());
         let is_about =
@@ -397,14 +393,14 @@ impl Workers {
 
     /// Has the next turn of `instance` carry its whole history, whatever a worker has cached.
     pub(crate) fn forget_history(&self, instance: &str) {
-        for worker in &mut locked(&self.state).workers {
+        for worker in &mut self.state.lock().workers {
             worker.cached.remove(instance);
         }
     }
 
     /// Records that `worker` does not know the activity `name`. Returns whether another one may.
     pub(crate) fn lacks_activity(&self, worker: u64, name: &str) -> bool {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if let Some(worker) = state.worker(worker).filter(|it| it.lacks.len() < CACHED_MAX) {
             worker.lacks.insert(name.to_owned());
         }
@@ -421,7 +417,7 @@ impl Workers {
     ) -> WorkStream {
         let can = |wanted: pb::WorkerCapability| capabilities.contains(&wanted.into());
         let (items, receiver) = mpsc::channel(concurrency.iter().sum());
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
         state.workers.push(Worker {
@@ -446,7 +442,7 @@ impl Workers {
     }
 
     fn disconnect(&self, number: u64) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.workers.retain(|worker| worker.number != number);
         let is_too_large =
             |item: &InFlight| item.worker == number && item.bytes > MESSAGE_BYTES_MAX;
@@ -505,7 +501,7 @@ pub(crate) fn too_large(bytes: usize) -> String {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut state = locked(&self.workers.state);
+        let mut state = self.workers.state.lock();
         state.reserved[self.kind as usize] -= 1;
         state.unsent[self.kind as usize] -= usize::from(!self.is_sent);
         drop(state);
@@ -516,7 +512,7 @@ impl Drop for Reservation {
 impl Sent {
     /// Lets an activity that has timed out count against the limit of the process for as long as it occupies its worker.
     pub(crate) fn set_overdue(&self) {
-        let state = &mut *locked(&self.workers.state);
+        let state = &mut *self.workers.state.lock();
         if let Some(item) = state.in_flight.get_mut(&self.token) {
             item.is_overdue = true;
             state.reserved[Kind::Activity as usize] += 1;
@@ -526,7 +522,7 @@ impl Sent {
 
 impl Drop for Sent {
     fn drop(&mut self) {
-        let mut state = locked(&self.workers.state);
+        let mut state = self.workers.state.lock();
         self.disconnect.close();
         if state.worker(self.worker).is_none() {
             state.forget(self.token);

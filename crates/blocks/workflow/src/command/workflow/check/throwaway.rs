@@ -9,8 +9,7 @@ use crate::{
         codes,
     },
     check::{Recording, report::Divergence},
-    sync::locked,
-};
+    };
 use outrigger_command::{
     ADMIN_TOKEN_VARIABLES, Context,
     client::Client,
@@ -22,12 +21,8 @@ use outrigger_server::http::{
     answer::{Decode, Json},
 };
 use serde::Deserialize;
-use std::{
-    collections::VecDeque,
-    process::Stdio,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, process::Stdio, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
     process::{Child, Command},
@@ -72,7 +67,7 @@ fn no_worker() -> Failure {
 fn text(lines: &Lines) -> String {
     // The test runtime's advice is about options that this command lacks. The code's own lines begin with its name.
     let is_advice = |line: &str| ["help:", "more:"].iter().any(|it| line.trim().starts_with(it));
-    let mut lines = locked(lines);
+    let mut lines = lines.lock();
     lines.retain(|line| !is_advice(line));
     lines.make_contiguous().join("\n")
 }
@@ -86,7 +81,7 @@ async fn follow(stream: impl AsyncRead + Unpin, output: Lines, ready: mpsc::Send
         if let Ok(Ready { port }) = serde_json::from_slice(&line) {
             let _is_awaited = ready.try_send(port).is_ok();
         } else {
-            let mut output = locked(&output);
+            let mut output = output.lock();
             if output.len() == LINES_KEPT {
                 output.pop_front();
             }
