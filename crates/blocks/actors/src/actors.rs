@@ -1,13 +1,16 @@
 //! [`Actors`] and its state. Its operations are in `routing.rs`, `hosting.rs`, `write.rs` and `reminders.rs`.
 
-use crate::{
-    placement::Placement, ports::Peers, shared::Shared, stay::Hosting, table::ActorType,
-};
+use crate::{placement::Placement, ports::Peers, shared::Shared, stay::Hosting, table::ActorType};
 use outrigger_keyspace::Space;
 use outrigger_server::storage_name;
 use outrigger_work::Drain;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, fmt, sync::{Arc, atomic::AtomicBool}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::sync::{Notify, watch};
 
 /// The actors as one app sees them: all of its namespace can be called, and some may be hosted.

@@ -95,7 +95,8 @@ impl Lifecycle for ActorsBlock {
 impl Callbacks for ActorsBlock {
     fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
         let may_host = || {
-            !host.settings.ask_for_actors || Service::of(host).is_none_or(|it| it.may_have_types())
+            !host.settings.ask_for_actors
+                || Service::of(host).is_none_or(|service| service.may_have_types())
         };
         Some(path.as_str().starts_with("actors/") && path.is_reserved() && may_host())
     }

@@ -21,7 +21,11 @@ use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{KeyRange, Level, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{Row, Scan, Slot, planted::Bug, until_done};
 use parking_lot::Mutex;
-use std::{future::pending, sync::{Arc, atomic::Ordering::Relaxed}, time::Duration};
+use std::{
+    future::pending,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
@@ -55,7 +59,7 @@ impl ActorType {
             if let Some(marker) = &marker {
                 self.delete_claim(&marker.stored_key, marker.revision).await;
             }
-            (rows, marker.is_some_and(|it| it.value.member == self.shared.member))
+            (rows, marker.is_some_and(|marker| marker.value.member == self.shared.member))
         }));
         let Some(Some((mut rows, has_own_marker))) = leave.run_until_cancelled(reading).await
         else {
@@ -133,7 +137,7 @@ impl ActorType {
             return;
         };
         // One that the app may have lost is left until it is owned here again, since the call before its deactivation may write.
-        if turn.visit.with(|actor| actor.tenure.take_if(|it| Arc::ptr_eq(it, tenure)).is_some())
+        if turn.visit.with(|actor| actor.tenure.take_if(|held| Arc::ptr_eq(held, tenure)).is_some())
             && turn.is_confirmed()
         {
             Box::pin(turn.deactivate(true)).await;
@@ -145,20 +149,21 @@ impl ActorType {
         let Hosting { app, settings, .. } = &*tenure.hosting;
         let running = || {
             self.select(tenure.slot.number, |id, actor| {
-                let turn =
-                    actor.turn().filter(|it| Arc::ptr_eq(&it.tenure, tenure) && !it.is_late)?;
+                let turn = actor
+                    .turn()
+                    .filter(|turn| Arc::ptr_eq(&turn.tenure, tenure) && !turn.is_late)?;
                 Some((Arc::clone(id), turn.chain.clone()))
             })
         };
         let lasts =
             settings.drain.into_iter().chain((!app.is_healthy()).then_some(UNHEALTHY_FOR)).min();
-        if running().is_empty() || lasts.is_some_and(|it| it <= HANDOVER_WAIT) {
+        if running().is_empty() || lasts.is_some_and(|lasts| lasts <= HANDOVER_WAIT) {
             return;
         }
         let session = self.slots.open_session().await;
         let mut claims = tenure.claims.write().await;
         let turns = running();
-        let until_ms = lasts.map(|it| self.shared.space.now().plus(it - HANDOVER_WAIT).0);
+        let until_ms = lasts.map(|lasts| self.shared.space.now().plus(lasts - HANDOVER_WAIT).0);
         let key = |id: &str| (self.stored.clone(), tenure.slot.number, id.to_owned());
         let body = async |tx: Tx| {
             let is_owned = tenure.slot.fence.holds(&tx).await?;
@@ -210,7 +215,7 @@ impl ActorType {
                 || async { space.snapshot(Level::Linearizable).await?.get(&row.stored_key).await };
             while until_done(self.world(), &self.stored, read)
                 .await
-                .is_some_and(|it| it.revision == row.revision)
+                .is_some_and(|current| current.revision == row.revision)
             {
                 changes.changed().await;
             }

@@ -1,7 +1,8 @@
 //! Hosting: while the app is there, this process is a member of the group of each of its types, and deactivates idle actors.
 
 use crate::{
-    Actors, ports::App,
+    Actors,
+    ports::App,
     stay::{Hosting, TypeSettings},
     table::{Actor, ActorType},
     tables::{ACTIVATIONS, INSTANCES, Nothing, SLOTS, Seen, TYPES},
@@ -56,7 +57,8 @@ impl Actors {
         shared.app_generation.fetch_add(1, Relaxed);
         let hosting = |(name, settings): (String, TypeSettings)| {
             let of = Arc::clone(
-                self.types.lock()
+                self.types
+                    .lock()
                     .entry(name)
                     .or_insert_with_key(|name| ActorType::new(shared, name)),
             );
@@ -124,7 +126,7 @@ impl Actors {
         let hosted = self.types.lock().clone();
         let has_turn = |of: &Arc<ActorType>| {
             let open = |_: &Arc<str>, actor: &Actor| {
-                actor.turn().filter(|it| !it.is_late && it.since <= stopped).map(drop)
+                actor.turn().filter(|turn| !turn.is_late && turn.since <= stopped).map(drop)
             };
             (0..SLOTS).any(|slot| !of.select(slot, open).is_empty())
         };
@@ -168,7 +170,10 @@ impl Actors {
         gone.retain(|row| Wall(row.value.at_ms).plus(SEEN.1) < now && row.key.0 != instance);
         let body = async |tx: Tx| {
             for row in gone.iter().take(100) {
-                if tx.get_raw(&row.stored_key).await?.is_some_and(|it| it.revision == row.revision)
+                if tx
+                    .get_raw(&row.stored_key)
+                    .await?
+                    .is_some_and(|current| current.revision == row.revision)
                 {
                     tx.write(Write::DeleteRange { range: ACTIVATIONS.range(&row.key) });
                     tx.delete(&INSTANCES, &row.key);
@@ -283,8 +288,9 @@ impl ActorType {
                     let done = CancellationToken::new();
                     let ends = done.clone().drop_guard();
                     self.shared.spawn("idle actor", async move {
-                        turn.visit
-                            .with(|actor| actor.rare.iter_mut().for_each(|it| it.timers.clear()));
+                        turn.visit.with(|actor| {
+                            actor.rare.iter_mut().for_each(|rare| rare.timers.clear())
+                        });
                         if turn.visit.with(|actor| actor.is_known) {
                             turn.deactivate(false).await;
                         }

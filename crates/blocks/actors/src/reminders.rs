@@ -1,7 +1,8 @@
 //! Reminders: jobs of an actor. The owner of its slot fires each as a turn, and records the result before that turn ends.
 
 use crate::{
-    Actors, ports::{Cause, Request},
+    Actors,
+    ports::{Cause, Request},
     table::ActorType,
     tables::{DUE, DueKey, FAILING, Nothing, REMINDERS, slot_of},
     tenure::Tenure,
@@ -12,7 +13,12 @@ use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_work::{Limit, RETRY_DELAY, Scan, TimeUnit, Timers, until_done};
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, future::pending, sync::{Arc, atomic::Ordering::Relaxed}, time::Duration};
+use std::{
+    collections::BTreeSet,
+    future::pending,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::sync::Notify;
 
 /// How many due reminders are read at once.
@@ -87,7 +93,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
 /// The reminder `key` with its revision, if it is still due as `due` says.
 async fn read_due(tx: Tx, key: &Key, due: &DueKey) -> Step<Option<(Job, u64)>> {
     let found = tx.get_raw(&REMINDERS.key(key)).await?;
-    let found = found.and_then(|it| Some((REMINDERS.decode(it.bytes).ok()?, it.revision)));
+    let found = found.and_then(|row| Some((REMINDERS.decode(row.bytes).ok()?, row.revision)));
     let found = found.filter(|(job, _)| job.next_ms == due.2);
     if found.is_none() && tx.get(&DUE, due).await?.is_some() {
         tracing::error!(actor_type = key.0, id = key.1, reminder = key.2, "a reminder is damaged");
@@ -136,7 +142,7 @@ impl Actors {
     ) -> Result<Option<Job>, StoreFault> {
         let key = REMINDERS.key(&(self.shared.stored(actor_type), id.to_owned(), name.to_owned()));
         let found = self.shared.space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        Ok(found.map(|it| REMINDERS.decode(it.bytes)).transpose()?)
+        Ok(found.map(|row| REMINDERS.decode(row.bytes)).transpose()?)
     }
 
     /// A page of the reminders of a type or of one actor, which follows the id and name `after`; and whether there are more.
@@ -156,7 +162,7 @@ impl Actors {
         );
         if let Some(key) = after
             .map(|(id, name)| REMINDERS.key(&(stored, id.to_owned(), name.to_owned())))
-            .filter(|it| range.contains(it))
+            .filter(|key| range.contains(key))
         {
             range = range.after(&key);
         }
@@ -256,8 +262,9 @@ impl ActorType {
             }
             _ => (None, None),
         };
-        if let Some(LastCall { failed_in_a_row: failures, failure: error, .. }) =
-            failure.as_ref().filter(|it| it.failed_in_a_row.is_power_of_two() || next.is_none())
+        if let Some(LastCall { failed_in_a_row: failures, failure: error, .. }) = failure
+            .as_ref()
+            .filter(|failure| failure.failed_in_a_row.is_power_of_two() || next.is_none())
         {
             tracing::warn!(
                 actor_type = self.name,
@@ -271,14 +278,14 @@ impl ActorType {
         }
         let record = async |tx: Tx| {
             // The actor may have replaced it during the turn.
-            if tx.get_raw(&REMINDERS.key(key)).await?.is_some_and(|it| it.revision == revision) {
+            if tx.get_raw(&REMINDERS.key(key)).await?.is_some_and(|row| row.revision == revision) {
                 replace(&tx, key, Some(&job), next.as_ref());
                 tx.making_room();
                 match &failure {
                     Some(last) => {
                         tx.put(&FAILING, key, last, Some(Wall(last.ended_ms).plus(FAILURE_KEPT)))
                     }
-                    None if job.last.as_ref().is_some_and(|it| it.failure.is_some()) => {
+                    None if job.last.as_ref().is_some_and(|last| last.failure.is_some()) => {
                         tx.delete(&FAILING, key)
                     }
                     None => {}

@@ -46,7 +46,9 @@ impl Actors {
     /// # Errors
     /// See [`Cause`].
     pub async fn set_timer(&self, actor: (&str, &str), timer: Timer) -> Result<(), ActorError> {
-        if let Some(tenure) = self.tenure_of_turn(actor).filter(|it| it.closed.is_cancelled()) {
+        if let Some(tenure) =
+            self.tenure_of_turn(actor).filter(|tenure| tenure.closed.is_cancelled())
+        {
             // The app may end before the actor has a host again, and the old timer must not resume then.
             let hosted = self.types.lock().get(actor.0).cloned();
             if let Some(of) = hosted {
@@ -145,8 +147,7 @@ impl Actors {
         let Some(member) = owners.by_slot.get(&slot_of(&message.id)) else {
             if owners.status.slots.is_empty() {
                 *wait = FIRST_HOST_TIMEOUT;
-            } else if owners.status.members.is_empty()
-                && self.types.lock().contains_key(actor_type)
+            } else if owners.status.members.is_empty() && self.types.lock().contains_key(actor_type)
             {
                 self.missed.notify_waiters();
                 // The caller may be a deactivation hook, which the stop waits for.
@@ -160,8 +161,9 @@ impl Actors {
         };
         // A host that has vanished closes no connection. One that has only left the group still finishes its turns.
         let vanished = async {
-            let is_gone =
-                |owners: Arc<Owners>| owners.status.members.iter().all(|it| it.name != *member);
+            let is_gone = |owners: Arc<Owners>| {
+                owners.status.members.iter().all(|owner| owner.name != *member)
+            };
             loop {
                 world.sleep(self.shared.lease / 8).await;
                 if *member != self.shared.member
@@ -209,8 +211,11 @@ impl Actors {
         }
         let at = world.mono();
         let status = placement.slots.status().await?;
-        let by_slot =
-            status.slots.iter().filter_map(|it| Some((it.slot.slot, it.member.clone()?))).collect();
+        let by_slot = status
+            .slots
+            .iter()
+            .filter_map(|slot| Some((slot.slot.slot, slot.member.clone()?)))
+            .collect();
         Ok(Arc::clone(&known.insert((at, Arc::new(Owners { status, by_slot }))).1))
     }
 

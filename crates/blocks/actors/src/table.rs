@@ -99,7 +99,7 @@ impl Actor {
     }
 
     pub(crate) fn timer_count(&self) -> u32 {
-        self.rare.as_ref().map_or(0, |it| it.timers.len() as u32)
+        self.rare.as_ref().map_or(0, |rare| rare.timers.len() as u32)
     }
 
     pub(crate) fn turn(&self) -> Option<&OpenTurn> {
@@ -129,7 +129,7 @@ impl Drop for Visit {
         let mut partition = self.of.partition(self.slot);
         let Some(actor) = partition.actors.get_mut(&self.id) else { return };
         actor.busy().visitors -= 1;
-        if actor.busy.take_if(|it| it.visitors == 0).is_some()
+        if actor.busy.take_if(|busy| busy.visitors == 0).is_some()
             && !actor.is_known
             && actor.timer_count() == 0
         {
@@ -159,7 +159,7 @@ impl ActorType {
 
     /// The ownership of a slot, while it starts turns.
     pub(crate) fn tenure(&self, slot: u32) -> Option<Arc<Tenure>> {
-        self.partition(slot).tenure.clone().filter(|it| !it.closed.is_cancelled())
+        self.partition(slot).tenure.clone().filter(|tenure| !tenure.closed.is_cancelled())
     }
 
     pub(crate) fn visit(self: &Arc<Self>, id: &str) -> Visit {
@@ -184,7 +184,7 @@ impl ActorType {
         let now = self.world().mono();
         for partition in &self.partitions {
             for (id, actor) in &partition.lock().actors {
-                let waiting = actor.busy.as_ref().map_or(0, |it| it.waiting);
+                let waiting = actor.busy.as_ref().map_or(0, |busy| busy.waiting);
                 let timers = actor.timer_count();
                 report.waiting += waiting;
                 report.timers += timers;
@@ -207,7 +207,7 @@ impl ActorType {
                 }
             }
         }
-        report.actors.sort_by_key(|it| std::cmp::Reverse(it.for_ms));
+        report.actors.sort_by_key(|actor| std::cmp::Reverse(actor.for_ms));
         report.actors.extend(idle);
         report.actors.truncate(limit);
         report

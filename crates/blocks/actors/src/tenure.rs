@@ -84,7 +84,7 @@ impl Ownership {
             _ if outrigger_work::planted::Bug::WriteActorsUnfenced.is_planted() => Ok(true),
             Self::Slot(fence) => fence.holds(tx).await,
             Self::Claim(key, revision) => {
-                Ok(tx.get_raw(key).await?.is_some_and(|it| it.revision == *revision))
+                Ok(tx.get_raw(key).await?.is_some_and(|row| row.revision == *revision))
             }
         }
     }

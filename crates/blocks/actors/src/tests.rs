@@ -4,7 +4,8 @@
 
 use crate::{
     ActorError, Actors, App, Call, Cause, Message, Peers, Reply, Request, Response, Setting, Timer,
-    TypeSettings, api::problems, };
+    TypeSettings, api::problems,
+};
 use futures_util::future::join_all;
 use outrigger_jobs::{Job, NewJob};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
@@ -13,7 +14,13 @@ use outrigger_server::problems::Apps;
 use outrigger_sim::SimWorld;
 use outrigger_work::LEASE;
 use parking_lot::Mutex;
-use std::{sync::{Arc, Weak, atomic::{AtomicBool, Ordering::Relaxed}}, time::Duration};
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -80,7 +80,7 @@ impl ActorType {
                 let tenure = self.tenure(visit.slot).ok_or_else(ActorError::moved)?;
                 if let Some((claim, _)) = tenure
                     .inherited(id)
-                    .filter(|(it, _)| !it.chain.is_empty() && it.chain == call.chain)
+                    .filter(|(running, _)| !running.chain.is_empty() && running.chain == call.chain)
                 {
                     return Err(Cause::Claimed.because(&claim.member));
                 }
@@ -140,7 +140,7 @@ impl Visit {
             return Ok(None);
         }
         self.with(|actor| {
-            let Some(turn) = actor.busy().turn.as_mut().filter(|it| it.chain == chain) else {
+            let Some(turn) = actor.busy().turn.as_mut().filter(|turn| turn.chain == chain) else {
                 return Ok(None);
             };
             if Some(turn.depth) >= turn.tenure.hosting.settings.depth_max {
@@ -228,16 +228,17 @@ impl Visit {
             if let Ok(lock) = within(world, Deadline(since.plus(timeout)), &mut free).await {
                 return lock.ok_or_else(ActorError::moved);
             }
-            let what = match self.with(|actor| actor.turn().map(|it| (it.what.clone(), it.since))) {
-                Some((what, began)) if began <= since => what,
-                None if tenure.inherited(&self.id).is_some() => {
-                    "a turn at its former host".to_owned()
-                }
-                later => {
-                    since = later.map_or_else(|| world.mono(), |(_, began)| began);
-                    continue;
-                }
-            };
+            let what =
+                match self.with(|actor| actor.turn().map(|turn| (turn.what.clone(), turn.since))) {
+                    Some((what, began)) if began <= since => what,
+                    None if tenure.inherited(&self.id).is_some() => {
+                        "a turn at its former host".to_owned()
+                    }
+                    later => {
+                        since = later.map_or_else(|| world.mono(), |(_, began)| began);
+                        continue;
+                    }
+                };
             return Err(Cause::Blocked.because(format!(
                 "the call has waited {timeout:?} for {what} to end, and was not made. If that is its caller, enable reentrancy"
             )));
@@ -341,7 +342,10 @@ impl Turn {
         }
         self.visit.with(|actor| {
             actor.confirmed = 0;
-            actor.rare.iter_mut().for_each(|it| it.timers.retain(|name, _| !is_unnamed(id, name)));
+            actor
+                .rare
+                .iter_mut()
+                .for_each(|rare| rare.timers.retain(|name, _| !is_unnamed(id, name)));
         });
         match result {
             // Another try would end the next process of the app as well.

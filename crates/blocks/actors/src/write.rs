@@ -1,7 +1,8 @@
 //! The writes of an actor: one at a time, and only by the host that has activated it under the current ownership.
 
 use crate::{
-    Actors, ports::{ActorError, Cause},
+    Actors,
+    ports::{ActorError, Cause},
     table::Visit,
     tables::{SLOTS, slot_of},
     tenure::{Ownership, Tenure},
@@ -54,7 +55,7 @@ impl Actors {
     pub(crate) fn mark_all_stale(&self) {
         for of in self.types.lock().values() {
             (0..SLOTS).for_each(|slot| {
-                of.partition(slot).actors.values_mut().for_each(|it| it.is_stale = true)
+                of.partition(slot).actors.values_mut().for_each(|actor| actor.is_stale = true)
             });
         }
     }
@@ -81,7 +82,7 @@ impl Actors {
                 && actor
                     .rare
                     .as_ref()
-                    .and_then(|it| it.cut_off_at)
+                    .and_then(|rare| rare.cut_off_at)
                     .is_some_and(|at| now.since(at) < ABANDONED_FOR)
         });
         let mut writing = Writing { visit: Some(visit), uncertain: None, arrives_within };

@@ -13,7 +13,13 @@ use outrigger_server::{
 };
 use outrigger_work::{Drain, RETRY_DELAY};
 use parking_lot::Mutex;
-use std::{sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The block of jobs.

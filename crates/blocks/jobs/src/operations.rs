@@ -178,7 +178,7 @@ impl Jobs {
         check(name.trim())?;
         check(name)?;
         let job = Job::planned(new, now)?;
-        let window_ms = window.map(|it| whole_millis(it));
+        let window_ms = window.map(|window| whole_millis(window));
         let body = async |tx: Tx| {
             let mut steering = Steering { window_ms, ..Steering::default() };
             if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {

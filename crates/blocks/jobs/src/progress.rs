@@ -108,11 +108,13 @@ impl Job {
             }
         };
         let attempt = self.current_run().failures.saturating_add(1);
-        let earlier = self.last.as_ref().filter(|it| it.failed_in_a_row > 0);
+        let earlier = self.last.as_ref().filter(|last| last.failed_in_a_row > 0);
         let (failed_in_a_row, failing_since_ms) = match (&failure, earlier) {
             (None, _) => (0, 0),
             (_, None) => (attempt, now.0),
-            (_, Some(it)) => (it.failed_in_a_row.saturating_add(1), it.failing_since_ms),
+            (_, Some(earlier)) => {
+                (earlier.failed_in_a_row.saturating_add(1), earlier.failing_since_ms)
+            }
         };
         Some(LastCall { ended_ms: now.0, attempt, failure, failed_in_a_row, failing_since_ms })
     }

@@ -38,7 +38,7 @@ impl Job {
     #[must_use]
     pub fn timed_at(mut self, now: Wall) -> Self {
         let next = self.first_time_from(now).or_else(|| self.next_unserved(now)).unwrap_or(now);
-        let ends = self.written.as_ref().and_then(|it| it.ends.as_deref());
+        let ends = self.written.as_ref().and_then(|written| written.ends.as_deref());
         if ends.is_some_and(|ttl| spellings::duration(ttl).is_ok()) {
             // The same number of calls is left.
             self.ends_ms = Wall(self.ends_ms).minus(Wall(self.next_ms).since(next)).0;

@@ -141,7 +141,7 @@ impl Steering {
         let wanted_ms = requested_ms.or(self.controls.backfill_time().map(|time| time.0));
         let extra = wanted_ms.map(|due_ms| {
             let run = Some(Run { due_ms, started_ms: now.0, failures: 0 });
-            let begun = begun.filter(|it| it.time_ms() == Some(due_ms));
+            let begun = begun.filter(|begun| begun.time_ms() == Some(due_ms));
             begun.unwrap_or(Position { next_ms: now.0, run })
         });
         // The job's own times come before those of a backfill, and before retries.

@@ -9,7 +9,13 @@ use outrigger_kernel::{BoxFuture, TaskHandle, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{sync::{Arc, OnceLock, atomic::{AtomicBool, AtomicU64, Ordering::Relaxed}}, time::Duration};
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -21,7 +21,12 @@ use outrigger_workflow::{
     self as workflow, Destination, Extension, REPEATED, Until, WorkflowError, Workflows,
 };
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeMap, BTreeSet}, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -184,8 +189,9 @@ impl Sagas {
             return Ok(Some(Arc::clone(known)));
         }
         let found = stored_definition(&self.0.space, self.0.workflows.app(), version).await?;
-        Ok(found
-            .map(|it| Arc::clone(self.cache().entry(version.to_owned()).or_insert(Arc::new(it)))))
+        Ok(found.map(|definition| {
+            Arc::clone(self.cache().entry(version.to_owned()).or_insert(Arc::new(definition)))
+        }))
     }
 
     async fn work(self) {
@@ -197,7 +203,8 @@ impl Sagas {
                     let facts = Facts::of(turn.past_events.iter().chain(&turn.new_events));
                     let definition =
                         until_done(self.world(), "sagas", || self.definition(&facts.version)).await;
-                    let response = response(definition.map(|it| decide(&it, &facts)), &facts);
+                    let response =
+                        response(definition.map(|definition| decide(&definition, &facts)), &facts);
                     engine.turn_done(pb::WorkflowResponse {
                         instance_id: turn.instance_id,
                         completion_token,
@@ -292,7 +299,7 @@ impl Sagas {
     pub async fn reply(&self, id: &str, key: &str, event: &Json) -> Result<(), WorkflowError> {
         let engine = self.0.workflows.extension(EXTENSION);
         let found = engine.outline(id, Until::Now).await?;
-        if found.is_some_and(|it| key.split(':').next() == Some(&it.run)) {
+        if found.is_some_and(|record| key.split(':').next() == Some(&record.run)) {
             engine.raise(id, &reply_name(key), Some(event.to_string())).await?;
         }
         Ok(())
@@ -301,8 +308,8 @@ impl Sagas {
     /// A `retry` lapses while an attempt runs. That goes unnoticed only if the attempt has just begun, and so is as good as the retry.
     fn has_long_attempt(&self, facts: &Facts, step: &str) -> bool {
         let last = facts.tries.get(step).and_then(|tries| tries.last());
-        last.is_some_and(|it| {
-            it.end.is_none() && self.world().wall().since(Wall(it.at_us / 1_000)) > JUST_BEGUN
+        last.is_some_and(|last| {
+            last.end.is_none() && self.world().wall().since(Wall(last.at_us / 1_000)) > JUST_BEGUN
         })
     }
 
@@ -317,7 +324,7 @@ impl Sagas {
         let facts = Facts::of(&engine.history(id).await?);
         let definition = self.definition(&instance.version).await.map_err(WorkflowError::from)?;
         let stands = definition
-            .map(|it| decide(&it, &facts))
+            .map(|definition| decide(&definition, &facts))
             .ok_or(Refusal::State("its definition is not stored"))?;
         let Decision {
             status: Status { step, needs_operator, .. },
@@ -368,7 +375,7 @@ async fn store_definitions(
         let store = || async {
             let found = space.snapshot(Level::Linearizable).await?.get(key).await?;
             let value = row.encode_record();
-            if is_outdated(found.as_ref().map(|it| &it.bytes), &value) {
+            if is_outdated(found.as_ref().map(|row| &row.bytes), &value) {
                 space.write(vec![Write::Put { key: key.clone(), value, expires_at: None }]).await?;
             }
             Ok::<_, StoreFault>(())
@@ -386,7 +393,7 @@ pub(crate) async fn definition_rows(space: &Space, app: &str) -> Result<Vec<Stor
 }
 
 pub(crate) fn reply_topics_of(definitions: Vec<Stored>) -> BTreeSet<TopicName> {
-    let topics = definitions.into_iter().flat_map(|it| it.reply_topics);
+    let topics = definitions.into_iter().flat_map(|definition| definition.reply_topics);
     topics.map(|Destination { pubsub, topic }| TopicName { pubsub, topic }).collect()
 }
 
@@ -397,7 +404,7 @@ pub(crate) async fn definition_row(
 ) -> Result<Option<Stored>, StoreFault> {
     let key = DEFINITIONS.key(&(app.to_owned(), version.to_owned()));
     let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
-    Ok(value.map(|it| DEFINITIONS.decode(it.bytes)).transpose()?)
+    Ok(value.map(|row| DEFINITIONS.decode(row.bytes)).transpose()?)
 }
 
 /// The version of `definition`, and the text that is stored under it.
@@ -412,7 +419,7 @@ pub(crate) async fn stored_definition(
     version: &str,
 ) -> Result<Option<Definition>, StoreFault> {
     let stored = definition_row(space, app, version).await?;
-    Ok(stored.and_then(|it| serde_json::from_str(&it.json).ok()))
+    Ok(stored.and_then(|stored| serde_json::from_str(&stored.json).ok()))
 }
 
 /// The response to a turn; without a decision, one that lets the instance wait for a process that has its definition.

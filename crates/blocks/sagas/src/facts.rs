@@ -79,7 +79,8 @@ impl Facts {
         // The name, and the index among its attempts, of each task and timer by number.
         let mut facts = Self::default();
         let mut numbered = BTreeMap::new();
-        let events = history.into_iter().filter_map(|it| HistoryEvent::decode(it.clone()).ok());
+        let events =
+            history.into_iter().filter_map(|encoded| HistoryEvent::decode(encoded.clone()).ok());
         for (position, event) in events.enumerate() {
             facts.next_number = facts.next_number.max(event.event_id + 1);
             facts.add(position, event, &mut numbered);
@@ -100,47 +101,49 @@ impl Facts {
             Some(())
         };
         match event.event_type {
-            Some(EventType::TaskCompleted(it)) => drop(end(it.task_scheduled_id, Ok(it.result))),
-            Some(EventType::TaskFailed(it)) => {
-                let details = it.failure_details.unwrap_or_default();
+            Some(EventType::TaskCompleted(completed)) => {
+                drop(end(completed.task_scheduled_id, Ok(completed.result)))
+            }
+            Some(EventType::TaskFailed(failed)) => {
+                let details = failed.failure_details.unwrap_or_default();
                 let failure =
                     Failure(FailureKind::named(&details.error_type), details.error_message);
-                end(it.task_scheduled_id, Err(failure));
+                end(failed.task_scheduled_id, Err(failure));
             }
             Some(EventType::WorkflowStarted(_)) => self.now_us = self.now_us.max(at_us),
-            Some(EventType::ExecutionStarted(it)) => {
-                let instance = it.workflow_instance.unwrap_or_default();
+            Some(EventType::ExecutionStarted(started)) => {
+                let instance = started.workflow_instance.unwrap_or_default();
                 (self.id, self.run) =
                     (instance.instance_id, instance.execution_id.unwrap_or_default());
                 (self.name, self.version, self.input) =
-                    (it.name, it.version.unwrap_or_default(), it.input);
+                    (started.name, started.version.unwrap_or_default(), started.input);
             }
-            Some(EventType::TaskScheduled(it)) => {
-                self.first_undo = self.first_undo.or(it.name.ends_with(UNDO).then_some(position));
-                let tries = self.tries.entry(it.name.clone()).or_default();
-                numbered.insert(event.event_id, (it.name, tries.len()));
-                let key = it.task_execution_id;
-                let task = it.input.unwrap_or_default();
+            Some(EventType::TaskScheduled(task)) => {
+                self.first_undo = self.first_undo.or(task.name.ends_with(UNDO).then_some(position));
+                let tries = self.tries.entry(task.name.clone()).or_default();
+                numbered.insert(event.event_id, (task.name, tries.len()));
+                let key = task.task_execution_id;
+                let task = task.input.unwrap_or_default();
                 tries.push(Try { position, at_us, key, task, end: None });
             }
-            Some(EventType::TimerCreated(it)) => {
-                let name = it.name.unwrap_or_default();
-                let due_us = it.fire_at.as_ref().map_or(0, micros);
+            Some(EventType::TimerCreated(created)) => {
+                let name = created.name.unwrap_or_default();
+                let due_us = created.fire_at.as_ref().map_or(0, micros);
                 numbered.insert(event.event_id, (name.clone(), 0));
                 self.timers.insert(name, Timer { due_us, fired: None, seen_us: 0 });
             }
-            Some(EventType::TimerFired(it)) => {
+            Some(EventType::TimerFired(fired)) => {
                 let timer =
-                    numbered.get(&it.timer_id).and_then(|(name, _)| self.timers.get_mut(name));
+                    numbered.get(&fired.timer_id).and_then(|(name, _)| self.timers.get_mut(name));
                 if let Some(timer) = timer {
                     (timer.fired, timer.seen_us) = (Some(position), self.now_us.max(at_us));
                 }
             }
-            Some(EventType::EventRaised(it)) => {
-                self.events.push(Raised { position, at_us, name: it.name, data: it.input });
+            Some(EventType::EventRaised(raised)) => {
+                self.events.push(Raised { position, at_us, name: raised.name, data: raised.input });
             }
-            Some(EventType::ExecutionResumed(it)) => {
-                if let Some(by_us) = moved_by(&it) {
+            Some(EventType::ExecutionResumed(resumed)) => {
+                if let Some(by_us) = moved_by(&resumed) {
                     self.move_times(by_us);
                     self.now_us = at_us;
                 }
@@ -176,7 +179,7 @@ impl Facts {
     /// An order must not apply to an attempt that the operator has not seen end, since that may have an unknown outcome.
     pub(crate) fn last_ended(&self, name: &str) -> String {
         let tries = self.tries.get(name).into_iter().flatten();
-        format!("{name}#{}", tries.filter(|it| it.end.is_some()).count())
+        format!("{name}#{}", tries.filter(|attempt| attempt.end.is_some()).count())
     }
 
     /// The output of a step that the command at `position` skips: null, unless the operator has given one.

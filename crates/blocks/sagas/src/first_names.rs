@@ -25,7 +25,7 @@ impl Names {
     pub(crate) async fn read(space: &Space, app: &str) -> Result<Self, StoreFault> {
         let key = NAMES.key(&(app.to_owned(),));
         let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        Ok(value.map(|it| NAMES.decode(it.bytes)).transpose()?.unwrap_or_default())
+        Ok(value.map(|row| NAMES.decode(row.bytes)).transpose()?.unwrap_or_default())
     }
 
     /// The stored names, with the first names that [`Self::record`] would add.
@@ -35,7 +35,7 @@ impl Names {
         documents: &[WorkflowResource],
     ) -> Result<Self, StoreFault> {
         let stored = Self::read(space, app).await?;
-        if documents.iter().all(|it| stored.entries.contains_key(&it.head.name)) {
+        if documents.iter().all(|document| stored.entries.contains_key(&document.head.name)) {
             return Ok(stored);
         }
         // In this order, a definition that is stored meanwhile is not taken for one of 0.3.
@@ -67,7 +67,7 @@ impl Names {
     }
 
     pub(crate) fn first<'a>(&'a self, name: &'a str) -> &'a str {
-        self.entries.get(name).map_or(name, |it| it.first_name.as_str())
+        self.entries.get(name).map_or(name, |entry| entry.first_name.as_str())
     }
 
     /// Another of the `documents` that would share a consumer group or the ids of a schedule with the one called `name`.
@@ -76,11 +76,11 @@ impl Names {
         name: &str,
         documents: &'a [WorkflowResource],
     ) -> Option<&'a str> {
-        let own = documents.iter().find(|it| it.head.name == name)?;
-        let rival = documents.iter().find(|it| {
-            it.head.name != name
-                && self.first(&it.head.name) == self.first(name)
-                && share_a_trigger(own, it)
+        let own = documents.iter().find(|document| document.head.name == name)?;
+        let rival = documents.iter().find(|other| {
+            other.head.name != name
+                && self.first(&other.head.name) == self.first(name)
+                && share_a_trigger(own, other)
         })?;
         Some(rival.head.name.as_str())
     }
@@ -95,8 +95,8 @@ impl Names {
         let (former, _) = self.entries.iter().find(|(former, entry)| {
             document.new_name(former) == Some(name)
                 && entry.first_name != self.first(name)
-                && topics(document).iter().any(|it| entry.topics.contains(it))
-                && documents.iter().all(|it| it.head.name != **former)
+                && topics(document).iter().any(|topic| entry.topics.contains(topic))
+                && documents.iter().all(|other| other.head.name != **former)
         })?;
         Some(former.as_str())
     }
@@ -130,7 +130,8 @@ impl Names {
             self.entries.insert(name.clone(), entry);
         }
         if self.entries.len() > NAMES_KEPT {
-            self.entries.retain(|name, it| it.removed_at_ms.is_none() || it.first_name != *name);
+            self.entries
+                .retain(|name, entry| entry.removed_at_ms.is_none() || entry.first_name != *name);
         }
         self
     }
@@ -138,8 +139,9 @@ impl Names {
     /// The first name that follows from `renamed`. Only known names count, since that field also lists apps and components.
     fn declared(&self, document: &WorkflowResource, defined: &BTreeSet<String>) -> Option<String> {
         let known = self.entries.keys().chain(defined);
-        let formers = known.filter(|it| document.new_name(it) == Some(document.head.name.as_str()));
-        only(formers.map(|it| self.first(it)).collect())
+        let formers =
+            known.filter(|former| document.new_name(former) == Some(document.head.name.as_str()));
+        only(formers.map(|former| self.first(former)).collect())
     }
 
     /// The first name of the saga with this fingerprint that has just left the `documents`.
@@ -152,9 +154,9 @@ impl Names {
         let formers = self.entries.values().filter(|entry| {
             entry.fingerprint.as_deref() == Some(fingerprint)
                 && entry.removed_at_ms.is_some_and(|at| now <= Wall(at).plus(RENAMED_WITHIN))
-                && documents.iter().all(|it| self.first(&it.head.name) != entry.first_name)
+                && documents.iter().all(|other| self.first(&other.head.name) != entry.first_name)
         });
-        only(formers.map(|it| it.first_name.as_str()).collect())
+        only(formers.map(|entry| entry.first_name.as_str()).collect())
     }
 }
 
@@ -221,7 +223,8 @@ mod tests {
                  spec: {{steps: [{{name: a, wait: {{for: 1s}}}}], {more}}}\n"
             );
             let (resources, issues) = parse(Path::new("saga.yaml"), text.as_bytes());
-            let Some(Body::Workflow(saga)) = resources.first().map(|it| &it.body) else {
+            let Some(Body::Workflow(saga)) = resources.first().map(|resource| &resource.body)
+            else {
                 panic!("{issues:?}")
             };
             WorkflowResource::clone(saga)
@@ -231,7 +234,9 @@ mod tests {
 
     fn after(deploys: &[&[(&str, &str)]]) -> Names {
         let none = BTreeSet::new();
-        deploys.iter().fold(Names::default(), |names, it| names.with(&sagas(it), &none, Wall(0)))
+        deploys
+            .iter()
+            .fold(Names::default(), |names, deploy| names.with(&sagas(deploy), &none, Wall(0)))
     }
 
     #[test]
@@ -239,7 +244,7 @@ mod tests {
         let old = [("old", ORDERS)];
         let names =
             after(&[&old, &[], &[("new", ORDERS)], &old, &[("new", EDITED)], &[("last", EDITED)]]);
-        assert_eq!(["old", "new", "last"].map(|it| names.first(it)), ["old"; 3]);
+        assert_eq!(["old", "new", "last"].map(|name| names.first(name)), ["old"; 3]);
     }
 
     #[test]

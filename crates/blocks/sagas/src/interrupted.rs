@@ -42,7 +42,7 @@ impl Interruption {
         failure: &Failure,
         at_us: u64,
     ) -> Option<Self> {
-        let before = before.filter(|it| it.is_of(attempt));
+        let before = before.filter(|before| before.is_of(attempt));
         if failure.is_interruption() {
             return before.or_else(|| {
                 Some(Self {

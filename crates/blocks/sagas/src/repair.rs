@@ -65,6 +65,7 @@ pub(crate) fn command(
 /// then get a new key, so that the target does not know it for a repetition.
 fn may_repeat_effect(tries: &[Try]) -> bool {
     let last_key = tries.last().map(|last| &last.key);
-    let mut ends = tries.iter().filter(|it| Some(&it.key) == last_key).flat_map(|it| &it.end);
+    let mut ends =
+        tries.iter().filter(|tried| Some(&tried.key) == last_key).flat_map(|tried| &tried.end);
     ends.any(|end| matches!(end.result, Ok(_) | Err(Failure(FailureKind::Unknown, _))))
 }

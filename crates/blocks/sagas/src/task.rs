@@ -86,7 +86,7 @@ impl Work {
                 let path = path.path(scope).map_err(InvalidWork::expression)?;
                 let headers = headers
                     .iter()
-                    .map(|(name, it)| it.text(scope).map(|text| (name.clone(), text)));
+                    .map(|(name, template)| template.text(scope).map(|text| (name.clone(), text)));
                 Self::Call {
                     app: app.clone(),
                     method: method.clone(),

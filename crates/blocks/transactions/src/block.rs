@@ -32,8 +32,8 @@ fn erase_quotes(_: &(String, String), record: &mut Transaction) {
         return;
     }
     let of_parties =
-        record.parties.iter_mut().flat_map(|it| it.path.iter_mut().chain([&mut it.error]));
-    for quote in of_parties.chain([&mut record.reason]).filter(|it| !it.is_empty()) {
+        record.parties.iter_mut().flat_map(|party| party.path.iter_mut().chain([&mut party.error]));
+    for quote in of_parties.chain([&mut record.reason]).filter(|quote| !quote.is_empty()) {
         ERASED.clone_into(quote);
     }
 }

@@ -53,9 +53,9 @@ impl Commands for Command {
                     .send("transactions")
                     .await?
                     .transactions;
-                let rows = all.iter().map(|it| {
-                    let names: Vec<_> = it.in_doubt.iter().map(|party| &*party.name).collect();
-                    json!({ "id": it.id, "status": it.status, "beganAt": it.began_at, "inDoubt": names.join(", ") })
+                let rows = all.iter().map(|transaction| {
+                    let names: Vec<_> = transaction.in_doubt.iter().map(|party| &*party.name).collect();
+                    json!({ "id": transaction.id, "status": transaction.status, "beganAt": transaction.began_at, "inDoubt": names.join(", ") })
                 });
                 match args.output.format() {
                     format @ OutputFormat::Table => {
@@ -90,7 +90,13 @@ async fn check_unambiguous(args: &ClientArgs, id: &str, context: &Context) -> Re
     for client in
         args.runtime.clients(context)?.iter().filter(|_| args.runtime.port.http_port.is_none())
     {
-        found.extend(GetTransaction::call(client, [id]).send(id).await.ok().map(|it| it.began_at));
+        found.extend(
+            GetTransaction::call(client, [id])
+                .send(id)
+                .await
+                .ok()
+                .map(|transaction| transaction.began_at),
+        );
     }
     if found.iter().any(|began| *began != found[0]) {
         let what = format!("instances of the app have different transactions {id}");

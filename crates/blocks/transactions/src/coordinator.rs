@@ -5,7 +5,7 @@ use crate::tables::{
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within, whole_millis};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, whole_millis, within};
 use outrigger_keyspace::{Durability, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::json::Json;
 use outrigger_work::{Drain, RETRY_DELAY, planted::Bug};
@@ -191,14 +191,17 @@ impl Coordinator {
             if let Some(known) = self.read(&tx, &proposal.id).await? {
                 return Ok((known, false));
             }
-            let identity = tx.get(&IDENTITIES, app).await?.map(|(it, _)| it).unwrap_or_else(|| {
-                let identity = Identity {
-                    prefix: format!("outrigger:{:016x}:", self.world().random()),
-                    lost_after_ms: None,
-                };
-                tx.put(&IDENTITIES, app, &identity, None);
-                identity
-            });
+            let identity =
+                tx.get(&IDENTITIES, app).await?.map(|(identity, _)| identity).unwrap_or_else(
+                    || {
+                        let identity = Identity {
+                            prefix: format!("outrigger:{:016x}:", self.world().random()),
+                            lost_after_ms: None,
+                        };
+                        tx.put(&IDENTITIES, app, &identity, None);
+                        identity
+                    },
+                );
             let mut new = Transaction {
                 id: proposal.id.clone(),
                 name: format!("{}{random:016x}", identity.prefix),
@@ -242,7 +245,7 @@ impl Coordinator {
     /// Stores the decision in `own`, unless another process has aborted first. Returns the record.
     async fn decide(&self, own: &Transaction) -> Result<Transaction, StoreFault> {
         let body = |tx: Tx| async move {
-            let found = self.read(&tx, &own.id).await?.filter(|it| it.name == own.name);
+            let found = self.read(&tx, &own.id).await?.filter(|record| record.name == own.name);
             let gone = || {
                 TransactError::Refused(StoreFault::Unavailable("the record has expired".to_owned()))
             };
@@ -301,8 +304,11 @@ impl Coordinator {
         let pause =
             (self.0.space.now().since(Wall(record.began_ms)) / 4).clamp(PAUSE_MIN, PAUSE_MAX);
         let note = |stored: &mut Transaction| {
-            let open =
-                stored.parties.iter_mut().zip(&record.parties).filter(|(it, _)| !it.is_settled);
+            let open = stored
+                .parties
+                .iter_mut()
+                .zip(&record.parties)
+                .filter(|(party, _)| !party.is_settled);
             open.for_each(|(stored, told)| stored.clone_from(told));
             (stored.decision == record.decision).then_some(pause)
         };
@@ -333,11 +339,9 @@ impl Coordinator {
     ) -> Result<(), StoreFault> {
         let change = &change;
         let body = |tx: Tx| async move {
-            if let Some(mut record) = self
-                .read(&tx, id)
-                .await?
-                .filter(|it| it.name == name && it.due_ms > 0 && !it.waits_for_operator())
-                && let Some(pause) = change(&mut record)
+            if let Some(mut record) = self.read(&tx, id).await?.filter(|record| {
+                record.name == name && record.due_ms > 0 && !record.waits_for_operator()
+            }) && let Some(pause) = change(&mut record)
             {
                 tx.relaxed();
                 self.write(&tx, &mut record, pause);
@@ -354,8 +358,9 @@ impl Coordinator {
     pub async fn forget(&self, id: &str) -> Result<Option<Transaction>, StoreFault> {
         let body = |tx: Tx| async move {
             let mut found = self.read(&tx, id).await?;
-            if let Some(record) =
-                found.as_mut().filter(|it| it.due_ms > 0 && it.decision() != Decision::Undecided)
+            if let Some(record) = found
+                .as_mut()
+                .filter(|record| record.due_ms > 0 && record.decision() != Decision::Undecided)
             {
                 record.is_forgotten = true;
                 self.write(&tx, record, Duration::ZERO);
@@ -372,14 +377,14 @@ impl Coordinator {
     pub async fn get(&self, app: &str, id: &str) -> Result<Option<Transaction>, StoreFault> {
         let key = TRANSACTIONS.key(&(app.to_owned(), id.to_owned()));
         let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        Ok(value.map(|it| TRANSACTIONS.decode(it.bytes)).transpose()?)
+        Ok(value.map(|row| TRANSACTIONS.decode(row.bytes)).transpose()?)
     }
 
     /// `None` if `app` has never coordinated a transaction with this store.
     pub(crate) async fn identity(&self, app: &str) -> Result<Option<Identity>, StoreFault> {
         let key = IDENTITIES.key(&(app.to_owned(),));
         let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        Ok(value.map(|it| IDENTITIES.decode(it.bytes)).transpose()?)
+        Ok(value.map(|row| IDENTITIES.decode(row.bytes)).transpose()?)
     }
 
     pub(crate) async fn read(
@@ -404,7 +409,7 @@ impl Coordinator {
             tx.delete(&TIMERS, &timer(record));
         }
         let is_settled = record.decision() != Decision::Undecided
-            && record.parties.iter().all(|it| it.is_settled);
+            && record.parties.iter().all(|party| party.is_settled);
         record.due_ms = if is_settled || record.is_forgotten { 0 } else { now.plus(pause).0 };
         if record.due_ms > 0 {
             tx.put(&TIMERS, &timer(record), &Timer {}, None);

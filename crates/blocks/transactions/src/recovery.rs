@@ -63,7 +63,7 @@ impl Coordinator {
     ) -> Result<Option<Transaction>, StoreFault> {
         let body = |tx: Tx| async move {
             let Some(mut record) =
-                self.read(&tx, &timer.2).await?.filter(|it| it.due_ms == timer.1)
+                self.read(&tx, &timer.2).await?.filter(|record| record.due_ms == timer.1)
             else {
                 return Ok(None);
             };
@@ -84,7 +84,7 @@ impl Coordinator {
         for (binding, name) in participants.prepared(prefix).await {
             let Some((transaction, id)) = Transaction::of_branch(&name) else { continue };
             let Ok(found) = self.get(&self.0.app, id).await else { return };
-            let Some(record) = found.filter(|it| it.name == transaction) else {
+            let Some(record) = found.filter(|record| record.name == transaction) else {
                 foreign.push((binding, name));
                 continue;
             };
@@ -121,14 +121,14 @@ pub(crate) async fn unsettled(space: &Space, app: &str) -> Result<Vec<Transactio
         .rows()
         .await?;
     let keys: Vec<_> =
-        timers.into_iter().map(|it| TRANSACTIONS.key(&(it.key.0, it.key.2))).collect();
+        timers.into_iter().map(|timer| TRANSACTIONS.key(&(timer.key.0, timer.key.2))).collect();
     let records = snapshot
         .get_many(&keys)
         .await?
         .into_iter()
         .flatten()
-        .map(|it| TRANSACTIONS.decode(it.bytes));
+        .map(|row| TRANSACTIONS.decode(row.bytes));
     let mut records = records.collect::<Result<Vec<_>, _>>()?;
-    records.sort_by_key(|it| it.began_ms);
+    records.sort_by_key(|record| record.began_ms);
     Ok(records)
 }

@@ -31,10 +31,11 @@ impl Transaction {
 
 /// Has the transactions taken over whose timers are further than their longest pause after `latest`.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
-    let is_late =
-        |it: &Transaction| !it.waits_for_operator() && Wall(it.due_ms).since(latest) > PAUSE_MAX;
-    rewrite(space, &TRANSACTIONS, is_late, |tx, (app, _), it| {
-        it.write_with_timer(tx, app, space.now().plus(LEASE).0)
+    let is_late = |record: &Transaction| {
+        !record.waits_for_operator() && Wall(record.due_ms).since(latest) > PAUSE_MAX
+    };
+    rewrite(space, &TRANSACTIONS, is_late, |tx, (app, _), record| {
+        record.write_with_timer(tx, app, space.now().plus(LEASE).0)
     })
     .await
 }
@@ -60,7 +61,7 @@ async fn rule(
     }
     let found = tx.get(&TRANSACTIONS, &(work.app.clone(), work.id.clone())).await?;
     let (mut record, _) = found
-        .filter(|(it, _)| it.waits_for_operator())
+        .filter(|(record, _)| record.waits_for_operator())
         .ok_or(TransactError::Refused(RulingError::NotWaiting))?;
     match ruling {
         Ruling::Resume => {
@@ -84,16 +85,18 @@ pub(crate) struct TransactionRecovery;
 impl Recovery for TransactionRecovery {
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
         Box::pin(async {
-            let is_undecided = |it: &Transaction| it.decision() == Decision::Undecided;
-            rewrite(space, &TRANSACTIONS, is_undecided, |tx, (app, _), it| {
-                it.write_with_timer(tx, app, NEVER_MS)
+            let is_undecided = |record: &Transaction| record.decision() == Decision::Undecided;
+            rewrite(space, &TRANSACTIONS, is_undecided, |tx, (app, _), record| {
+                record.write_with_timer(tx, app, NEVER_MS)
             })
             .await?;
             let lost_after_ms = Some(space.now().0);
             let note_loss = |tx: &Tx, app: &(String,), identity| {
                 tx.put(&IDENTITIES, app, &Identity { lost_after_ms, ..identity }, None)
             };
-            rewrite(space, &IDENTITIES, |it| it.lost_after_ms.is_none(), note_loss).await.map(drop)
+            rewrite(space, &IDENTITIES, |identity| identity.lost_after_ms.is_none(), note_loss)
+                .await
+                .map(drop)
         })
     }
 
@@ -115,7 +118,8 @@ impl Recovery for TransactionRecovery {
                         continue;
                     };
                     let record = TRANSACTIONS.decode(value.bytes)?;
-                    let names = Vec::from_iter(record.parties.iter().map(|it| &*it.name)).join(",");
+                    let names =
+                        Vec::from_iter(record.parties.iter().map(|party| &*party.name)).join(",");
                     found.push(Unfinished::new(
                         "transaction",
                         &app,

@@ -87,7 +87,9 @@ impl Lifecycle for WorkflowBlock {
             use_settings(workflows, host.configuration.load().workflow.clone());
             let components = host.components.load_full();
             let documents = components.workflows.iter();
-            workflows.set_options(documents.map(|it| (it.head.name.clone(), it.options())));
+            workflows.set_options(
+                documents.map(|document| (document.head.name.clone(), document.options())),
+            );
             workflows.set_access_policies(&components.workflow_access).await;
         })
     }

@@ -67,7 +67,8 @@ async fn requested_children(
     first_run: &str,
 ) -> Result<Vec<(Origin, Child)>, StoreFault> {
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-    let record = current_record(&*snapshot, keys).await?.filter(|it| it.first_run == first_run);
+    let record =
+        current_record(&*snapshot, keys).await?.filter(|record| record.first_run == first_run);
     let Some(record) = record else { return Ok(Vec::new()) };
     requested(&*snapshot, keys, &record).await
 }

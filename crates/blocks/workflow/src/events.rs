@@ -69,8 +69,10 @@ pub(crate) fn decoded(event: &Bytes) -> Result<HistoryEvent, StoreFault> {
 /// The name and the input of the activity or child workflow that `event` starts.
 pub(crate) fn step_of(event: &HistoryEvent) -> Option<(&str, Option<&str>)> {
     match event.event_type.as_ref()? {
-        EventType::TaskScheduled(it) => Some((&it.name, it.input.as_deref())),
-        EventType::ChildWorkflowInstanceCreated(it) => Some((&it.name, it.input.as_deref())),
+        EventType::TaskScheduled(task) => Some((&task.name, task.input.as_deref())),
+        EventType::ChildWorkflowInstanceCreated(child) => {
+            Some((&child.name, child.input.as_deref()))
+        }
         _ => None,
     }
 }
@@ -89,13 +91,13 @@ pub(crate) fn run_of(start_event: &pb::ExecutionStartedEvent) -> String {
 /// The number of the step that `event` ends, and its error if it has failed.
 pub(crate) fn outcome_of(event: &HistoryEvent) -> Option<(i32, Option<&TaskFailureDetails>)> {
     Some(match event.event_type.as_ref()? {
-        EventType::TaskCompleted(it) => (it.task_scheduled_id, None),
-        EventType::TaskFailed(it) => (it.task_scheduled_id, it.failure_details.as_ref()),
-        EventType::ChildWorkflowInstanceCompleted(it) => (it.task_scheduled_id, None),
-        EventType::ChildWorkflowInstanceFailed(it) => {
-            (it.task_scheduled_id, it.failure_details.as_ref())
+        EventType::TaskCompleted(task) => (task.task_scheduled_id, None),
+        EventType::TaskFailed(task) => (task.task_scheduled_id, task.failure_details.as_ref()),
+        EventType::ChildWorkflowInstanceCompleted(child) => (child.task_scheduled_id, None),
+        EventType::ChildWorkflowInstanceFailed(child) => {
+            (child.task_scheduled_id, child.failure_details.as_ref())
         }
-        EventType::TimerFired(it) => (it.timer_id, None),
+        EventType::TimerFired(timer) => (timer.timer_id, None),
         _ => return None,
     })
 }

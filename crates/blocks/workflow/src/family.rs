@@ -86,7 +86,8 @@ pub(crate) async fn adoption(
     let mut writes = Vec::new();
     let Some(parent) = record.origin(&keys.app) else { return Ok(writes) };
     let adopter = current_record(snapshot, &Keys::new(&parent.app, &parent.instance)).await?;
-    if adopter.is_none_or(|it| it.run != parent.run) && snapshot.get(&parent.key()).await?.is_none()
+    if adopter.is_none_or(|adopter| adopter.run != parent.run)
+        && snapshot.get(&parent.key()).await?.is_none()
     {
         return Ok(writes);
     }

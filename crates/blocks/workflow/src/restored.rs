@@ -61,12 +61,13 @@ pub async fn unfinished_of(
     max: usize,
 ) -> Result<Vec<Unfinished>, StoreFault> {
     let snapshot = without_keys(space).snapshot(Level::Linearizable).await?;
-    let kind = extension.map_or("workflow", |it| it.noun);
+    let kind = extension.map_or("workflow", |extension| extension.noun);
     let suspended = listed(OrchestrationStatus::Suspended).unwrap_or_default();
     let mut found = Vec::new();
     for name in stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await? {
         let app = owner_of(&name);
-        if name != extension.map_or_else(|| app.to_owned(), |it| it.stored_name(app)) {
+        if name != extension.map_or_else(|| app.to_owned(), |extension| extension.stored_name(app))
+        {
             continue;
         }
         let mut rows =
@@ -126,8 +127,9 @@ async fn waiting_parent(
     let Some(parent) = &instance.parent else { return Ok(None) };
     let app = parent.app_id.as_deref().unwrap_or(app);
     let id = parent.workflow_instance.clone().unwrap_or_default().instance_id;
-    let waits =
-        current_record(snapshot, &Keys::new(app, &id)).await?.is_some_and(|it| !it.has_ended());
+    let waits = current_record(snapshot, &Keys::new(app, &id))
+        .await?
+        .is_some_and(|record| !record.has_ended());
     Ok(waits.then(|| (owner_of(app).to_owned(), id)))
 }
 
@@ -196,8 +198,13 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
         message.into_iter().chain([keys.notice_write()]).for_each(|write| tx.write(write));
     };
     let space = &without_keys(space);
-    rewrite(space, &INSTANCES, |it| can_be_stopped(it) && it.updated_us / 1_000 > latest.0, repair)
-        .await
+    rewrite(
+        space,
+        &INSTANCES,
+        |record| can_be_stopped(record) && record.updated_us / 1_000 > latest.0,
+        repair,
+    )
+    .await
 }
 
 /// Stops the instances of all apps and extensions in a store that has just been restored, and cancels their batches.
@@ -215,7 +222,8 @@ pub(crate) async fn stop_all(space: &Space) -> Result<(), StoreFault> {
     };
     crate::batch::cancel_restored(space).await?;
     let space = &without_keys(space);
-    rewrite(space, &INSTANCES, |it| can_be_stopped(it) || it.has_failed(), stop).await?;
+    rewrite(space, &INSTANCES, |record| can_be_stopped(record) || record.has_failed(), stop)
+        .await?;
     withheld::withhold(space).await
 }
 

@@ -24,7 +24,7 @@ fn requester(app: &str, message: &Message) -> Result<Option<Keys>, StoreFault> {
         return Ok(None);
     };
     let origin = start.parent_instance.map(|parent| Origin::of(&parent, app));
-    Ok(origin.map(|it| Keys::new(&it.app, &it.instance)))
+    Ok(origin.map(|origin| Keys::new(&origin.app, &origin.instance)))
 }
 
 /// Takes the requests of stopped instances out of all inboxes. No runtime may use the store meanwhile.
@@ -43,11 +43,13 @@ pub(crate) async fn withhold(space: &Space) -> Result<(), StoreFault> {
             let inbox = Keys::new(&app, &instance);
             let mut message = row.value;
             if let Some(requester) = requester(&app, &message)? {
-                let is_stopped =
-                    current_record(&*snapshot, &requester).await?.is_some_and(|it| it.is_stopped());
+                let is_stopped = current_record(&*snapshot, &requester)
+                    .await?
+                    .is_some_and(|record| record.is_stopped());
                 // A start is refused anyway while its id is taken.
-                let known = snapshot.get(&inbox.record).await?.map(|it| INSTANCES.decode(it.bytes));
-                let is_free = known.transpose()?.is_none_or(|it| it.has_ended());
+                let known =
+                    snapshot.get(&inbox.record).await?.map(|row| INSTANCES.decode(row.bytes));
+                let is_free = known.transpose()?.is_none_or(|record| record.has_ended());
                 current = (is_stopped && is_free).then(|| (inbox.clone(), requester));
             }
             let Some((_, requester)) =

@@ -20,7 +20,16 @@ use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
 use outrigger_server::Host;
 use outrigger_work::LEASE;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, fmt, iter::successors, sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    iter::successors,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How long closing waits for results to be stored, and for the group to be left.
@@ -245,7 +254,7 @@ impl Workflows {
     #[must_use]
     pub fn extension(&self, extension: Extension) -> &Self {
         let mut engine = self;
-        while engine.hub().extension().is_none_or(|it| it.name != extension.name) {
+        while engine.hub().extension().is_none_or(|candidate| candidate.name != extension.name) {
             engine = engine.0.next.get_or_init(|| self.new_engine(extension));
         }
         engine
@@ -284,8 +293,10 @@ impl Workflows {
 
     /// This engine and the others that may have instances.
     pub(crate) fn engines_in_use(&self) -> Vec<&Self> {
-        let others =
-            self.engines().skip(1).filter(|it| it.0.may_have_instances.load(Ordering::Relaxed));
+        let others = self
+            .engines()
+            .skip(1)
+            .filter(|engine| engine.0.may_have_instances.load(Ordering::Relaxed));
         [self].into_iter().chain(others).collect()
     }
 
@@ -297,7 +308,7 @@ impl Workflows {
     pub(crate) fn stored_names(&self, app: &str) -> Vec<String> {
         [app.to_owned()]
             .into_iter()
-            .chain(self.extensions().map(|it| it.stored_name(app)))
+            .chain(self.extensions().map(|extension| extension.stored_name(app)))
             .collect()
     }
 

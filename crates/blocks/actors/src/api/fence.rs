@@ -41,25 +41,28 @@ pub(super) async fn before_read(
     actor: Actor<'_>,
     deadline: Deadline,
 ) -> Result<(), Fault> {
-    let Some(visit) = find(host)?.actors.hosted(actor.0).map(|it| it.visit(actor.1)) else {
+    let Some(visit) = find(host)?.actors.hosted(actor.0).map(|hosted| hosted.visit(actor.1)) else {
         return Ok(());
     };
-    let state =
-        || visit.with(|it| (it.tenure.is_some() && it.fencing == Fencing::Due, it.activations));
+    let state = || {
+        visit.with(|actor| {
+            (actor.tenure.is_some() && actor.fencing == Fencing::Due, actor.activations)
+        })
+    };
     if !state().0 {
         return Ok(());
     }
     // Another read or a save of the same turn may be under way.
-    let _writing = visit.with(|it| it.busy().write_lock.clone()).lock_owned().await;
+    let _writing = visit.with(|actor| actor.busy().write_lock.clone()).lock_owned().await;
     let (true, activation) = state() else { return Ok(()) };
     let open = || open_state(host, trace, actor);
     // A retry policy does not repeat a write whose outcome is unknown, but a read under it outlasts the outage.
     let is_written = write(open()?, deadline).await
         || open()?.etag(KEY, deadline).await.is_ok() && write(open()?, deadline).await;
-    visit.with(|it| {
-        if it.activations == activation {
-            it.fencing = if is_written { Fencing::Done } else { Fencing::Failed };
-            it.is_stale |= !is_written;
+    visit.with(|actor| {
+        if actor.activations == activation {
+            actor.fencing = if is_written { Fencing::Done } else { Fencing::Failed };
+            actor.is_stale |= !is_written;
         }
     });
     Ok(())
@@ -73,10 +76,14 @@ pub(super) async fn condition(
     changes: &[Change],
     deadline: Deadline,
 ) -> Result<Change, Fault> {
-    let fencing =
-        find(host)?.actors.hosted(actor.0).map(|it| it.visit(actor.1).with(|it| it.fencing));
+    let fencing = find(host)?
+        .actors
+        .hosted(actor.0)
+        .map(|hosted| hosted.visit(actor.1).with(|actor| actor.fencing));
     // Deletes are how a full store gets room.
-    if fencing == Some(Fencing::Failed) && changes.iter().any(|it| matches!(it, Change::Set(_))) {
+    if fencing == Some(Fencing::Failed)
+        && changes.iter().any(|change| matches!(change, Change::Set(_)))
+    {
         let why =
             "the store took no write when the actor read its state, so that state may be outdated";
         return Err(Fault::new(&codes::STATE_SAVE, why));

@@ -73,7 +73,7 @@ async fn invoke(
     let reply =
         operation::call(&x.host, &x.trace, (&sent.actor_type, &sent.actor_id), call).await?;
     let mut response = Response::new(pb::InvokeActorResponse { data: reply.body });
-    if reply.headers.iter().any(|it| it.name == names::IDEMPOTENT_REPLAYED) {
+    if reply.headers.iter().any(|header| header.name == names::IDEMPOTENT_REPLAYED) {
         response
             .metadata_mut()
             .as_mut()
@@ -105,10 +105,10 @@ async fn save(x: Call, request: Request<pb::ExecuteActorStateTransactionRequest>
     let refused = |fault| operation::refused_save(&x.host, (&actor_type, &actor_id), fault);
     let scope = open_state(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
     let fences = fences.map_err(refused)?;
-    let change = |it: pb::TransactionalActorStateOperation| {
-        let value = is_upsert(&it.operation_type, &it.key)?
-            .then(|| (it.value.unwrap_or_default().value.into(), None));
-        scope.change(&it.key, value, None, it.metadata)
+    let change = |operation: pb::TransactionalActorStateOperation| {
+        let value = is_upsert(&operation.operation_type, &operation.key)?
+            .then(|| (operation.value.unwrap_or_default().value.into(), None));
+        scope.change(&operation.key, value, None, operation.metadata)
     };
     let changes = operations.into_iter().map(change).collect::<Result<_, _>>().map_err(refused)?;
     Ok(Response::new(
@@ -128,32 +128,32 @@ fn written([due, period, ends]: [String; 3], data: &[u8]) -> Written {
 }
 
 async fn add_reminder(x: Call, request: Request<pb::RegisterActorReminderRequest>) -> Answer<()> {
-    let it = request.into_inner();
+    let request = request.into_inner();
     let written = Written {
-        failure_policy: it.failure_policy.as_ref().map(failure_policy_of),
-        ..written([it.due_time, it.period, it.ttl], &it.data)
+        failure_policy: request.failure_policy.as_ref().map(failure_policy_of),
+        ..written([request.due_time, request.period, request.ttl], &request.data)
     };
     Ok(Response::new(
         operation::add_reminder(
             &x.host,
-            (&it.actor_type, &it.actor_id),
-            &it.name,
+            (&request.actor_type, &request.actor_id),
+            &request.name,
             written,
-            it.overwrite,
+            request.overwrite,
         )
         .await?,
     ))
 }
 
 fn described(actor: (&str, &str), job: &Job) -> pb::ActorReminder {
-    let it = times::described(actor, job);
+    let described = times::described(actor, job);
     pb::ActorReminder {
-        actor_type: it.actor_type,
-        actor_id: it.id,
-        due_time: it.due_time,
-        period: it.period,
+        actor_type: described.actor_type,
+        actor_id: described.id,
+        due_time: described.due_time,
+        period: described.period,
         data: any(job),
-        ttl: it.ttl,
+        ttl: described.ttl,
     }
 }
 
@@ -182,7 +182,7 @@ async fn list_reminders(
     let pb::ListActorRemindersRequest { actor_type, actor_id } = request.into_inner();
     let actors = &hosting(&x.host, &actor_type, &codes::REMINDER_GET).await?.actors;
     let listed =
-        actors.reminders(&actor_type, actor_id.as_deref().filter(|it| !it.is_empty()), None).await;
+        actors.reminders(&actor_type, actor_id.as_deref().filter(|id| !id.is_empty()), None).await;
     let (found, has_more) =
         listed.map_err(|fault| of_store(&codes::REMINDER_GET, "getting actor reminder", &fault))?;
     // The response has no field that could say that it is not whole.
@@ -206,9 +206,14 @@ async fn delete_reminder(
     x: Call,
     request: Request<pb::UnregisterActorReminderRequest>,
 ) -> Answer<()> {
-    let it = request.into_inner();
+    let request = request.into_inner();
     Ok(Response::new(
-        operation::delete_reminder(&x.host, (&it.actor_type, &it.actor_id), &it.name).await?,
+        operation::delete_reminder(
+            &x.host,
+            (&request.actor_type, &request.actor_id),
+            &request.name,
+        )
+        .await?,
     ))
 }
 
@@ -221,12 +226,17 @@ async fn delete_reminders(
     let failed = |fault| of_store(&codes::REMINDER_DELETE, "deleting actor reminder", &fault);
     loop {
         let (found, has_more) = actors
-            .reminders(actor_type, actor_id.as_deref().filter(|it| !it.is_empty()), None)
+            .reminders(actor_type, actor_id.as_deref().filter(|id| !id.is_empty()), None)
             .await
             .map_err(failed)?;
-        let delete = |it: Reminder| async move {
-            let deleted = actors.set_reminder((actor_type, &it.id), &it.name, None, true).await;
-            operation::reminder_result(deleted, (&codes::REMINDER_DELETE, "deleting"), &it.name)
+        let delete = |reminder: Reminder| async move {
+            let deleted =
+                actors.set_reminder((actor_type, &reminder.id), &reminder.name, None, true).await;
+            operation::reminder_result(
+                deleted,
+                (&codes::REMINDER_DELETE, "deleting"),
+                &reminder.name,
+            )
         };
         stream::iter(found).map(Ok).try_for_each_concurrent(DELETED_AT_ONCE, delete).await?;
         if !has_more {
@@ -236,16 +246,26 @@ async fn delete_reminders(
 }
 
 async fn add_timer(x: Call, request: Request<pb::RegisterActorTimerRequest>) -> Answer<()> {
-    let it = request.into_inner();
-    let new = Some((written([it.due_time, it.period, it.ttl], &it.data), it.callback));
+    let request = request.into_inner();
+    let new = Some((
+        written([request.due_time, request.period, request.ttl], &request.data),
+        request.callback,
+    ));
     Ok(Response::new(
-        operation::set_timer(&x.host, (&it.actor_type, &it.actor_id), &it.name, new).await?,
+        operation::set_timer(&x.host, (&request.actor_type, &request.actor_id), &request.name, new)
+            .await?,
     ))
 }
 
 async fn delete_timer(x: Call, request: Request<pb::UnregisterActorTimerRequest>) -> Answer<()> {
-    let it = request.into_inner();
+    let request = request.into_inner();
     Ok(Response::new(
-        operation::set_timer(&x.host, (&it.actor_type, &it.actor_id), &it.name, None).await?,
+        operation::set_timer(
+            &x.host,
+            (&request.actor_type, &request.actor_id),
+            &request.name,
+            None,
+        )
+        .await?,
     ))
 }

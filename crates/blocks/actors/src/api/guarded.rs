@@ -44,7 +44,7 @@ pub(super) async fn send(
     };
     match request {
         Request::Method(call)
-            if call.headers.iter().any(|it| it.name == names::IDEMPOTENCY_KEY) =>
+            if call.headers.iter().any(|header| header.name == names::IDEMPOTENCY_KEY) =>
         {
             Box::pin(once(host, head_of(actor, call)?, call, Box::pin(counted))).await
         }
@@ -54,7 +54,7 @@ pub(super) async fn send(
 
 /// Some SDKs report an exception with the status 200.
 fn has_thrown(reply: &Reply) -> bool {
-    reply.headers.iter().any(|it| it.name == ERROR_HEADER)
+    reply.headers.iter().any(|header| header.name == ERROR_HEADER)
 }
 
 /// The path and the query of a call at an HTTP app.

@@ -95,7 +95,7 @@ async fn invoke(
     let reply = operation::call(x.host, x.trace, (&actor_type, &id), sent).await?;
     let mut headers = to_headers(&reply.headers);
     let media_type =
-        headers.remove(CONTENT_TYPE).and_then(|it| it.to_str().ok().map(str::to_owned));
+        headers.remove(CONTENT_TYPE).and_then(|value| value.to_str().ok().map(str::to_owned));
     Ok(WithHeaders(Content { data: reply.body, media_type }, headers))
 }
 
@@ -110,10 +110,10 @@ async fn save(
     let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
         let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
         let key = key.unwrap_or_default();
-        let etag = etag.filter(|it| !it.is_empty());
+        let etag = etag.filter(|etag| !etag.is_empty());
         let value = || {
             (
-                Bytes::from(compact(value.map_or("null", |it| it.get()))),
+                Bytes::from(compact(value.map_or("null", |value| value.get()))),
                 Some(names::JSON.to_owned()),
             )
         };
@@ -154,14 +154,14 @@ fn written(x: &Exchange<'_>, body: ActorSchedule<'_>) -> Result<Written, Fault> 
     // The Python SDK needs a `null` that it has sent to come back.
     let is_null = || {
         parse::<BTreeMap<String, &RawValue>>(x.content())
-            .is_ok_and(|all| all.keys().any(|it| it.eq_ignore_ascii_case("data")))
+            .is_ok_and(|all| all.keys().any(|key| key.eq_ignore_ascii_case("data")))
     };
     let data = body.content.or_else(|| is_null().then_some(RawValue::NULL));
     Ok(Written {
         due: body.due.unwrap_or_default(),
         period: body.period.unwrap_or_default(),
         ends: body.ends.unwrap_or_default(),
-        data: data.map(|it| compact(it.get()).into_bytes()).unwrap_or_default(),
+        data: data.map(|data| compact(data.get()).into_bytes()).unwrap_or_default(),
         failure_policy: body.failure_policy.map(failure_policy).transpose()?,
     })
 }

@@ -99,7 +99,7 @@ impl Config<'_> {
                 .by_type
                 .iter()
                 .flatten()
-                .rfind(|it| it.entities.iter().flatten().any(|it| it == name));
+                .rfind(|config| config.entities.iter().flatten().any(|entity| entity == name));
             (name.clone(), own.unwrap_or(self).settings(self))
         };
         self.entities.iter().flatten().map(settings).collect()
@@ -107,7 +107,7 @@ impl Config<'_> {
 
     fn settings(&self, all: &Self) -> TypeSettings {
         let time = |given: &Option<Value>| {
-            let text = given.as_ref()?.as_str().filter(|it| !it.is_empty())?;
+            let text = given.as_ref()?.as_str().filter(|text| !text.is_empty())?;
             duration(text)
                 .inspect_err(
                     |error| tracing::warn!(%error, "a setting of the app's actors is ignored"),
@@ -115,20 +115,23 @@ impl Config<'_> {
                 .ok()
         };
         // The Go SDK always says `false`, with an empty timeout.
-        let drains = |of: &Self| of.drains.filter(|_| of.drain.as_ref().is_none_or(|it| it != ""));
+        let drains =
+            |of: &Self| of.drains.filter(|_| of.drain.as_ref().is_none_or(|drain| drain != ""));
         let drain = time(&self.drain).or_else(|| time(&all.drain));
-        let reentrancy = self.reentrancy.as_ref().filter(|it| it.enabled == Some(true));
+        let reentrancy =
+            self.reentrancy.as_ref().filter(|reentrancy| reentrancy.enabled == Some(true));
         TypeSettings {
             idle: time(&self.idle)
-                .filter(|it| !it.is_zero())
+                .filter(|idle| !idle.is_zero())
                 .unwrap_or(TypeSettings::default().idle),
             drain: if drains(self).or(drains(all)) == Some(false) {
                 Some(Duration::ZERO)
             } else {
                 drain
             },
-            depth_max: reentrancy
-                .map(|it| it.depth_max.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)),
+            depth_max: reentrancy.map(|reentrancy| {
+                reentrancy.depth_max.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)
+            }),
         }
     }
 }
@@ -201,11 +204,11 @@ impl HttpApp {
             match self.ask_config(&host).await {
                 Some(Ok((StatusCode::OK, content))) => {
                     let config = parse::<Config<'_>>(&content).inspect_err(|fault| {
-                        if content.windows(10).any(|it| it.eq_ignore_ascii_case(b"\"entities\"")) {
+                        if content.windows(10).any(|window| window.eq_ignore_ascii_case(b"\"entities\"")) {
                             tracing::error!(%fault, "the app's response to /dapr/config cannot be read, so it hosts no actors");
                         }
                     });
-                    return config.map(|it| it.types()).unwrap_or_default();
+                    return config.map(|config| config.types()).unwrap_or_default();
                 }
                 Some(Ok((status, _))) if is_conclusive(status) => return Types::new(),
                 Some(Err(CallError::Connect { .. })) => {
@@ -281,15 +284,16 @@ impl HttpApp {
                 continue;
             }
             let answer = self.ask_config(&host).await;
-            let is_silent =
-                answer.as_ref().is_none_or(|it| matches!(it, Err(CallError::Timeout { .. })));
+            let is_silent = answer
+                .as_ref()
+                .is_none_or(|answer| matches!(answer, Err(CallError::Timeout { .. })));
             if !std::mem::replace(&mut was_silent, is_silent) && is_silent {
                 tracing::warn!(
                     "the app does not answer, and keeps its actors unless it fails a check of --enable-app-health-check"
                 );
             }
             if let Some(Ok((StatusCode::OK, content))) = answer
-                && parse::<Config<'_>>(&content).is_ok_and(|it| it.types() != types)
+                && parse::<Config<'_>>(&content).is_ok_and(|config| config.types() != types)
             {
                 return;
             }
@@ -308,7 +312,7 @@ impl HttpApp {
             Trace::root(&*host.world, host.settings.sampling_rate.get())
                 .write(sent.headers_mut(), host.telemetry.exports());
         }
-        if let Some(chain) = HeaderValue::from_str(chain).ok().filter(|it| !it.is_empty()) {
+        if let Some(chain) = HeaderValue::from_str(chain).ok().filter(|chain| !chain.is_empty()) {
             sent.headers_mut().insert(CHAIN_HEADER, chain);
         }
         // Only a handler that passes its chain on shows that a call is its own.
@@ -358,8 +362,10 @@ impl HttpApp {
 /// Whether a response that has ended before its `Content-Length` lacks nothing that is needed. Only that of a method has a result, which
 /// is whole if it is a JSON value. A number could lack digits.
 fn is_whole(request: Request<'_>, headers: &HeaderMap, body: &[u8]) -> bool {
-    let media_type = headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok()?.split(';').next());
-    let is_value = media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(names::JSON))
+    let media_type =
+        headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    let is_value = media_type
+        .is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case(names::JSON))
         && !body.last().is_some_and(u8::is_ascii_digit)
         && serde_json::from_slice::<&RawValue>(body).is_ok();
     headers.contains_key(CONTENT_LENGTH) && (is_value || !matches!(request, Request::Method(_)))
@@ -384,7 +390,7 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
             let job = timer.job.as_ref();
             let callback = Some(&*timer.callback);
             let due_time =
-                job.and_then(|it| it.written.as_ref()?.due.as_deref()).unwrap_or_default();
+                job.and_then(|job| job.written.as_ref()?.due.as_deref()).unwrap_or_default();
             firing(
                 "timer",
                 &timer.name,

@@ -15,7 +15,10 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Fault> {
         "" => "it is empty".to_owned(),
         "." | ".." => format!("{name:?} is a path traversal sequence"),
         _ if name.len() > NAME_BYTES_MAX => format!("it has more than {NAME_BYTES_MAX} bytes"),
-        _ => match name.chars().find(|it| it.is_control() || "/\\#?".contains(*it)) {
+        _ => match name
+            .chars()
+            .find(|character| character.is_control() || "/\\#?".contains(*character))
+        {
             Some(found) => format!("{name:?} contains the forbidden character {found:?}"),
             None => return Ok(()),
         },

@@ -91,13 +91,14 @@ pub(super) async fn call(
     let chain = sent
         .headers
         .get(CHAIN_HEADER)
-        .and_then(|it| it.to_str().ok())
-        .filter(|it| it.len() <= NAME_BYTES_MAX)
+        .and_then(|value| value.to_str().ok())
+        .filter(|chain| chain.len() <= NAME_BYTES_MAX)
         .unwrap_or_default()
         .to_owned();
     add_headers(host, trace, &mut sent.headers);
-    let timeout =
-        sent.deadline.map_or(host.settings.request_timeout, |it| it.remaining(world.mono()));
+    let timeout = sent
+        .deadline
+        .map_or(host.settings.request_timeout, |deadline| deadline.remaining(world.mono()));
     let deadline = sent.deadline.or((host.settings.call_timeout < Duration::MAX)
         .then(|| Deadline::after(world, host.settings.call_timeout)));
     let call = Call {
@@ -114,7 +115,7 @@ pub(super) async fn call(
         policies
             .get(actor.0)
             .or_else(|| policies.get(""))
-            .filter(|it| !it.policy.is_idle())
+            .filter(|guard| !guard.policy.is_idle())
             .cloned()
     };
     let result = match (policy.as_deref(), deadline) {
@@ -294,7 +295,7 @@ pub(super) async fn hosting<'a>(
     let shared = &service.actors.shared;
     let mut types = service.types.subscribe();
     let is_named = |types: &Option<super::names::Types>| {
-        types.as_ref().is_some_and(|it| it.contains_key(actor_type))
+        types.as_ref().is_some_and(|types| types.contains_key(actor_type))
     };
     if is_named(&types.borrow()) {
         return Ok(service);

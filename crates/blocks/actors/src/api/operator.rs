@@ -96,7 +96,7 @@ async fn types(
     let actors = &find(x.host)?.actors;
     let namespace = &actors.shared.stored("");
     let own = |name: String| {
-        name.strip_prefix(namespace).filter(|it| !it.contains('/')).map(str::to_owned)
+        name.strip_prefix(namespace).filter(|rest| !rest.contains('/')).map(str::to_owned)
     };
     let stored = stored_types(&actors.shared.space, None).await.map_err(failed)?.into_iter();
     let apps: BTreeMap<_, _> =
@@ -109,7 +109,7 @@ async fn types(
                 app,
                 host: Some(process),
                 slots: member.slots,
-                active: report.map(|it| it.active),
+                active: report.map(|report| report.active),
             }
         };
         let hosts: Vec<_> = reports(actors, &actor_type, 0).await?.into_iter().map(host).collect();
@@ -138,13 +138,13 @@ async fn active(
             continue;
         };
         all.active += report.active as usize;
-        all.actors.extend(report.actors.into_iter().map(|it| ActiveActor {
-            id: it.id,
+        all.actors.extend(report.actors.into_iter().map(|actor| ActiveActor {
+            id: actor.id,
             host: host.to_owned(),
-            turn: Some(it.turn).filter(|it| !it.is_empty()),
-            seconds: it.for_ms / 1_000,
-            waiting: it.waiting,
-            timers: it.timers,
+            turn: Some(actor.turn).filter(|turn| !turn.is_empty()),
+            seconds: actor.for_ms / 1_000,
+            waiting: actor.waiting,
+            timers: actor.timers,
         }));
     }
     all.actors.sort_by(|one, other| {
@@ -161,15 +161,15 @@ async fn reminders(
     let ReminderSelection { id, after } = request.query();
     let actors = &operation::hosting(x.host, &actor_type, &codes::LIST).await?.actors;
     let (found, has_more) = actors
-        .reminders(&actor_type, id.get(), after.get().and_then(|it| it.split_once('/')))
+        .reminders(&actor_type, id.get(), after.get().and_then(|after| after.split_once('/')))
         .await
         .map_err(failed)?;
-    let next = found.last().filter(|_| has_more).map(|it| format!("{}/{}", it.id, it.name));
+    let next = found.last().filter(|_| has_more).map(|last| format!("{}/{}", last.id, last.name));
     let described = |Reminder { id, name, job }| ActorReminder {
         name: Some(name),
         next_time: job.next_time().map(rfc3339),
         repeats: (job.repeats > 0).then_some(job.repeats),
-        last_failure: job.last.as_ref().and_then(|it| it.failure.clone()),
+        last_failure: job.last.as_ref().and_then(|last| last.failure.clone()),
         ..times::described((&actor_type, &id), &job)
     };
     Ok(Json(ActorReminderPage { reminders: found.into_iter().map(described).collect(), next }))

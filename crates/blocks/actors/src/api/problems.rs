@@ -39,17 +39,15 @@ pub(crate) fn hanging_turns(host: &Host, service: &Service) -> Vec<ListedProblem
     let now = host.world.wall();
     let mut problems = Vec::new();
     for (actor_type, report) in service.reports(INSPECTED_MAX.rows) {
-        for it in report
-            .actors
-            .into_iter()
-            .filter(|it| !it.turn.is_empty() && Duration::from_millis(it.for_ms) > HANGS_AFTER)
-        {
+        for actor in report.actors.into_iter().filter(|actor| {
+            !actor.turn.is_empty() && Duration::from_millis(actor.for_ms) > HANGS_AFTER
+        }) {
             let what = format!(
                 "{} of the actor {actor_type}/{} has lasted over five minutes",
-                it.turn, it.id
+                actor.turn, actor.id
             );
             let problem = ListedProblem::new(Severity::Warning, "actor-hangs", &app, what)
-                .since(Wall(now.0.saturating_sub(it.for_ms)));
+                .since(Wall(now.0.saturating_sub(actor.for_ms)));
             let problem = problem.cause("the app has not answered, and all other calls and reminders of the actor wait for that");
             problems.push(
                 problem
@@ -74,7 +72,7 @@ pub(crate) async fn problems(
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let name = stored.rsplit('/').next().unwrap_or_default();
         let members = Slots::new(space, STORE, stored, SLOTS).status().await?.members;
-        let hosts: BTreeSet<_> = members.iter().map(|it| parts_of(&it.name)[1]).collect();
+        let hosts: BTreeSet<_> = members.iter().map(|member| parts_of(&member.name)[1]).collect();
         // The type has gone to another app.
         if !hosts.is_empty() && !hosts.contains(app.rsplit('/').next().unwrap_or_default()) {
             continue;

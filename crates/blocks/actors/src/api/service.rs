@@ -20,9 +20,12 @@ use outrigger_server::{
 };
 use outrigger_state::api::Scope;
 use outrigger_work::{LEASE, RETRY_DELAY};
-use prost::Message as _;
 use parking_lot::Mutex;
-use std::{sync::{Arc, Weak, atomic::Ordering::Relaxed}, time::Duration};
+use prost::Message as _;
+use std::{
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -113,7 +116,7 @@ impl Service {
 
     /// Whether the app has actor types, or has yet to say.
     pub(crate) fn may_have_types(&self) -> bool {
-        self.types.borrow().as_ref().is_none_or(|it| !it.is_empty())
+        self.types.borrow().as_ref().is_none_or(|types| !types.is_empty())
     }
 
     /// Warns if actors find another state here than at their other hosts.
@@ -121,8 +124,8 @@ impl Service {
         let shared = &self.actors.shared;
         for r#type in types {
             let members = shared.slots(&r#type).status().await.unwrap_or_default().members;
-            let mut apps = members.iter().map(|it| parts_of(&it.name)[1]);
-            if let Some(other) = apps.find(|it| *it != parts_of(&shared.member)[1]) {
+            let mut apps = members.iter().map(|member| parts_of(&member.name)[1]);
+            if let Some(other) = apps.find(|app| *app != parts_of(&shared.member)[1]) {
                 tracing::warn!(
                     r#type,
                     other,
@@ -164,7 +167,7 @@ impl Service {
         self.actors.shared.spawn("actors", async move {
             let until_latest_is = async |wanted: bool| {
                 let is_latest = |all: &Vec<(Arc<StreamApp>, Types)>| {
-                    all.last().is_some_and(|(it, _)| Arc::ptr_eq(it, &app))
+                    all.last().is_some_and(|(last, _)| Arc::ptr_eq(last, &app))
                 };
                 drop(this.streams.subscribe().wait_for(|all| is_latest(all) == wanted).await);
             };
@@ -262,7 +265,8 @@ impl Service {
         let hostings = self.actors.hostings.lock();
         named.is_some_and(|count| {
             count == 0
-                || !hostings.is_empty() && hostings.iter().all(|(_, it)| it.is_placed.load(Relaxed))
+                || !hostings.is_empty()
+                    && hostings.iter().all(|(_, hosting)| hosting.is_placed.load(Relaxed))
         })
     }
 
@@ -314,7 +318,9 @@ impl Peers for Runtimes {
         let is_own =
             Service::of(&host).is_some_and(|own| parts_of(&own.actors.shared.member)[0] == process);
         let other = other_processes(&host).into_iter().find(|node| node.instance.id == process);
-        !is_own && other.is_none_or(|node| node.status.is_some_and(|it| it.is_silent_for(SILENCE)))
+        !is_own
+            && other
+                .is_none_or(|node| node.status.is_some_and(|status| status.is_silent_for(SILENCE)))
     }
 }
 

@@ -39,7 +39,7 @@ impl SharedKeys {
         Self(
             changes
                 .iter()
-                .filter_map(|it| Some((hash_if_ambiguous(it.key())?, access(it))))
+                .filter_map(|change| Some((hash_if_ambiguous(change.key())?, access(change))))
                 .collect(),
         )
     }

@@ -2,7 +2,8 @@
 
 use super::names::{Actor, check};
 use crate::{
-    ActorError, Actors, Cause, Request, tables::{STORES, StoreName},
+    ActorError, Actors, Cause, Request,
+    tables::{STORES, StoreName},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
@@ -33,7 +34,7 @@ fn named(host: &Host) -> String {
 }
 
 fn settings(host: &Host, name: &str) -> Option<u64> {
-    host.components.load().of::<StoreFacts>().get(name).map(|it| it.settings)
+    host.components.load().of::<StoreFacts>().get(name).map(|facts| facts.settings)
 }
 
 fn location(host: &Host, name: &str) -> Option<String> {
@@ -77,12 +78,14 @@ impl UsedStore {
         let key = &(shared.app.clone(),);
         let own = &StoreName { text: store.clone(), location: location(host, &name) };
         let swap = |tx: Tx| async move {
-            let before = tx.get(&STORES, key).await?.map(|(it, _)| it);
+            let before = tx.get(&STORES, key).await?.map(|(recorded, _)| recorded);
             if before.as_ref() != Some(own) {
                 tx.put(&STORES, key, own, None);
                 tx.making_room();
             }
-            Ok::<_, TransactError<StoreFault>>(before.filter(|it| is_other_store(it, own)))
+            Ok::<_, TransactError<StoreFault>>(
+                before.filter(|recorded| is_other_store(recorded, own)),
+            )
         };
         // New pods rely on the record, so no actor runs before it is written, and a full store takes it too.
         let record = || shared.space.transact(shared.deadline(), swap);
@@ -130,7 +133,7 @@ impl UsedStore {
         request: Request<'_>,
     ) -> Result<(), ActorError> {
         let Request::Reminder(_, job) = request else { return Ok(()) };
-        if job.last.as_ref().is_none_or(|it| it.failure.is_none()) {
+        if job.last.as_ref().is_none_or(|last| last.failure.is_none()) {
             return Ok(());
         }
         let Some(name) = self.name() else { return Ok(()) };
@@ -173,9 +176,9 @@ impl UsedStore {
 pub async fn recorded_store(space: &Space, app: &str) -> Result<Option<String>, StoreFault> {
     let key = STORES.key(&(app.to_owned(),));
     let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
-    let record = value.map(|it| STORES.decode(it.bytes)).transpose()?;
+    let record = value.map(|row| STORES.decode(row.bytes)).transpose()?;
     // The text is `NAME (TYPE)`.
-    Ok(record.and_then(|it| Some(it.text.rsplit_once(" (")?.0.to_owned())))
+    Ok(record.and_then(|record| Some(record.text.rsplit_once(" (")?.0.to_owned())))
 }
 
 /// Deletes the [record](recorded_store) of `app`.

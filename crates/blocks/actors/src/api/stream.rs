@@ -10,9 +10,13 @@ use outrigger_proto::runtime::v1::{
     subscribe_actor_events_response_alpha1::ResponseType as ToApp,
 };
 use outrigger_server::{Host, fresh_id};
-use prost::Message;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
+use prost::Message;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
@@ -86,13 +90,15 @@ impl StreamApp {
             let Some(answer) = message.request_type else { continue };
             let id = match &answer {
                 FromApp::InitialRequest(_) => continue,
-                FromApp::InvokeResponse(it) => &it.id,
-                FromApp::ReminderResponse(it) | FromApp::TimerResponse(it) => &it.id,
-                FromApp::DeactivateResponse(it) => &it.id,
-                FromApp::RequestFailed(it) => &it.id,
+                FromApp::InvokeResponse(response) => &response.id,
+                FromApp::ReminderResponse(response) | FromApp::TimerResponse(response) => {
+                    &response.id
+                }
+                FromApp::DeactivateResponse(response) => &response.id,
+                FromApp::RequestFailed(failure) => &failure.id,
             };
             let waiting = self.open.lock().remove(id);
-            drop(waiting.map(|it| it.send(answer)));
+            drop(waiting.map(|caller| caller.send(answer)));
         }
         self.ended.cancel();
     }
@@ -121,25 +127,29 @@ impl StreamApp {
             .ok_or_else(|| Cause::Moved.because("the app's stream has ended"))?;
         match self.ended.run_until_cancelled(answer).await.and_then(Result::ok) {
             None => Err(Cause::Unanswered.because("the app's stream has ended before its answer")),
-            Some(FromApp::InvokeResponse(it)) if it.data.len() > host.settings.max_body_bytes => {
+            Some(FromApp::InvokeResponse(response))
+                if response.data.len() > host.settings.max_body_bytes =>
+            {
                 Err(result_too_large(host))
             }
-            Some(FromApp::InvokeResponse(mut it)) => {
-                it.metadata.extend(it.error.then(|| (ERROR_HEADER.to_owned(), "true".to_owned())));
-                let headers = it.metadata.into_iter().map(|(name, value)| Header {
+            Some(FromApp::InvokeResponse(mut response)) => {
+                response
+                    .metadata
+                    .extend(response.error.then(|| (ERROR_HEADER.to_owned(), "true".to_owned())));
+                let headers = response.metadata.into_iter().map(|(name, value)| Header {
                     name: name.to_ascii_lowercase(),
                     value: value.into(),
                 });
-                Ok(Reply { headers: headers.collect(), body: it.data, cancels: false })
+                Ok(Reply { headers: headers.collect(), body: response.data, cancels: false })
             }
-            Some(FromApp::ReminderResponse(it) | FromApp::TimerResponse(it)) => {
-                Ok(Reply { cancels: it.cancel, ..Reply::default() })
+            Some(FromApp::ReminderResponse(response) | FromApp::TimerResponse(response)) => {
+                Ok(Reply { cancels: response.cancel, ..Reply::default() })
             }
-            Some(FromApp::RequestFailed(it)) => Err(Cause::Failed.because(match request {
-                Request::Method(call) if it.code == Code::NotFound as u32 => {
-                    format!("actor method not found: {}: {}", call.method, it.message)
+            Some(FromApp::RequestFailed(failure)) => Err(Cause::Failed.because(match request {
+                Request::Method(call) if failure.code == Code::NotFound as u32 => {
+                    format!("actor method not found: {}: {}", call.method, failure.message)
                 }
-                _ => format!("error from actor service: {}", it.message),
+                _ => format!("error from actor service: {}", failure.message),
             })),
             Some(_) => Ok(Reply::default()),
         }
@@ -154,14 +164,14 @@ fn message(
 ) -> ToApp {
     let actor_type = actor_type.to_owned();
     let actor_id = actor_id.to_owned();
-    let due_time =
-        |job: &Job| job.written.as_ref().and_then(|it| it.due.clone()).unwrap_or_default();
+    let due_time = |job: &Job| {
+        job.written.as_ref().and_then(|written| written.due.clone()).unwrap_or_default()
+    };
     match request {
         Request::Method(call) => {
-            let headers = call
-                .headers
-                .iter()
-                .map(|it| (it.name.clone(), String::from_utf8_lossy(&it.value).into_owned()));
+            let headers = call.headers.iter().map(|header| {
+                (header.name.clone(), String::from_utf8_lossy(&header.value).into_owned())
+            });
             let metadata = headers
                 .chain(
                     (!chain.is_empty())

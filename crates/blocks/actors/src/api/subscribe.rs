@@ -34,7 +34,8 @@ pub(super) async fn subscribe(
         )));
     }
     let first = within(&*x.host.world, x.deadline, incoming.message()).await.unwrap_or(Ok(None))?;
-    let Some(FromApp::InitialRequest(first)) = first.and_then(|it| it.request_type) else {
+    let Some(FromApp::InitialRequest(first)) = first.and_then(|message| message.request_type)
+    else {
         return Err(Status::invalid_argument(
             "the first message must be the initial request, with the app's actor types",
         ));
@@ -44,30 +45,33 @@ pub(super) async fn subscribe(
     service.add_stream(Arc::clone(&app), types(&first));
     let reading = async move {
         app.read(incoming).await;
-        service.streams.send_modify(|all| all.retain(|(it, _)| !Arc::ptr_eq(it, &app)));
+        service.streams.send_modify(|all| all.retain(|(other, _)| !Arc::ptr_eq(other, &app)));
     };
     drop(x.host.world.spawn("actor stream", Box::pin(reading)));
-    let requests = ReceiverStream::new(requests)
-        .map(|it| Ok(pb::SubscribeActorEventsResponseAlpha1 { response_type: Some(it) }));
+    let requests = ReceiverStream::new(requests).map(|response| {
+        Ok(pb::SubscribeActorEventsResponseAlpha1 { response_type: Some(response) })
+    });
     Ok(tonic::Response::new(Box::pin(requests.take_until(ended.cancelled_owned()))))
 }
 
 fn types(all: &pb::SubscribeActorEventsRequestInitialAlpha1) -> Types {
     let time = |given: Option<prost_types::Duration>| Duration::try_from(given?).ok();
     let settings = |name: &String| {
-        let own = all.entities_config.iter().rfind(|it| it.entities.contains(name));
-        let (idle, reentrancy) = own.map_or((all.actor_idle_timeout, all.reentrancy), |it| {
-            (it.actor_idle_timeout, it.reentrancy)
+        let own = all.entities_config.iter().rfind(|config| config.entities.contains(name));
+        let (idle, reentrancy) = own.map_or((all.actor_idle_timeout, all.reentrancy), |config| {
+            (config.actor_idle_timeout, config.reentrancy)
         });
         let drain = time(
-            own.and_then(|it| it.drain_ongoing_call_timeout).or(all.drain_ongoing_call_timeout),
+            own.and_then(|config| config.drain_ongoing_call_timeout)
+                .or(all.drain_ongoing_call_timeout),
         );
-        let drains = own.and_then(|it| it.drain_rebalanced_actors).or(all.drain_rebalanced_actors);
+        let drains =
+            own.and_then(|config| config.drain_rebalanced_actors).or(all.drain_rebalanced_actors);
         let settings = TypeSettings {
-            idle: time(idle).filter(|it| !it.is_zero()).unwrap_or(TypeSettings::default().idle),
+            idle: time(idle).filter(|idle| !idle.is_zero()).unwrap_or(TypeSettings::default().idle),
             drain: if drains == Some(false) { Some(Duration::ZERO) } else { drain },
-            depth_max: reentrancy.filter(|it| it.enabled).map(|it| {
-                it.max_stack_depth.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)
+            depth_max: reentrancy.filter(|reentrancy| reentrancy.enabled).map(|reentrancy| {
+                reentrancy.max_stack_depth.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)
             }),
         };
         (name.clone(), settings)

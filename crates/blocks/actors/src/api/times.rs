@@ -32,20 +32,21 @@ impl Written {
         let (schedule, repeats) = schedule(self.period.trim())?;
         // Zero and minus one millisecond mean "never" to some SDKs.
         let is_never = |text: &String| {
-            duration(text.trim_start_matches('-'))
-                .is_ok_and(|it| it.is_zero() || text.starts_with('-') && it.as_millis() == 1)
+            duration(text.trim_start_matches('-')).is_ok_and(|length| {
+                length.is_zero() || text.starts_with('-') && length.as_millis() == 1
+            })
         };
         let ends = given(self.ends).filter(|text| !is_never(text));
         if ends.as_deref().is_some_and(is_zero_or_negative) {
             return Err("the ttl is negative".to_owned());
         }
-        let due = given(self.due).map(|it| {
-            if it.starts_with('-') && is_zero_or_negative(&it) { "0s".to_owned() } else { it }
+        let due = given(self.due).map(|due| {
+            if due.starts_with('-') && is_zero_or_negative(&due) { "0s".to_owned() } else { due }
         });
         let times = timed(now, WrittenTimes { due, ends });
         let times = times
             .map_err(|fault| fault.message().split(". ").next().unwrap_or_default().to_owned())?;
-        let is_cron = schedule.as_ref().is_some_and(|it| !it.starts_with("@every"));
+        let is_cron = schedule.as_ref().is_some_and(|schedule| !schedule.starts_with("@every"));
         let due = times.due.or((!is_cron).then_some(now));
         // There is no call at the very end, unless it is the first.
         let ends =
@@ -123,8 +124,8 @@ pub(super) fn described((actor_type, id): (&str, &str), job: &Job) -> ActorRemin
         id: id.to_owned(),
         actor_type: actor_type.to_owned(),
         data: data(job).map(ToOwned::to_owned),
-        due_time: job.written.as_ref().and_then(|it| it.due.clone()),
-        period: Some(job.schedule.clone()).filter(|it| !it.is_empty()),
+        due_time: job.written.as_ref().and_then(|written| written.due.clone()),
+        period: Some(job.schedule.clone()).filter(|period| !period.is_empty()),
         ttl: (job.ends_ms > 0).then(|| rfc3339(Wall(job.ends_ms + 1))),
         ..ActorReminder::default()
     }
@@ -164,6 +165,6 @@ fn times_as_the_sdks_write_them() {
         ("", "P1M", "no fixed length"),
         ("", "5", "unit"),
     ] {
-        assert!(planned(due, period, "").is_err_and(|it| it.contains(why)), "{due} {period}");
+        assert!(planned(due, period, "").is_err_and(|error| error.contains(why)), "{due} {period}");
     }
 }

@@ -100,7 +100,9 @@ impl From<&Controls> for ScheduleControls {
         let pause = controls.paused();
         Self {
             paused_since: pause.map(|pause| shown_time(Wall(pause.since_ms))),
-            pause_reason: pause.map(|pause| pause.reason.clone()).filter(|it| !it.is_empty()),
+            pause_reason: pause
+                .map(|pause| pause.reason.clone())
+                .filter(|reason| !reason.is_empty()),
             run_requested_at: controls.requested_ms.map(Wall).map(shown_time),
             backfill: controls.backfill.as_ref().map(progress),
             skipped: controls.skipped.iter().rev().map(skipped_times).collect(),
@@ -169,7 +171,7 @@ impl BackfillBody<'_> {
 
 /// The day in `zone`, if `text` is a date.
 fn day(text: &str, zone: &TimeZone) -> Option<RangeInclusive<Wall>> {
-    let date: Date = Some(text.trim()).filter(|it| it.len() == DATE_BYTES)?.parse().ok()?;
+    let date: Date = Some(text.trim()).filter(|date| date.len() == DATE_BYTES)?.parse().ok()?;
     let start_ms = |date: Date| {
         let start = date.to_zoned(zone.clone()).ok()?.timestamp();
         Some(u64::try_from(start.as_millisecond()).unwrap_or(0))

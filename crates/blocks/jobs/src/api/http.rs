@@ -140,7 +140,7 @@ fn shown(name: &str, job: &Job, steering: &Steering) -> ShownJob {
         Missed::All => Some(
             steering
                 .window()
-                .map_or_else(|| "all".to_owned(), |it| format!("{}s", it.as_secs_f64())),
+                .map_or_else(|| "all".to_owned(), |window| format!("{}s", window.as_secs_f64())),
         ),
         Missed::None => Some("none".to_owned()),
     };

@@ -34,17 +34,17 @@ impl ScheduleControls {
     /// A sentence about the backfill of the schedule `name`.
     #[must_use]
     pub fn backfill_summary(&self, name: &str) -> String {
-        let Some(it) = &self.backfill else { return format!("{name} has no backfill") };
-        if it.status == PLANNED {
+        let Some(backfill) = &self.backfill else { return format!("{name} has no backfill") };
+        if backfill.status == PLANNED {
             return format!(
                 "a backfill of {name} from {} to {} would have {} times; nothing was started",
-                it.first, it.last, it.times
+                backfill.first, backfill.last, backfill.times
             );
         }
-        let done = it.run + it.existing;
+        let done = backfill.run + backfill.existing;
         format!(
             "the backfill of {name} from {} to {} is {}: {done} of {} times",
-            it.first, it.last, it.status, it.times
+            backfill.first, backfill.last, backfill.status, backfill.times
         )
     }
 }

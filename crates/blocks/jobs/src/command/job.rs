@@ -207,7 +207,7 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
             print(
                 client_args.output.format(),
                 &jobs,
-                &paused.map(|it| it.paused).unwrap_or_default(),
+                &paused.map(|response| response.paused).unwrap_or_default(),
             );
         }
         JobCommand::Show { name, client_args } => {

@@ -270,12 +270,12 @@ impl Controls {
         let Some(last) = times.last() else { return };
         let count = (times.len() <= COUNTED_MAX).then_some(times.len() as u64);
         let last_ms = if count.is_some() { last.0 } else { until.0 };
-        let is_continued = |it: &Skipped| {
-            it.reason() == reason
-                && schedule.following(Wall(it.first_ms), Wall(it.last_ms)) == Some(first)
+        let is_continued = |skipped: &Skipped| {
+            skipped.reason() == reason
+                && schedule.following(Wall(skipped.first_ms), Wall(skipped.last_ms)) == Some(first)
         };
         let mut skipped = Skipped { first_ms: first.0, last_ms, count, reason: reason.into() };
-        if let Some(earlier) = self.skipped.pop_if(|it| is_continued(it)) {
+        if let Some(earlier) = self.skipped.pop_if(|skipped| is_continued(skipped)) {
             skipped.first_ms = earlier.first_ms;
             skipped.count = earlier.count.zip(count).map(|(earlier, new)| earlier + new);
         }

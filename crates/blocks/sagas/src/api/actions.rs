@@ -86,13 +86,13 @@ async fn publish(
     data: &Json,
 ) -> Result<Json, Failure> {
     let topic = Topic::find(host, pubsub, name)
-        .map_err(|it| Failure(Kind::Denied, it.message().to_owned()))?;
+        .map_err(|fault| Failure(Kind::Denied, fault.message().to_owned()))?;
     if must_wait(host, attempt, &topic) {
         return Err(Failure(Kind::Unavailable, format!("{pubsub} waits for its subscribers")));
     }
     let expects_reply = replies.is_some();
     if let Some(replies) =
-        replies.filter(|it| !Duties::of(host).is_some_and(|duties| duties.has_read(it)))
+        replies.filter(|replies| !Duties::of(host).is_some_and(|duties| duties.has_read(replies)))
     {
         return Err(Failure(
             Kind::Unavailable,
@@ -106,7 +106,7 @@ async fn publish(
     let undone = id_of(attempt.task.compensates.as_deref().unwrap_or_default());
     let found = engine(host)?.get(attempt.instance, Until::Now, false).await;
     let found = found.map_err(|error| Failure(Kind::Unavailable, error.to_string()))?;
-    let instance = found.map(|it| it.instance).unwrap_or_default();
+    let instance = found.map(|found| found.instance).unwrap_or_default();
     let [correlation, cause] = lineage(attempt.instance, &instance);
     let attributes =
         [("type", event_type.unwrap_or_default()), (COMPENSATES, &undone), correlation, cause];
@@ -143,7 +143,7 @@ async fn schema_version(
         .subject(topic)
         .await
         .map_err(|error| Failure(Kind::Unavailable, error.to_string()))?;
-    Ok(subject.and_then(|it| it.version_of(payload, Wall(instance.created_us / 1_000))))
+    Ok(subject.and_then(|subject| subject.version_of(payload, Wall(instance.created_us / 1_000))))
 }
 
 fn engine(host: &Host) -> Result<&Workflows, Failure> {
@@ -163,7 +163,7 @@ async fn lock(
         keys,
         attempt.instance,
     );
-    let (keys, mark) = marks.map_err(|it| Failure(Kind::Invalid, it.message().to_owned()))?;
+    let (keys, mark) = marks.map_err(|fault| Failure(Kind::Invalid, fault.message().to_owned()))?;
     let unavailable = |why| Failure(Kind::Unavailable, why);
     let engine = engine(host)?;
     let world = &*host.world;
@@ -172,7 +172,7 @@ async fn lock(
     // It ends before its deadline, so that it can say who has the key.
     let until =
         Deadline::after(world, (attempt.deadline.remaining(world.mono()) / 10 * 9).min(longest));
-    let space = Duties::of(host).map(|it| it.sagas.space());
+    let space = Duties::of(host).map(|duties| duties.sagas.space());
     let mut watches: Vec<_> =
         keys.iter().filter_map(|key| Some(space?.watch(KeyRange::prefix(key.clone())))).collect();
     loop {

@@ -55,7 +55,8 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
 /// Whether nothing can be announced yet, because the brokers of all documents await their subscribers.
 fn must_wait(host: &Host) -> bool {
     let components = host.components.load();
-    let mut destinations = components.workflows.iter().flat_map(|it| &it.announce).peekable();
+    let mut destinations =
+        components.workflows.iter().flat_map(|workflow| &workflow.announce).peekable();
     destinations.peek().is_some()
         && destinations.all(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
 }
@@ -88,7 +89,7 @@ async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
             let mut deletes = Vec::new();
             for (run, (done, failure)) in by_instance
                 .keys()
-                .zip(join_all(by_instance.values().map(|it| publish_all(&host, it))).await)
+                .zip(join_all(by_instance.values().map(|rows| publish_all(&host, rows))).await)
             {
                 deletes.extend(done);
                 failed.extend(failure.map(|why| ((*run).clone(), why)));
@@ -142,7 +143,7 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
         "workflowName": instance.name,
         "runtimeStatus": status,
         "time": rfc3339(Wall(at_us / 1_000)),
-        "error": instance.failure.as_ref().map(|it| &it.error_message),
+        "error": instance.failure.as_ref().map(|failure| &failure.error_message),
     });
     let data = Json::from(data).with("output", parsed(instance.output.as_ref()));
     let event_id = match instance.retries() {

@@ -121,7 +121,7 @@ impl Call<'_> {
             HttpCall::new(self.host, &trace, (&self.method, query), Some(self.attempt.deadline));
         call.send(app, path, headers.clone(), content)
             .await
-            .map_err(|it| unanswered(&it, &self.method))
+            .map_err(|error| unanswered(&error, &self.method))
     }
 }
 
@@ -152,7 +152,7 @@ fn unavailable(fault: Fault) -> Failure {
 
 /// Whether the key is interrupted, and its runtime may still store the response.
 fn may_get_response(reply: &Reply) -> bool {
-    reply.headers().get(names::IDEMPOTENCY).is_some_and(|it| it == "interrupted")
+    reply.headers().get(names::IDEMPOTENCY).is_some_and(|value| value == "interrupted")
         && reply.headers().contains_key(header::RETRY_AFTER)
 }
 
@@ -212,7 +212,8 @@ async fn outcome(app: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<Json,
         return Err(failure);
     }
     let asked = head.headers.get(header::RETRY_AFTER);
-    let asked = asked.and_then(|it| it.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
+    let asked =
+        asked.and_then(|value| value.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
     Err(asked.into_iter().fold(failure, Failure::asking_for))
 }
 

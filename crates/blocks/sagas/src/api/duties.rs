@@ -10,7 +10,10 @@ use outrigger_keyspace::Space;
 use outrigger_resources::saga::{SchedulePolicy, TopicName, Trigger};
 use outrigger_server::Host;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -71,12 +74,17 @@ impl Duties {
 
     pub(super) fn wanted(&self, host: &Host) -> Vec<Duty> {
         let documents = &host.components.load_full().workflows;
-        let mut replies: BTreeSet<_> =
-            documents.iter().flat_map(|it| &it.saga).flat_map(|it| it.reply_topics()).collect();
-        replies.extend(self.sagas.reply_topics().borrow().iter().flatten().map(|it| TopicName {
-            pubsub:
-                renames::pubsub(host, &it.pubsub, &it.topic).unwrap_or_else(|_| it.pubsub.clone()),
-            topic: it.topic.clone(),
+        let mut replies: BTreeSet<_> = documents
+            .iter()
+            .flat_map(|document| &document.saga)
+            .flat_map(|saga| saga.reply_topics())
+            .collect();
+        replies.extend(self.sagas.reply_topics().borrow().iter().flatten().map(|reply| {
+            TopicName {
+                pubsub: renames::pubsub(host, &reply.pubsub, &reply.topic)
+                    .unwrap_or_else(|_| reply.pubsub.clone()),
+                topic: reply.topic.clone(),
+            }
         }));
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         for document in documents {
@@ -105,7 +113,8 @@ impl Duties {
     /// Whether this process has subscribed to a reply topic, so that no reply there is missed.
     pub(super) fn has_read(&self, topic: &TopicName) -> bool {
         let is_read = |(duty, stages): &(Duty, Stages)| {
-            matches!(duty, Duty::Replies(it) if it == topic) && stages.ready.is_cancelled()
+            matches!(duty, Duty::Replies(replies) if replies == topic)
+                && stages.ready.is_cancelled()
         };
         self.running().iter().any(is_read)
     }

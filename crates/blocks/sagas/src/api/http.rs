@@ -118,7 +118,8 @@ pub struct SagaOrder {
 }
 
 async fn list(x: &Exchange<'_>, _: Request<'_, ListSagas>) -> Result<Json<SagaList>, Fault> {
-    let versions = Duties::of(x.host).map(|it| it.versions.borrow().clone()).unwrap_or_default();
+    let versions =
+        Duties::of(x.host).map(|duties| duties.versions.borrow().clone()).unwrap_or_default();
     Ok(Json(SagaList {
         sagas: versions.into_iter().map(|(name, version)| ListedSaga { name, version }).collect(),
     }))
@@ -131,7 +132,8 @@ async fn start(
     let [name] = request.path()?;
     let query = request.query();
     let workflows = api::find(x.host, None)?;
-    let seconds = |text: &str| text.parse().ok().filter(|it| (0.0..=WAIT_MAX).contains(it));
+    let seconds =
+        |text: &str| text.parse().ok().filter(|seconds| (0.0..=WAIT_MAX).contains(seconds));
     let wait = query.wait.get().map(|text| {
         seconds(text).ok_or_else(|| malformed("waitInSeconds must be a number from 0 to 3600"))
     });
@@ -143,7 +145,7 @@ async fn start(
     if !input.is_empty() {
         parse::<json::Json>(content)?;
     }
-    if !Duties::of(x.host).is_some_and(|it| it.versions.borrow().contains_key(&*name)) {
+    if !Duties::of(x.host).is_some_and(|duties| duties.versions.borrow().contains_key(&*name)) {
         return Err(Fault::new(
             &codes::SAGA_NOT_FOUND,
             format!("the app {} has no saga {name}", x.host.app_id),

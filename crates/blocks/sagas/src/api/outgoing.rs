@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 /// A span below the stored span `parent`.
 pub(super) fn trace_below(host: &Host, parent: Option<&TraceContext>) -> Trace {
-    let state = parent.and_then(|it| it.trace_state.as_deref());
-    let parent = parent.map(|it| &*it.trace_parent);
+    let state = parent.and_then(|parent| parent.trace_state.as_deref());
+    let parent = parent.map(|parent| &*parent.trace_parent);
     Trace::from_event(&*host.world, parent, state, host.settings.sampling_rate.get())
 }
 

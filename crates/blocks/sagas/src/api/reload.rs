@@ -38,14 +38,16 @@ impl Duties {
             announcer_ended: CancellationToken::new(),
         });
         let documents = &host.components.load_full().workflows;
-        let destinations = documents.iter().filter_map(|it| {
-            let TopicName { pubsub, topic } = it.announce.clone()?;
-            Some((it.head.name.clone(), Destination { pubsub, topic }))
+        let destinations = documents.iter().filter_map(|document| {
+            let TopicName { pubsub, topic } = document.announce.clone()?;
+            Some((document.head.name.clone(), Destination { pubsub, topic }))
         });
         workflows.set_destinations(&destinations.collect());
         // A trigger whose saga has gone would start a workflow in code.
         duties.retain(&duties.wanted(host));
-        let sagas = documents.iter().filter_map(|it| Some((&*it.head.name, it.saga.as_ref()?)));
+        let sagas = documents
+            .iter()
+            .filter_map(|document| Some((&*document.head.name, document.saga.as_ref()?)));
         let recording = Box::pin(record_names(Arc::clone(host), space.clone()));
         duties.versions.send_replace(duties.sagas.define_after(recording, sagas));
         let ready = duties.reconcile(host);
@@ -104,7 +106,7 @@ impl Duties {
                     .load()
                     .workflows
                     .iter()
-                    .any(|it| it.head.name == *name && it.saga.is_some())
+                    .any(|document| document.head.name == *name && document.saga.is_some())
             };
             let is_early = matches!(&duty, Duty::Trigger { name, .. } if is_saga(name) && !self.versions.borrow().contains_key(name));
             if is_early || running.iter().any(|(known, _)| *known == duty) {
@@ -150,7 +152,8 @@ async fn record_names(host: Arc<Host>, space: Space) {
     }
     if let Some(workflows) = Workflows::of(&host) {
         let entries = recorded.entries.iter();
-        workflows.add_first_names(entries.map(|(name, it)| (name.clone(), it.first_name.clone())));
+        workflows
+            .add_first_names(entries.map(|(name, entry)| (name.clone(), entry.first_name.clone())));
     }
     if let Some(duties) = Duties::of(&host) {
         duties.names.send_modify(|names| names.entries.extend(recorded.entries));
@@ -162,7 +165,7 @@ async fn record_names(host: Arc<Host>, space: Space) {
 async fn until_named(host: &Arc<Host>, name: &str) {
     let Some(duties) = Duties::of(host) else { return };
     let mut names = duties.names.subscribe();
-    drop(names.wait_for(|it| it.entries.contains_key(name)).await);
+    drop(names.wait_for(|names| names.entries.contains_key(name)).await);
     loop {
         let components = host.components.load_full();
         let rival = names.borrow_and_update().rival(name, &components.workflows);
@@ -182,7 +185,8 @@ async fn until_named(host: &Arc<Host>, name: &str) {
 /// the events that the other version's trigger handles meanwhile.
 async fn run_unless_on_standby(host: &Arc<Host>, space: &Space, duty: &Duty, stages: &Stages) {
     let mut standby = presence::standby(host).await;
-    let mut until_standby_is = async |wanted| drop(standby.wait_for(|it| *it == wanted).await);
+    let mut until_standby_is =
+        async |wanted| drop(standby.wait_for(|is_standby| *is_standby == wanted).await);
     while !stages.stop.is_cancelled() {
         if *host.standby.borrow() {
             stages.ready.cancel();

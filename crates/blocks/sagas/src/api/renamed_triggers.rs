@@ -100,7 +100,7 @@ pub async fn find_in(
 ) -> Result<Vec<RenamedTrigger>, StoreFault> {
     let mut found = Vec::new();
     let Some(names) = preview(space, app, components).await? else { return Ok(found) };
-    for document in components.workflows.iter().filter(|it| !it.triggers.is_empty()) {
+    for document in components.workflows.iter().filter(|workflow| !workflow.triggers.is_empty()) {
         let Some(saga) = &document.saga else { continue };
         let name = &document.head.name;
         let mut formers = former_names(space, app, components, name, saga).await?;
@@ -123,7 +123,8 @@ pub async fn find_in(
                 } else {
                     // Other brokers do not show their groups, and with `history` the old events may be wanted again.
                     let entry = names.entries.get(former);
-                    let may_have_read = entry.is_none_or(|it| it.topics.contains(&topic.topic));
+                    let may_have_read =
+                        entry.is_none_or(|entry| entry.topics.contains(&topic.topic));
                     may_have_read.then(|| Hazard::Overlaps(group_of(former)))
                 };
                 if let Some(hazard) = hazard {
@@ -179,7 +180,7 @@ async fn find_in_reply_group(
                 continue;
             }
             let mut reply_topics = reply_topics_of(definition_rows(space, app).await?);
-            let sagas = components.workflows.iter().flat_map(|it| &it.saga);
+            let sagas = components.workflows.iter().flat_map(|document| &document.saga);
             reply_topics.extend(sagas.flat_map(Definition::reply_topics));
             if reply_topics.contains(topic) {
                 return Ok(Some(Conflict::InReplyGroup(name.clone(), topic.topic.clone())));
@@ -215,7 +216,7 @@ async fn preview(
     app: &str,
     components: &Components,
 ) -> Result<Option<Names>, StoreFault> {
-    if components.workflows.iter().all(|it| it.triggers.is_empty()) {
+    if components.workflows.iter().all(|document| document.triggers.is_empty()) {
         return Ok(None);
     }
     Names::preview(space, app, &components.workflows).await.map(Some)
@@ -231,10 +232,11 @@ async fn former_names(
 ) -> Result<Vec<String>, StoreFault> {
     let (version, _) = encode_definition(saga);
     let mut names = definition_row(space, app, &version).await?.unwrap_or_default().names;
-    if names.iter().any(|it| it == name) {
+    if names.iter().any(|candidate| candidate == name) {
         return Ok(Vec::new());
     }
-    names.retain(|former| components.workflows.iter().all(|it| it.head.name != *former));
+    names
+        .retain(|former| components.workflows.iter().all(|document| document.head.name != *former));
     Ok(names)
 }
 

@@ -7,11 +7,11 @@ use outrigger_server::{Components, Host};
 use std::collections::BTreeSet;
 
 fn sagas(components: &Components) -> impl Iterator<Item = &Definition> {
-    components.workflows.iter().filter_map(|it| it.saga.as_ref())
+    components.workflows.iter().filter_map(|document| document.saga.as_ref())
 }
 
 fn declared<'a>(components: &'a Components, former: &str) -> Option<&'a str> {
-    components.workflows.iter().find_map(|it| it.new_name(former))
+    components.workflows.iter().find_map(|document| document.new_name(former))
 }
 
 /// The new name of an app. It is never guessed: another app in the same step may be another provider, which cannot undo the work
@@ -21,7 +21,7 @@ pub(super) fn app(host: &Host, former: &str) -> Option<String> {
     let new = declared(&components, former)?;
     let is_in_use = sagas(&components)
         .flat_map(Definition::actions)
-        .any(|it| matches!(&it.target, Target::Call { app, .. } if app == former));
+        .any(|action| matches!(&action.target, Target::Call { app, .. } if app == former));
     (!is_in_use).then(|| new.to_owned())
 }
 
@@ -31,35 +31,46 @@ pub(super) fn pubsub(host: &Host, named: &str, topic: &str) -> Result<String, Fa
     if components.of::<PubsubComponent>().contains_key(named) {
         return Ok(named.to_owned());
     }
-    let published =
-        sagas(&components).flat_map(Definition::actions).filter_map(|it| match &it.target {
+    let published = sagas(&components).flat_map(Definition::actions).filter_map(|action| {
+        match &action.target {
             Target::Publish { topic: to, reply_topic, .. }
                 if to.topic == topic || reply_topic.as_deref() == Some(topic) =>
             {
                 Some(to)
             }
             _ => None,
-        });
-    let announced =
-        components.workflows.iter().flat_map(|it| &it.announce).filter(|it| it.topic == topic);
-    successor(&components, named, &published.chain(announced).map(|it| &*it.pubsub).collect())
+        }
+    });
+    let announced = components
+        .workflows
+        .iter()
+        .flat_map(|document| &document.announce)
+        .filter(|destination| destination.topic == topic);
+    successor(
+        &components,
+        named,
+        &published.chain(announced).map(|destination| &*destination.pubsub).collect(),
+    )
 }
 
 /// The state store `named`, or if that is gone, the one in which a step of the same name locks now. `key` is that of the attempt.
 pub(super) fn lock_store(host: &Host, named: &str, key: &str) -> Result<String, Failure> {
     let components = host.components.load();
-    if components.registered.iter().any(|it| it.name == named && it.type_name.starts_with("state."))
+    if components
+        .registered
+        .iter()
+        .any(|component| component.name == named && component.type_name.starts_with("state."))
     {
         return Ok(named.to_owned());
     }
     // A key has the form `RUN:OUTER/STEP:lock`.
-    let step = key.split(':').nth(1).and_then(|it| it.rsplit('/').next()).unwrap_or_default();
+    let step = key.split(':').nth(1).and_then(|path| path.rsplit('/').next()).unwrap_or_default();
     let locks = sagas(&components)
-        .flat_map(|it| &it.steps)
+        .flat_map(|saga| &saga.steps)
         .flat_map(Step::all)
-        .filter(|it| it.name == step)
-        .flat_map(|it| &it.locks);
-    successor(&components, named, &locks.map(|it| &*it.store).collect())
+        .filter(|candidate| candidate.name == step)
+        .flat_map(|step| &step.locks);
+    successor(&components, named, &locks.map(|lock| &*lock.store).collect())
 }
 
 /// Which of the `current` names has replaced the missing component `named`. If that is not clear, the step waits.

@@ -55,15 +55,16 @@ pub(super) async fn start(
 
 /// Whether `other` is the saga or workflow `name`, be it before or after a rename.
 async fn is_same(host: &Host, name: &str, other: &str) -> Result<bool, Fault> {
-    let is_loaded =
-        |name: &str| host.components.load().workflows.iter().any(|it| it.head.name == name);
+    let is_loaded = |name: &str| {
+        host.components.load().workflows.iter().any(|document| document.head.name == name)
+    };
     if name == other || (is_loaded(name) && is_loaded(other)) {
         return Ok(name == other);
     }
     let Some(duties) = Duties::of(host) else { return Ok(false) };
     // Only the store knows a name that another runtime has just introduced.
     let names = Names::read(duties.sagas.space(), &host.storage_name()).await;
-    let names = names.map_err(|it| api::fault(&SAGA, &WorkflowError::from(it)))?;
+    let names = names.map_err(|error| api::fault(&SAGA, &WorkflowError::from(error)))?;
     Ok(names.first(name) == names.first(other))
 }
 

@@ -65,7 +65,9 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             (topic, Duties::first_name(host, name) + suffix, dead_letter_topic.clone())
         }
     };
-    let Some(mut reloads) = Duties::of(host).map(|it| it.versions.subscribe()) else { return };
+    let Some(mut reloads) = Duties::of(host).map(|duties| duties.versions.subscribe()) else {
+        return;
+    };
     let find = || host.components.load().of::<PubsubComponent>().get(&topic.pubsub).cloned();
     let reader =
         Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
@@ -79,8 +81,8 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             Ok(subscribed) => subscribed,
             Err(error) => {
                 let why = error.to_string();
-                let is_current = |it: &outrigger_resources::saga::WorkflowResource| {
-                    it.saga.as_ref().is_some_and(|saga| saga.reply_topics().contains(topic))
+                let is_current = |document: &outrigger_resources::saga::WorkflowResource| {
+                    document.saga.as_ref().is_some_and(|saga| saga.reply_topics().contains(topic))
                 };
                 // The broker of an earlier version of a saga may have been removed for good.
                 let is_needed = !matches!(duty, Duty::Replies(_))
@@ -240,7 +242,7 @@ fn event_of(delivery: &Delivery) -> Json {
     let event = Json::from(json!({ "id": delivery.id, "topic": &*delivery.topic }));
     match content {
         Json::Object(members) if members.contains_key("specversion") => {
-            let binary = members.get("data_base64").map(|it| ("data".to_owned(), it.clone()));
+            let binary = members.get("data_base64").map(|data| ("data".to_owned(), data.clone()));
             binary
                 .into_iter()
                 .chain(members)

@@ -97,18 +97,21 @@ impl Commands for Command {
         };
         match &command {
             SagaCommand::Check { paths } => {
-                let names: Vec<_> = documents(paths)?.into_iter().map(|it| it.head.name).collect();
+                let names: Vec<_> =
+                    documents(paths)?.into_iter().map(|document| document.head.name).collect();
                 output::line(&format!("valid: {}", names.join(", ")));
                 output::note(
                     "`outrigger check` looks up their apps and components in the whole system",
                 );
             }
             SagaCommand::Graph { paths, name } => {
-                let wanted = documents(paths)?
-                    .into_iter()
-                    .filter(|it| name.as_ref().is_none_or(|name| *name == it.head.name));
+                let wanted = documents(paths)?.into_iter().filter(|document| {
+                    name.as_ref().is_none_or(|name| *name == document.head.name)
+                });
                 let graphs: Vec<_> = wanted
-                    .filter_map(|it| Some(graph::mermaid(&it.head.name, &it.saga?)))
+                    .filter_map(|document| {
+                        Some(graph::mermaid(&document.head.name, &document.saga?))
+                    })
                     .collect();
                 if graphs.is_empty() {
                     return Err(Failure::new(
@@ -132,10 +135,10 @@ impl Commands for Command {
                 let input = input.as_deref().map(data).transpose()?.unwrap_or_default();
                 return start(client_args, &context, (name, id.clone(), *wait), input).await;
             }
-            SagaCommand::Retry(it) => return it.give(Order::Retry, &context).await,
-            SagaCommand::Skip(it) => return it.give(Order::Skip, &context).await,
-            SagaCommand::Fail(it) => return it.give(Order::Fail, &context).await,
-            SagaCommand::Cancel(it) => return it.give(Order::Cancel, &context).await,
+            SagaCommand::Retry(args) => return args.give(Order::Retry, &context).await,
+            SagaCommand::Skip(args) => return args.give(Order::Skip, &context).await,
+            SagaCommand::Fail(args) => return args.give(Order::Fail, &context).await,
+            SagaCommand::Cancel(args) => return args.give(Order::Cancel, &context).await,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -171,7 +174,7 @@ async fn start(
     let client = args.runtime.client(context)?;
     let client =
         wait.map_or_else(|| client.clone(), |wait| client.within(wait + Duration::from_secs(30)));
-    let query = SagaQuery { id: id.into(), wait: wait.map(|it| it.as_secs_f64()).into() };
+    let query = SagaQuery { id: id.into(), wait: wait.map(|wait| wait.as_secs_f64()).into() };
     let started = StartSaga::call(&client, [name])
         .query(&query)
         .content(input)
@@ -188,17 +191,18 @@ async fn start(
 /// The sagas and workflows at `paths`. Mistakes in any document there are printed.
 fn documents(paths: &[PathBuf]) -> Result<Vec<WorkflowResource>, Failure> {
     let (resources, mut issues) = outrigger_resources::load(paths);
-    let components = match resources.iter().any(|it| matches!(it.body, Body::Component(_))) {
-        true => ComponentSource::Files,
-        false => ComponentSource::Unknown,
-    };
+    let components =
+        match resources.iter().any(|resource| matches!(resource.body, Body::Component(_))) {
+            true => ComponentSource::Files,
+            false => ComponentSource::Unknown,
+        };
     let group = AppGroup { resources: &resources, components, ..AppGroup::default() };
     issues.extend(System { groups: vec![group], ..System::default() }.findings());
     issues.iter().for_each(|issue| output::note(&render(issue, &source(&issue.origin))));
     let errors = issues.iter().filter(|issue| issue.severity == Severity::Error).count();
-    let found = resources
-        .into_iter()
-        .filter_map(|it| if let Body::Workflow(it) = it.body { Some(*it) } else { None });
+    let found = resources.into_iter().filter_map(|resource| {
+        if let Body::Workflow(resource) = resource.body { Some(*resource) } else { None }
+    });
     match (errors, found.collect::<Vec<_>>()) {
         (0, found) if found.is_empty() => {
             Err(Failure::new("OUTR-0001", Exit::Usage, "these files have no saga and no workflow"))

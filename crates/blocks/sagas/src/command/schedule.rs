@@ -82,43 +82,61 @@ impl ScheduleCommand {
                     format => output::rows(format, &SCHEDULES, &schedules),
                 }
             }
-            Self::Show(it) => {
-                let client = it.client(context)?;
-                let shown = GetSchedule::call(&client, [&it.name]).send(&it.what()).await?;
-                output::detail(it.format(), "name", &Json::of(&shown));
+            Self::Show(schedule) => {
+                let client = schedule.client(context)?;
+                let shown =
+                    GetSchedule::call(&client, [&schedule.name]).send(&schedule.what()).await?;
+                output::detail(schedule.format(), "name", &Json::of(&shown));
             }
-            Self::Pause { reason, schedule: it } => {
-                let client = it.client(context)?;
+            Self::Pause { reason, schedule } => {
+                let client = schedule.client(context)?;
                 let query =
                     SchedulePauseQuery { reason: reason.into(), ..SchedulePauseQuery::default() };
-                let call = PauseSchedule::call(&client, [&it.name]).query(&query);
-                let shown = call.send(&it.what()).await?;
-                output::done(it.format(), &format!("{} is paused", it.name), "name", &shown);
+                let call = PauseSchedule::call(&client, [&schedule.name]).query(&query);
+                let shown = call.send(&schedule.what()).await?;
+                output::done(
+                    schedule.format(),
+                    &format!("{} is paused", schedule.name),
+                    "name",
+                    &shown,
+                );
             }
-            Self::Resume(it) => {
-                let client = it.client(context)?;
-                let shown = ResumeSchedule::call(&client, [&it.name]).send(&it.what()).await?;
-                output::done(it.format(), &format!("{} goes on", it.name), "name", &shown);
+            Self::Resume(schedule) => {
+                let client = schedule.client(context)?;
+                let shown =
+                    ResumeSchedule::call(&client, [&schedule.name]).send(&schedule.what()).await?;
+                output::done(
+                    schedule.format(),
+                    &format!("{} goes on", schedule.name),
+                    "name",
+                    &shown,
+                );
             }
-            Self::Run(it) => {
-                let client = it.client(context)?;
-                let run = RunSchedule::call(&client, [&it.name]).send(&it.what()).await?;
-                output::done(it.format(), &run.id, "instanceID", &run);
+            Self::Run(schedule) => {
+                let client = schedule.client(context)?;
+                let run =
+                    RunSchedule::call(&client, [&schedule.name]).send(&schedule.what()).await?;
+                output::done(schedule.format(), &run.id, "instanceID", &run);
                 if !run.is_started {
                     output::note("it has not started yet, and may wait for an earlier instance");
                 }
             }
-            Self::Backfill { range, concurrency, schedule: it } => {
-                let client = it.client(context)?;
+            Self::Backfill { range, concurrency, schedule } => {
+                let client = schedule.client(context)?;
                 let shown = if let Some(mut body) = range.body() {
                     body.concurrency = concurrency;
-                    BackfillSchedule::call(&client, [&it.name]).json(&body).send(&it.what()).await?
+                    BackfillSchedule::call(&client, [&schedule.name])
+                        .json(&body)
+                        .send(&schedule.what())
+                        .await?
                 } else {
-                    CancelScheduleBackfill::call(&client, [&it.name]).send(&it.what()).await?
+                    CancelScheduleBackfill::call(&client, [&schedule.name])
+                        .send(&schedule.what())
+                        .await?
                 };
                 output::done(
-                    it.format(),
-                    &shown.controls.backfill_summary(&it.name),
+                    schedule.format(),
+                    &shown.controls.backfill_summary(&schedule.name),
                     "name",
                     &shown,
                 );
@@ -151,16 +169,22 @@ fn row(schedule: &ShownSchedule) -> Value {
     if schedule.waiting > 0 {
         notes.push(format!("{} waiting", schedule.waiting));
     }
-    if let Some(it) = controls.backfill.as_ref().filter(|it| it.status == "running") {
-        notes.push(format!("backfill {} of {}", it.run + it.existing, it.times));
+    if let Some(backfill) =
+        controls.backfill.as_ref().filter(|backfill| backfill.status == "running")
+    {
+        notes.push(format!("backfill {} of {}", backfill.run + backfill.existing, backfill.times));
     }
     // One that needs an operator says more than the oldest.
-    let is_held = |it: &&ScheduledInstance| {
-        matches!(it.runtime_status.as_deref(), Some("STALLED" | "SUSPENDED"))
+    let is_held = |instance: &&ScheduledInstance| {
+        matches!(instance.runtime_status.as_deref(), Some("STALLED" | "SUSPENDED"))
     };
     let unfinished = &schedule.backfill_instances;
-    if let Some(it) = unfinished.iter().find(is_held).or(unfinished.first()) {
-        notes.push(format!("{} is {}", it.id, it.runtime_status.as_deref().unwrap_or_default()));
+    if let Some(instance) = unfinished.iter().find(is_held).or(unfinished.first()) {
+        notes.push(format!(
+            "{} is {}",
+            instance.id,
+            instance.runtime_status.as_deref().unwrap_or_default()
+        ));
     }
     if let Some(skipped) = controls.skipped.first()
         && last.is_none_or(|last| last.time < skipped.until)
@@ -173,8 +197,8 @@ fn row(schedule: &ShownSchedule) -> Value {
         "schedule": schedule.schedule,
         "overlap": schedule.overlap,
         "next": paused.or(schedule.next_times.first().map(String::as_str)),
-        "last": last.map(|it| &it.id),
-        "status": last.and_then(|it| it.runtime_status.as_ref()),
+        "last": last.map(|last| &last.id),
+        "status": last.and_then(|last| last.runtime_status.as_ref()),
         "note": notes.join("; "),
     })
 }

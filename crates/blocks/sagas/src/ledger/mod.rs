@@ -96,7 +96,8 @@ impl Ledger {
                 self.waiting_ms.push(next.0);
             }
             let following = catch_up.following(schedule, next, now);
-            if let Some(missed) = schedule.following(next, next).filter(|it| Some(*it) != following)
+            if let Some(missed) =
+                schedule.following(next, next).filter(|missed| Some(*missed) != following)
             {
                 self.controls.skip(schedule, missed, now, SkipReason::Missed);
             }
@@ -116,13 +117,16 @@ impl Ledger {
         let overlap = rules.policy.overlap;
         self.drop_overlapping(rules, is_running);
         let last_ms = self.last_ms;
-        self.controls.requested_ms.take_if(|it| last_ms.is_some_and(|last| is_same(last, *it)));
+        self.controls
+            .requested_ms
+            .take_if(|requested_ms| last_ms.is_some_and(|last| is_same(last, *requested_ms)));
         let Some(launch) = self.candidate() else { return Step::Wait(Vec::new()) };
         let mut obstacles: Vec<Wall> = self.backfilling_ms.iter().copied().map(Wall).collect();
         let running = last_ms.filter(|_| is_running).map(Wall);
         let may_start = match (overlap, running) {
             (Overlap::Allow, _) => {
-                let concurrency = self.controls.backfill.as_ref().map_or(1, |it| it.concurrency);
+                let concurrency =
+                    self.controls.backfill.as_ref().map_or(1, |backfill| backfill.concurrency);
                 !launch.is_backfill || obstacles.len() < concurrency as usize
             }
             // A backfill replaces nothing, and is never replaced: its times were asked for one by one.

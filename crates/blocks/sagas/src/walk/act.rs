@@ -54,7 +54,7 @@ impl Act<'_> {
     }
 
     pub(super) fn retries(&self) -> Retries {
-        self.action.map(|it| it.retry).unwrap_or_default()
+        self.action.map(|action| action.retry).unwrap_or_default()
     }
 }
 
@@ -130,15 +130,17 @@ pub(super) fn judged(
 impl Walk<'_> {
     /// When the time for all attempts is over. The wait for a lock begins when a key is found pending, so an outage does not use it up.
     pub(super) fn due_us(&self, act: &Act<'_>, tries: &[Try], timeout_us: u64) -> u64 {
-        let first_us = tries.first().map_or(self.facts.now_us, |it| it.at_us);
+        let first_us = tries.first().map_or(self.facts.now_us, |first| first.at_us);
         // A saga that compensates stays timed out, whichever release has decided that.
         if act.action.is_some() || self.facts.first_undo.is_some() {
             return first_us + timeout_us;
         }
-        let is_pending = |it: &&Try| matches!(&it.end, Some(End { result: Err(Failure(_, why)), .. }) if why.starts_with(PENDING_FOR));
+        let is_pending = |tried: &&Try| matches!(&tried.end, Some(End { result: Err(Failure(_, why)), .. }) if why.starts_with(PENDING_FOR));
         tries
             .iter()
             .find(is_pending)
-            .map_or(first_us + timeout_us.max(in_micros(TIMEOUT)), |it| it.at_us + timeout_us)
+            .map_or(first_us + timeout_us.max(in_micros(TIMEOUT)), |pending| {
+                pending.at_us + timeout_us
+            })
     }
 }

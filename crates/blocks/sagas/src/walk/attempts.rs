@@ -34,11 +34,11 @@ impl Walk<'_> {
                 tally.may_have_effect = true;
                 let is_abandoned = attempt.end.is_some() && act.mode == Mode::Abortable;
                 self.is_busy |= attempt.end.is_none();
-                if let Some(it) = &tally.interruption
-                    && it.is_of(attempt)
-                    && it.verdict(facts, act.name, index).is_none()
+                if let Some(interruption) = &tally.interruption
+                    && interruption.is_of(attempt)
+                    && interruption.verdict(facts, act.name, index).is_none()
                 {
-                    self.note(act.name, &it.why, it.at_us, true);
+                    self.note(act.name, &interruption.why, interruption.at_us, true);
                 }
                 let cancelled = is_abandoned.then(|| self.cancelled()).flatten();
                 return (cancelled.unwrap_or(Progress::Waiting), tally);
@@ -124,10 +124,10 @@ impl Walk<'_> {
         let position = *position;
         let at_us = *at_us;
         let facts = self.facts;
-        let fails_if = act.action.and_then(|it| it.fails_if.as_ref());
+        let fails_if = act.action.and_then(|action| action.fails_if.as_ref());
         let scope = || self.scopes[act.scope].clone();
         let (Ok(_), Some(Target::Publish { reply_topic: Some(_), reply_when, .. })) =
-            (result, act.action.map(|it| &it.target))
+            (result, act.action.map(|action| &action.target))
         else {
             let result =
                 result.clone().and_then(|output| judged(fails_if, scope, parsed(output.as_ref())));
@@ -137,7 +137,9 @@ impl Walk<'_> {
         // A reply counts after its timeout too, until the saga has gone on without it.
         let skip = facts.commands(act.name).find(|(word, _)| *word == "skip");
         let horizon = skip.map_or(self.horizon, |(_, at)| at.min(self.horizon));
-        for reply in facts.events.iter().filter(|it| it.name == name && it.position < horizon) {
+        for reply in
+            facts.events.iter().filter(|event| event.name == name && event.position < horizon)
+        {
             let event = parsed(reply.data.as_ref());
             let output = event["data"].clone();
             let scope = scope().with("event", event);

@@ -84,8 +84,9 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         begun: Vec::new(),
         status: Status::default(),
     };
-    let deadline_us =
-        saga.deadline.map(|it| walk.timer("deadline", facts.now_us + in_micros(it), None));
+    let deadline_us = saga
+        .deadline
+        .map(|deadline| walk.timer("deadline", facts.now_us + in_micros(deadline), None));
     let limit_us = match deadline_us {
         Some(due_us) if saga.compensates_at_deadline => due_us,
         _ => NEVER_US,
@@ -104,7 +105,7 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
             walk.compensate(setback);
         }
     } else if let Progress::Done(output) = progress {
-        let result = Some(output.to_string()).filter(|it| it.len() <= PAYLOAD_BYTES_MAX);
+        let result = Some(output.to_string()).filter(|result| result.len() <= PAYLOAD_BYTES_MAX);
         walk.end(OrchestrationStatus::Completed, result, None);
     }
     let Walk { wanted: actions, mut status, is_past_pivot, is_pivot_open, .. } = walk;
@@ -147,7 +148,9 @@ impl<'a> Walk<'a> {
 
     fn sequence(&mut self, steps: &'a [Step], place: Place<'_>) -> Progress {
         let mut progress = steps.iter().map(|step| self.step(step, place));
-        progress.find(|it| !matches!(it, Progress::Done(_))).unwrap_or(Progress::Done(Json::NULL))
+        progress
+            .find(|progress| !matches!(progress, Progress::Done(_)))
+            .unwrap_or(Progress::Done(Json::NULL))
     }
 
     fn step(&mut self, step: &'a Step, place: Place<'_>) -> Progress {
@@ -238,7 +241,7 @@ impl<'a> Walk<'a> {
             StepKind::Saga { input, definition, .. } => {
                 match input
                     .as_ref()
-                    .map_or_else(|| Ok(scope["input"].clone()), |it| it.value(scope))
+                    .map_or_else(|| Ok(scope["input"].clone()), |template| template.value(scope))
                 {
                     Ok(input) => {
                         self.saga(definition, input, (&format!("{name}/"), place.limit_us))
@@ -249,7 +252,7 @@ impl<'a> Walk<'a> {
             StepKind::Parallel(steps) => {
                 let all: Vec<_> = steps.iter().map(|step| self.step(step, place)).collect();
                 all.into_iter()
-                    .find(|it| !matches!(it, Progress::Done(_)))
+                    .find(|progress| !matches!(progress, Progress::Done(_)))
                     .unwrap_or(Progress::Done(Json::NULL))
             }
             _ => self.sequence(step.inner(), place),
@@ -258,7 +261,8 @@ impl<'a> Walk<'a> {
 
     fn sleep(&mut self, name: &str, time: &Template, place: Place<'_>) -> Progress {
         let end_us = time.text(&self.scopes[place.scope]).and_then(|text| {
-            let after = spellings::duration(&text).map(|it| self.facts.now_us + in_micros(it)).ok();
+            let after =
+                spellings::duration(&text).map(|delay| self.facts.now_us + in_micros(delay)).ok();
             let at = after.or_else(|| Some(clock::instant(&text)?.0.saturating_mul(1_000)));
             at.ok_or_else(|| format!("{text:.100} is neither a duration nor a time with its zone"))
         });
@@ -289,7 +293,9 @@ impl<'a> Walk<'a> {
         };
         let is_meant = |name: &str| name.to_lowercase() == signal.to_lowercase();
         let mut failure = None;
-        for event in facts.events.iter().filter(|it| it.position < before && is_meant(&it.name)) {
+        for event in
+            facts.events.iter().filter(|event| event.position < before && is_meant(&event.name))
+        {
             let cancel = facts.commands("").find(|(word, _)| *word == "cancel");
             let is_late = cancel.is_some_and(|(_, at)| at < event.position.max(self.reached));
             if let Some(cancelled) = is_late.then(|| self.cancelled()).flatten() {
@@ -306,7 +312,9 @@ impl<'a> Walk<'a> {
             }
         }
         let limit_us = if self.is_past_pivot { NEVER_US } else { place.limit_us };
-        let due_us = step.timeout.map_or(limit_us, |it| limit_us.min(facts.now_us + in_micros(it)));
+        let due_us = step
+            .timeout
+            .map_or(limit_us, |timeout| limit_us.min(facts.now_us + in_micros(timeout)));
         let due_us = self.await_event(name, signal, due_us);
         let late = || format!("the signal {signal} has not come in time");
         if !self.is_past_pivot {
@@ -348,7 +356,9 @@ impl<'a> Walk<'a> {
                 timeout: compensation.timeout,
                 limit_us: NEVER_US,
                 scope,
-                compensates: Some(key.as_deref().unwrap_or(undone.map_or("", |it| &it.key))),
+                compensates: Some(
+                    key.as_deref().unwrap_or(undone.map_or("", |undone| &undone.key)),
+                ),
             };
             let (Progress::Done(_), tally) = self.act(&act, &|scope| Work::of(compensation, scope))
             else {

@@ -88,7 +88,9 @@ impl Walk<'_> {
         let facts = self.facts;
         let why = &last.failure.1;
         let (seen_from, verdict) = match &tally.interruption {
-            Some(it) => (it.position, it.verdict(facts, act.name, last.count)),
+            Some(interruption) => {
+                (interruption.position, interruption.verdict(facts, act.name, last.count))
+            }
             None => (last.attempt.position, facts.verdict(act.name, last.count)),
         };
         let skip = facts.commands(act.name).find(|(word, at)| *word == "skip" && *at > seen_from);
@@ -112,9 +114,9 @@ impl Walk<'_> {
             (Some(_), Some(_)) if last.failure.is_interruption() => {
                 self.retry(act, last, tally, NextKey::New)
             }
-            (None, Some(it)) => {
-                self.note(act.name, &it.why, it.at_us, true);
-                it.pause_us(facts.now_us).map_or(Progress::Waiting, |backoff_us| {
+            (None, Some(interruption)) => {
+                self.note(act.name, &interruption.why, interruption.at_us, true);
+                interruption.pause_us(facts.now_us).map_or(Progress::Waiting, |backoff_us| {
                     self.retry_after(act, last, tally, NextKey::Same, backoff_us)
                 })
             }
@@ -169,7 +171,7 @@ impl Walk<'_> {
                     identity::ATTEMPT_FOR_OLD
                 };
                 headers.insert(identity::ATTEMPT.to_owned(), number.to_string());
-                let first = tries.iter().find(|it| it.key == last.attempt.key);
+                let first = tries.iter().find(|tried| tried.key == last.attempt.key);
                 if key == NextKey::New {
                     headers.remove(identity::FIRST_SENT);
                 } else if let (Some(first), Some(_)) = (first, &tally.interruption) {

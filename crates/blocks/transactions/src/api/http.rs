@@ -137,18 +137,20 @@ async fn run(
     let of_key = key.map(|key| digest([key]).iter().map(|byte| format!("{byte:02x}")).collect());
     let id = checked(&id.or(of_key).unwrap_or_else(|| fresh_id(&*x.host.world)))?.to_owned();
     let timeout = timeout.map_or(Some(TIMEOUTS.0), |text| spellings::duration(&text).ok());
-    let timeout = timeout.filter(|it| !it.is_zero() && *it <= TIMEOUTS.1);
+    let timeout = timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUTS.1);
     let timeout = timeout
         .ok_or_else(|| malformed("timeout is a duration such as 10s, and an hour at most"))?;
     if !(1..=PARTICIPANTS_MAX).contains(&participants.len()) {
         return Err(malformed("a transaction has 1 to 32 participants"));
     }
     let fingerprint = digest([json::Json::of(&participants).to_string().as_bytes()]);
-    let parties =
-        participants.into_iter().map(|it| party(x.host, it)).collect::<Result<Vec<_>, _>>()?;
+    let parties = participants
+        .into_iter()
+        .map(|participant| party(x.host, participant))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut bindings = BTreeSet::new();
     if let Some((twice, _)) =
-        parties.iter().find(|(it, _)| it.path.is_none() && !bindings.insert(&it.name))
+        parties.iter().find(|(party, _)| party.path.is_none() && !bindings.insert(&party.name))
     {
         return Err(malformed(&format!(
             "the binding {} is named twice: give it all its statements at once",
@@ -207,14 +209,14 @@ async fn get(
     let [id] = request.path()?;
     let query = request.query();
     let coordinator = coordinator(x.host)?;
-    let named = query.app_id.get().filter(|it| !it.is_empty());
+    let named = query.app_id.get().filter(|address| !address.is_empty());
     let app = query.app(x.host)?;
     let app = named
-        .and_then(|it| it.split_once('.'))
+        .and_then(|address| address.split_once('.'))
         .map_or(app, |(id, namespace)| storage_name(namespace, id));
     let found = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?;
     let identity = coordinator.identity(&app).await.map_err(store_fault)?;
-    let lost_after_ms = identity.as_ref().and_then(|it| it.lost_after_ms);
+    let lost_after_ms = identity.as_ref().and_then(|identity| identity.lost_after_ms);
     let unknown = || Fault::new(&codes::UNKNOWN, format!("the transaction {id} {AFTER_RESTORE}"));
     match (found, named) {
         // It may be the retry of a lost transaction with that id, which is the one that a participant asks about.

@@ -96,10 +96,10 @@ impl From<Transaction> for ShownTransaction {
             Decision::Abort => "aborted",
         };
         let open = record.parties.iter().enumerate().filter(|(_, party)| !party.is_settled);
-        let in_doubt = open.map(|(at, it)| InDoubt {
-            name: it.name.clone(),
+        let in_doubt = open.map(|(at, party)| InDoubt {
+            name: party.name.clone(),
             branch: record.branch(at),
-            error: it.error.clone(),
+            error: party.error.clone(),
         });
         let in_doubt = in_doubt.collect();
         let began_at = rfc3339(Wall(record.began_ms));

@@ -20,7 +20,8 @@ pub(crate) struct HostParticipants(pub(crate) Weak<Host>);
 /// The system behind the binding `name`.
 pub(super) fn database(host: &Host, name: &str) -> Result<Arc<dyn TwoPhase>, String> {
     let components = host.components.load();
-    let output = components.of::<BindingComponent>().get(name).and_then(|it| it.output.as_ref());
+    let output =
+        components.of::<BindingComponent>().get(name).and_then(|binding| binding.output.as_ref());
     let output = output.ok_or_else(|| {
         format!("there is no output binding {name}{}", components.why_left_out(name))
     })?;
@@ -111,7 +112,7 @@ impl Participants for HostParticipants {
                 .and_then(|host| database(&host, &branch.party.name))
                 .map_err(No::Refused)?;
             let statements: Vec<SqlStatement> = serde_json::from_str(&work.to_string())
-                .map_err(|it| No::Refused(it.to_string()))?;
+                .map_err(|error| No::Refused(error.to_string()))?;
             let statements =
                 statements.into_iter().map(|SqlStatement { sql, params, rows_affected }| {
                     Statement { sql, params, rows_affected }

@@ -129,7 +129,8 @@ async fn recording(
 
 fn timeout(given: &Parameter, default: Duration) -> Result<Duration, Fault> {
     let Some(text) = given.get() else { return Ok(default) };
-    let time = outrigger_command::target::seconds(text).ok().filter(|it| *it <= TIMEOUT_MAX);
+    let time =
+        outrigger_command::target::seconds(text).ok().filter(|timeout| *timeout <= TIMEOUT_MAX);
     time.ok_or_else(|| malformed(&format!("{text:.40?} is no time of up to an hour, such as 30s")))
 }
 

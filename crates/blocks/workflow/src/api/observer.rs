@@ -223,20 +223,23 @@ impl Observer for Telemetry {
         };
         metrics::workflow_ended(&self.metrics, &instance.name, status, took);
         let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
-        let outage =
-            instance.failure.as_ref().filter(|it| !is_declined(it)).map(|it| &it.error_message);
+        let outage = instance
+            .failure
+            .as_ref()
+            .filter(|failure| !is_declined(failure))
+            .map(|failure| &failure.error_message);
         WatchedWork::end(
             self.metrics.begin_work(WorkKind::Workflows, &self.world),
             outage.is_some(),
         );
-        let parent = instance.parent.as_ref().and_then(|it| it.workflow_instance.as_ref());
+        let parent = instance.parent.as_ref().and_then(|parent| parent.workflow_instance.as_ref());
         // An instance is not slow for waiting until the time that it was scheduled for.
         let ran = took
             .min(Duration::from_micros(instance.ended_us.saturating_sub(instance.scheduled_us)));
         self.metrics.observe(&Observation {
             trace: context(instance.trace.as_ref()),
             subject: id,
-            parent_instance: parent.map_or("", |it| &it.instance_id),
+            parent_instance: parent.map_or("", |parent| &parent.instance_id),
             ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, self.outcome(outage))
         });
         if let Some(ids) = sampled(instance.trace.as_ref()) {

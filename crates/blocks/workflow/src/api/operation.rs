@@ -38,7 +38,7 @@ pub fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
 fn found(own: &Workflows, found: Result<Workflows, WorkflowError>) -> Result<Workflows, Fault> {
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     if found.app() != own.app() {
-        own.extensions().for_each(|it| found.extension(*it).expect_instances());
+        own.extensions().for_each(|extension| found.extension(*extension).expect_instances());
     }
     Ok(found)
 }

@@ -317,7 +317,11 @@ fn activity_name(events: &[HistoryEvent], number: i32) -> String {
 
 /// When `activity` has failed first in an earlier run, or else the time of the first of the last `times` failures.
 fn failing_since(instance: &Instance, events: &[HistoryEvent], activity: &str, times: u32) -> u64 {
-    let earlier = instance.failing.as_ref().filter(|it| it.name == activity).map(|it| it.since_us);
+    let earlier = instance
+        .failing
+        .as_ref()
+        .filter(|failing| failing.name == activity)
+        .map(|failing| failing.since_us);
     let failures = events.iter().rev().filter(|event| is_failure(event));
     let first = || failures.take(times as usize).last()?.timestamp.as_ref().map(micros);
     earlier.or_else(first).unwrap_or(instance.updated_us)
@@ -349,10 +353,12 @@ pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, Sto
         let keys: Vec<_> =
             suspended.iter().take(OF_SLOT_MAX).map(|id| Keys::new(app, id)).collect();
         let records = try_join_all(keys.iter().map(|keys| current_record(snapshot, keys))).await?;
-        let runs =
-            |record: &Option<Instance>| record.as_ref().is_some_and(|it| !it.claims.is_empty());
-        instances
-            .extend(suspended.into_iter().zip(records).filter(|it| runs(&it.1)).map(|it| it.0));
+        let runs = |record: &Option<Instance>| {
+            record.as_ref().is_some_and(|record| !record.claims.is_empty())
+        };
+        instances.extend(
+            suspended.into_iter().zip(records).filter(|pair| runs(&pair.1)).map(|pair| pair.0),
+        );
     }
     Ok(instances.len() as u64 + flow::report::due_gates(snapshot, app, now_us).await?)
 }
@@ -364,7 +370,7 @@ async fn waits_for_other_apps(
     id: &str,
 ) -> Result<bool, StoreFault> {
     let keys = Keys::new(app, id);
-    let waits = |it: Instance| it.needs_owner() && !it.needs_worker();
+    let waits = |instance: Instance| instance.needs_owner() && !instance.needs_worker();
     Ok(current_record(snapshot, &keys).await?.is_some_and(waits)
         && Scan::new(snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?.is_none())
 }

@@ -233,7 +233,7 @@ pub(crate) async fn problems(
         queues.retain(|(since_us, _)| now_us.saturating_sub(*since_us) >= UNSERVED_AFTER_US);
         queues.sort();
         for (waiting_us, group) in queues.into_iter().take(INSPECTED_MAX) {
-            let flow = stored_rule(&*snapshot, &name, &group.workflow).await?.map(|it| it.flow);
+            let flow = stored_rule(&*snapshot, &name, &group.workflow).await?.map(|rule| rule.flow);
             let app = owner_of(&name);
             let problem = |severity, since_us: u64| {
                 let what = format!("queued instances of {} do not start", group.workflow);

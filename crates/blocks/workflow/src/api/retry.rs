@@ -114,7 +114,7 @@ async fn retry(
 /// `from` and `result` are about the steps of the instance that is named.
 async fn paused_child(workflows: &Workflows, id: &str) -> Option<Fault> {
     const NAMED_MAX: usize = 5;
-    let paused = workflows.paused_descendants(id).await.ok().filter(|it| !it.is_empty())?;
+    let paused = workflows.paused_descendants(id).await.ok().filter(|paused| !paused.is_empty())?;
     let mut names = Vec::new();
     for (app, child) in paused.iter().take(NAMED_MAX) {
         let place =

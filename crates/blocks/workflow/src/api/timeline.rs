@@ -54,49 +54,69 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
     Some(match event.event_type.as_ref()? {
         // These only mark the start or end of a turn.
         EventType::WorkflowStarted(_) | EventType::WorkflowCompleted(_) => return None,
-        EventType::ExecutionStarted(it) => {
-            ("started", None, it.name.clone(), it.input.clone(), None)
+        EventType::ExecutionStarted(started) => {
+            ("started", None, started.name.clone(), started.input.clone(), None)
         }
-        EventType::ExecutionCompleted(it) => {
-            let status = it.workflow_status().as_str_name();
+        EventType::ExecutionCompleted(ended) => {
+            let status = ended.workflow_status().as_str_name();
             let status = status.trim_start_matches("ORCHESTRATION_STATUS_").to_lowercase();
-            ("ended", None, status, it.result.clone(), failed(&it.failure_details))
+            ("ended", None, status, ended.result.clone(), failed(&ended.failure_details))
         }
-        EventType::ExecutionTerminated(it) => ("terminated", None, none(), it.input.clone(), None),
-        EventType::ExecutionSuspended(it) => ("suspended", None, none(), it.input.clone(), None),
-        EventType::ExecutionResumed(it) => ("resumed", None, none(), it.input.clone(), None),
-        EventType::ExecutionStalled(it) => match Note::of(event) {
+        EventType::ExecutionTerminated(terminated) => {
+            ("terminated", None, none(), terminated.input.clone(), None)
+        }
+        EventType::ExecutionSuspended(suspended) => {
+            ("suspended", None, none(), suspended.input.clone(), None)
+        }
+        EventType::ExecutionResumed(resumed) => {
+            ("resumed", None, none(), resumed.input.clone(), None)
+        }
+        EventType::ExecutionStalled(stalled) => match Note::of(event) {
             Some(note) => of_retry(note),
-            None => ("stalled", None, none(), None, it.description.clone()),
+            None => ("stalled", None, none(), None, stalled.description.clone()),
         },
-        EventType::TaskScheduled(it) => {
-            ("activity wanted", number, it.name.clone(), it.input.clone(), None)
+        EventType::TaskScheduled(task) => {
+            ("activity wanted", number, task.name.clone(), task.input.clone(), None)
         }
-        EventType::TaskCompleted(it) => {
-            ("activity done", Some(it.task_scheduled_id), none(), it.result.clone(), None)
+        EventType::TaskCompleted(completed) => (
+            "activity done",
+            Some(completed.task_scheduled_id),
+            none(),
+            completed.result.clone(),
+            None,
+        ),
+        EventType::TaskFailed(failure) => {
+            let error = failed(&failure.failure_details);
+            ("activity failed", Some(failure.task_scheduled_id), none(), None, error)
         }
-        EventType::TaskFailed(it) => {
-            let error = failed(&it.failure_details);
-            ("activity failed", Some(it.task_scheduled_id), none(), None, error)
+        EventType::TimerCreated(created) => timer(created, number),
+        EventType::TimerFired(fired) => ("timer fired", Some(fired.timer_id), none(), None, None),
+        EventType::ChildWorkflowInstanceCreated(child) => {
+            ("workflow wanted", number, child.name.clone(), Some(child.instance_id.clone()), None)
         }
-        EventType::TimerCreated(it) => timer(it, number),
-        EventType::TimerFired(it) => ("timer fired", Some(it.timer_id), none(), None, None),
-        EventType::ChildWorkflowInstanceCreated(it) => {
-            ("workflow wanted", number, it.name.clone(), Some(it.instance_id.clone()), None)
+        EventType::ChildWorkflowInstanceCompleted(completed) => (
+            "workflow done",
+            Some(completed.task_scheduled_id),
+            none(),
+            completed.result.clone(),
+            None,
+        ),
+        EventType::ChildWorkflowInstanceFailed(failure) => {
+            let error = failed(&failure.failure_details);
+            ("workflow failed", Some(failure.task_scheduled_id), none(), None, error)
         }
-        EventType::ChildWorkflowInstanceCompleted(it) => {
-            ("workflow done", Some(it.task_scheduled_id), none(), it.result.clone(), None)
+        EventType::DetachedWorkflowInstanceCreated(detached) => {
+            ("workflow started", None, none(), Some(detached.instance_id.clone()), None)
         }
-        EventType::ChildWorkflowInstanceFailed(it) => {
-            let error = failed(&it.failure_details);
-            ("workflow failed", Some(it.task_scheduled_id), none(), None, error)
+        EventType::EventSent(sent) => {
+            ("event sent", None, sent.name.clone(), sent.input.clone(), None)
         }
-        EventType::DetachedWorkflowInstanceCreated(it) => {
-            ("workflow started", None, none(), Some(it.instance_id.clone()), None)
+        EventType::EventRaised(raised) => {
+            ("event", None, raised.name.clone(), raised.input.clone(), None)
         }
-        EventType::EventSent(it) => ("event sent", None, it.name.clone(), it.input.clone(), None),
-        EventType::EventRaised(it) => ("event", None, it.name.clone(), it.input.clone(), None),
-        EventType::ContinueAsNew(it) => ("began anew", None, none(), it.input.clone(), None),
+        EventType::ContinueAsNew(continued) => {
+            ("began anew", None, none(), continued.input.clone(), None)
+        }
     })
 }
 

@@ -49,7 +49,9 @@ impl Plan {
 
 /// The engine that has `target`.
 pub(super) fn engine_of<'a>(workflows: &'a Workflows, target: &Target) -> Option<&'a Workflows> {
-    workflows.engines().find(|it| it.hub().extension().map_or("", |it| it.name) == target.extension)
+    workflows.engines().find(|engine| {
+        engine.hub().extension().map_or("", |extension| extension.name) == target.extension
+    })
 }
 
 /// The action of one batch.
@@ -115,7 +117,8 @@ impl Actions<'_> {
         engine.until_applied(&target.id, row).await?;
         let verb = self.plan.verb();
         if (verb == Verb::Terminate || self.plan.is_recursive)
-            && let Some(instance) = current(engine, target).await?.filter(|it| it.has_children)
+            && let Some(instance) =
+                current(engine, target).await?.filter(|instance| instance.has_children)
             && let Some(event) = self.plan.event(false)
         {
             engine.control_descendants((&target.id, &instance), verb.action(), &event).await?;
@@ -162,5 +165,5 @@ impl Actions<'_> {
 /// The record of `target`, unless it is gone or another instance has its id.
 async fn current(engine: &Workflows, target: &Target) -> Result<Option<Instance>, StoreFault> {
     let found = record(&engine.hub().space, engine.app(), &target.id).await?;
-    Ok(found.filter(|it| it.first_run == target.first_run))
+    Ok(found.filter(|instance| instance.first_run == target.first_run))
 }

@@ -86,7 +86,8 @@ impl<'a> Drive<'a> {
     async fn step(&mut self, running: &AtomicU32) -> Result<bool, WorkflowError> {
         let hub = Arc::clone(self.workflows.hub());
         let began = hub.world().mono();
-        let Some(mut stored) = self.read().await?.filter(|it| !it.progress.has_ended()) else {
+        let Some(mut stored) = self.read().await?.filter(|stored| !stored.progress.has_ended())
+        else {
             // The plan has usually gone with the end. If it has not, it must not start this again and again.
             hub.space.write(vec![Write::Delete { key: PLANS.key(&self.key) }]).await?;
             return Ok(false);
@@ -159,7 +160,8 @@ impl<'a> Drive<'a> {
                         messages.extend(keys.enqueue_writes_in(instance.lane(), &message));
                         notices.push(keys.notice_write());
                     }
-                    let extension = engine.hub().extension().map_or("", |it| it.name).to_owned();
+                    let extension =
+                        engine.hub().extension().map_or("", |extension| extension.name).to_owned();
                     let first_run = instance.first_run.clone();
                     progress.page.push(Target { extension, id, first_run });
                 }
@@ -205,7 +207,7 @@ impl<'a> Drive<'a> {
                 return Ok(false);
             }
             let current = tx.get_raw(&PROGRESS.key(&self.key)).await?;
-            if current.is_none_or(|it| it.revision != *revision) {
+            if current.is_none_or(|row| row.revision != *revision) {
                 return Ok(false);
             }
             // A purge is how a full store gets room, and any batch has to be able to end there.

@@ -63,7 +63,7 @@ impl Workflows {
             verb: verb.into(),
             as_of_us: self.hub().now_us(),
             client: self.hub().client.clone(),
-            extensions: extensions.map(|it| it.name.to_owned()).collect(),
+            extensions: extensions.map(|extension| extension.name.to_owned()).collect(),
             ..Plan::default()
         }
     }
@@ -211,7 +211,7 @@ pub(crate) async fn cancel_restored(space: &Space) -> Result<(), StoreFault> {
         progress.end_if_over(space.now().0 * 1_000);
         progress.store(tx, key);
     };
-    rewrite(space, &PROGRESS, |it| !it.has_ended(), cancel).await.map(drop)
+    rewrite(space, &PROGRESS, |progress| !progress.has_ended(), cancel).await.map(drop)
 }
 
 /// Erases the [quotes] of all batches: their filters, and the ids and messages of their errors.

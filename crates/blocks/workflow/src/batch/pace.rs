@@ -124,7 +124,7 @@ async fn with_children(
 ) -> Result<Vec<Keys>, StoreFault> {
     let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let records =
-        snapshot.get_many(&Vec::from_iter(page.iter().map(|it| it.record.clone()))).await?;
+        snapshot.get_many(&Vec::from_iter(page.iter().map(|keys| keys.record.clone()))).await?;
     drop(snapshot);
     let mut children = Vec::new();
     for (keys, record) in page.iter().zip(records) {

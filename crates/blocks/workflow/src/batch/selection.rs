@@ -182,7 +182,9 @@ impl<'a> Selection<'a> {
             |(id, instance)| Selected { engine: workflows, id, instance: Some(instance) };
         let mut page = Vec::from_iter(found.instances.into_iter().map(selected));
         for engine in workflows.engines_in_use().into_iter().skip(1) {
-            let keys = Vec::from_iter(page.iter().map(|it| Keys::new(engine.app(), &it.id).record));
+            let keys = Vec::from_iter(
+                page.iter().map(|candidate| Keys::new(engine.app(), &candidate.id).record),
+            );
             let snapshot = engine.hub().space.snapshot(Level::Linearizable).await?;
             for (selected, stored) in page.iter_mut().zip(snapshot.get_many(&keys).await?) {
                 if stored.is_some() {
@@ -194,7 +196,9 @@ impl<'a> Selection<'a> {
             self.spares_refusals() && found.error().is_some_and(|error| error.is_declined)
         };
         page.retain(|Selected { engine, instance, .. }| {
-            instance.as_ref().is_some_and(|it| self.plan.applies_to(engine, it) && !is_spared(it))
+            instance.as_ref().is_some_and(|instance| {
+                self.plan.applies_to(engine, instance) && !is_spared(instance)
+            })
         });
         Ok((page, found.next))
     }
@@ -259,7 +263,7 @@ impl Workflows {
         let retry = Retry { if_failed_by_us: Some(as_of_us), ..Retry::default() };
         // The record tells whether a retry is needless. Only its command depends on the history.
         let is_needless =
-            |rule: RetryRule| rule(instance, &[], &retry).is_err_and(|it| it.is_needless());
+            |rule: RetryRule| rule(instance, &[], &retry).is_err_and(|error| error.is_needless());
         !instance.has_ended() && !extension.retry.is_none_or(is_needless)
     }
 }

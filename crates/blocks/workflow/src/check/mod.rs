@@ -107,7 +107,7 @@ impl Workflows {
         }
         let mut report = Report::default();
         report.add(path, &verdicts);
-        Ok(report.findings.first().map(|it| Suspect { cause: it.to_string(), ..suspect }))
+        Ok(report.findings.first().map(|finding| Suspect { cause: finding.to_string(), ..suspect }))
     }
 
     /// Whether the code of this process's workers fails on all instances of `suspect` too, so that they prove nothing.
@@ -117,12 +117,14 @@ impl Workflows {
     pub async fn fails_too(&self, suspect: &Suspect) -> Result<bool, CheckError> {
         for id in &suspect.ids {
             // It has ended meanwhile.
-            let Some(recording) = self.recording(id).await?.filter(|it| !it.has_failed) else {
+            let Some(recording) =
+                self.recording(id).await?.filter(|recording| !recording.has_failed)
+            else {
                 continue;
             };
             let verdict = self.verdict_on(&recording).await?;
             // These workers have other work, so they may just have been busy.
-            if verdict.is_none_or(|it| it.is_fatal() && !suspect.is_fatal) {
+            if verdict.is_none_or(|divergence| divergence.is_fatal() && !suspect.is_fatal) {
                 return Ok(false);
             }
         }
@@ -132,7 +134,8 @@ impl Workflows {
     async fn verdict_on(&self, recording: &Recording) -> Result<Option<Divergence>, CheckError> {
         let verdict = self.replay(recording, Timeouts::default()).await?;
         // A deploy restarts workers for other reasons too.
-        if verdict.as_ref().is_some_and(|it| it.kind == DivergenceKind::WorkerLost) {
+        if verdict.as_ref().is_some_and(|divergence| divergence.kind == DivergenceKind::WorkerLost)
+        {
             return self.replay(recording, Timeouts::default()).await;
         }
         Ok(verdict)

@@ -176,7 +176,7 @@ fn step(event: &HistoryEvent) -> Option<u64> {
 }
 
 fn failed(step: u64, failure: Option<&TaskFailureDetails>) -> u64 {
-    with_text(with_text(step, "failed"), failure.map_or("", |it| &it.error_type))
+    with_text(with_text(step, "failed"), failure.map_or("", |failure| &failure.error_type))
 }
 
 /// Collects the measures of one instance while it computes its path.
@@ -214,11 +214,11 @@ impl Profile {
                 Some(EventType::ChildWorkflowInstanceCompleted(done)) => {
                     self.payload(step(done.task_scheduled_id), done.result.as_deref())
                 }
-                Some(EventType::TaskFailed(it)) => {
-                    failed(step(it.task_scheduled_id), it.failure_details.as_ref())
+                Some(EventType::TaskFailed(task)) => {
+                    failed(step(task.task_scheduled_id), task.failure_details.as_ref())
                 }
-                Some(EventType::ChildWorkflowInstanceFailed(it)) => {
-                    failed(step(it.task_scheduled_id), it.failure_details.as_ref())
+                Some(EventType::ChildWorkflowInstanceFailed(child)) => {
+                    failed(step(child.task_scheduled_id), child.failure_details.as_ref())
                 }
                 Some(EventType::TimerFired(fired)) => step(fired.timer_id),
                 Some(EventType::EventRaised(raised)) => {
@@ -275,7 +275,7 @@ impl Profile {
     }
 
     fn measure(&mut self, place: u64, value: f64) {
-        if let Some(known) = self.measures.iter_mut().find(|it| it.place == place) {
+        if let Some(known) = self.measures.iter_mut().find(|measure| measure.place == place) {
             known.least = known.least.min(value);
             known.greatest = known.greatest.max(value);
         } else if self.measures.len() < MEASURES_MAX {
@@ -334,7 +334,7 @@ mod tests {
             paths.take().into_iter().for_each(|path| all.merge(path).unwrap());
         }
         let [path] = &all.take()[..] else { panic!("not one path") };
-        let ids = Vec::from_iter(path.samples.iter().map(|it| it.id.as_str()));
+        let ids = Vec::from_iter(path.samples.iter().map(|sample| sample.id.as_str()));
         assert_eq!(path.instances, 600);
         assert!(ids.contains(&"0") && ids.contains(&"599") && ids.len() <= super::FEW, "{ids:?}");
     }

@@ -197,7 +197,8 @@ impl<'a> Plan<'a> {
         };
         // There is no history to contradict. But a failure in the first turn is final, so it is reported unless the app means it.
         let may_end = self.recording.is_new
-            && endings(response).all(|it| it.failure_details.as_ref().is_none_or(is_declined));
+            && endings(response)
+                .all(|ending| ending.failure_details.as_ref().is_none_or(is_declined));
         if may_end {
             return None;
         }
@@ -269,10 +270,10 @@ impl Numbered {
 
 fn begins_rerun(event: &HistoryEvent) -> bool {
     match &event.event_type {
-        Some(EventType::TaskScheduled(it)) => it.rerun_parent_instance_info.is_some(),
-        Some(EventType::TimerCreated(it)) => it.rerun_parent_instance_info.is_some(),
-        Some(EventType::ChildWorkflowInstanceCreated(it)) => {
-            it.rerun_parent_instance_info.is_some()
+        Some(EventType::TaskScheduled(task)) => task.rerun_parent_instance_info.is_some(),
+        Some(EventType::TimerCreated(timer)) => timer.rerun_parent_instance_info.is_some(),
+        Some(EventType::ChildWorkflowInstanceCreated(child)) => {
+            child.rerun_parent_instance_info.is_some()
         }
         _ => false,
     }
@@ -368,7 +369,9 @@ pub(super) mod tests {
     fn verdict(recording: &Recording, cut: usize, actions: &str) -> String {
         let plan = Plan::of(recording).unwrap();
         let divergence = plan.judge(&plan.cuts[cut], &response(actions));
-        divergence.map(|it| format!("{}: {}", it.place, it.reason)).unwrap_or_default()
+        divergence
+            .map(|divergence| format!("{}: {}", divergence.place, divergence.reason))
+            .unwrap_or_default()
     }
 
     #[test]

@@ -123,7 +123,10 @@ impl Recording {
             id: keys.instance.clone(),
             workflow_name: record.name.clone(),
             events: events.into_iter().map(Encoded).collect(),
-            ancestry: record.ancestry.as_ref().map(|it| Encoded(it.encode_to_vec().into())),
+            ancestry: record
+                .ancestry
+                .as_ref()
+                .map(|ancestry| Encoded(ancestry.encode_to_vec().into())),
             is_new: record.is_new,
             needs_turn: record.needs_turn,
             is_stalled: record.cannot_be_replayed(),
@@ -144,7 +147,7 @@ impl Recording {
     /// About how much memory it takes.
     pub(super) fn bytes(&self) -> usize {
         let messages = self.events.iter().chain(&self.ancestry);
-        let content: usize = messages.map(|it| size_of::<Encoded>() + it.0.len()).sum();
+        let content: usize = messages.map(|message| size_of::<Encoded>() + message.0.len()).sum();
         size_of::<Self>() + self.id.len() + content
     }
 }

@@ -69,7 +69,8 @@ impl Workflows {
     ) -> Result<Option<Divergence>, CheckError> {
         let unreadable = || CheckError::Unreadable(recording.id.clone());
         let plan = Plan::of(recording).map_err(|_| unreadable())?;
-        let ancestry = recording.ancestry.clone().map(|it| PropagatedHistory::decode(it.0));
+        let ancestry =
+            recording.ancestry.clone().map(|encoded| PropagatedHistory::decode(encoded.0));
         let ancestry = ancestry.transpose().map_err(|_| unreadable())?;
         let world = &**self.hub().world();
         let deadline = Deadline::after(world, timeouts.worker);
@@ -150,7 +151,8 @@ impl Replay<'_> {
                 return outcome;
             };
             let verdict = self.plan.judge(cut, &response_to(&mut sent).await?);
-            if verdict.as_ref().is_none_or(|it| it.kind != DivergenceKind::Missing) {
+            if verdict.as_ref().is_none_or(|divergence| divergence.kind != DivergenceKind::Missing)
+            {
                 return Ok(verdict);
             }
             asked.push(sent.worker);

@@ -125,17 +125,19 @@ impl Report {
         self.replayed += verdicts.len() as u64;
         // They are counted where the first sample diverges.
         let mut not_replayed = path.instances.saturating_sub(verdicts.len() as u64);
-        let place = |verdict: &Option<Divergence>| verdict.as_ref().map(|it| it.place.clone());
+        let place = |verdict: &Option<Divergence>| {
+            verdict.as_ref().map(|divergence| divergence.place.clone())
+        };
         let is_unanimous = verdicts.len() == path.samples.len()
             && verdicts.windows(2).all(|pair| place(&pair[0]) == place(&pair[1]));
         for (sample, verdict) in path.samples.iter().zip(verdicts) {
             let Some(divergence) = verdict else { continue };
-            let is_same = |it: &Finding| {
-                it.workflow_name == sample.workflow_name
-                    && it.divergence.place == divergence.place
-                    && it.divergence.kind == divergence.kind
-                    && it.was_stalled == sample.is_stalled
-                    && it.has_failed == sample.has_failed
+            let is_same = |finding: &Finding| {
+                finding.workflow_name == sample.workflow_name
+                    && finding.divergence.place == divergence.place
+                    && finding.divergence.kind == divergence.kind
+                    && finding.was_stalled == sample.is_stalled
+                    && finding.has_failed == sample.has_failed
             };
             let at = self.findings.iter().position(is_same).unwrap_or(self.findings.len());
             if at == self.findings.len() {

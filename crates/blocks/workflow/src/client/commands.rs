@@ -46,7 +46,9 @@ impl Workflows {
         let own = &Keys::new(&self.hub().app, id);
         let body = |tx: Tx| async move {
             let found = tx.get(&INSTANCES, &own.pair()).await?.map(|(instance, _)| instance);
-            let Some(mut instance) = found.filter(|it| it.run == run && !it.has_ended()) else {
+            let Some(mut instance) =
+                found.filter(|instance| instance.run == run && !instance.has_ended())
+            else {
                 let gone = WorkflowError::NotFound(id.to_owned());
                 return Err(outrigger_keyspace::TransactError::Refused(gone));
             };
@@ -88,7 +90,9 @@ impl Workflows {
             let range = NOTED.range(&(name.clone(),));
             for row in Scan::new(&*snapshot, &NOTED, range).limit(NOTED_MAX).rows().await? {
                 let instance = current_record(&*snapshot, &Keys::new(&name, &row.key.1)).await?;
-                found.extend(instance.map(|it| (owner_of(&name).to_owned(), row.key.1, it)));
+                found.extend(
+                    instance.map(|instance| (owner_of(&name).to_owned(), row.key.1, instance)),
+                );
             }
         }
         Ok(found)

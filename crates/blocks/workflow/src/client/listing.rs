@@ -236,7 +236,7 @@ fn merged(pages: [Page; 2], order: Order, max: usize) -> Page {
     for (side, (page, _)) in pages.into_iter().enumerate() {
         all.extend(page.into_iter().map(|instance| (side, instance)));
     }
-    let time = |it: &Instance| if order == Order::Id { 0 } else { it.created_us };
+    let time = |instance: &Instance| if order == Order::Id { 0 } else { instance.created_us };
     all.sort_by(|(_, a), (_, b)| (time(&a.1), &a.0).cmp(&(time(&b.1), &b.0)));
     if order == Order::Newest {
         all.reverse();

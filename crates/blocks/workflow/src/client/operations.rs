@@ -121,8 +121,8 @@ impl Workflows {
             // Other processes have all the slots.
             hub.ownership.is_assigned.send_replace(true);
         }
-        let raised =
-            raised.map(|it| Box::new(unnumbered_event(hub.now_us(), EventType::EventRaised(it))));
+        let raised = raised
+            .map(|raised| Box::new(unnumbered_event(hub.now_us(), EventType::EventRaised(raised))));
         let (response, created) = oneshot::channel();
         hub.signal(
             &id,

@@ -74,7 +74,8 @@ impl Workflows {
             self.terminate_found((id, &instance), None, recurse).await?;
             // Once it has ended, it may be purged or replaced at any time.
             let found = record(&self.hub().space, &self.hub().app, id).await?;
-            let Some(found) = found.filter(|it| it.first_run == instance.first_run) else {
+            let Some(found) = found.filter(|current| current.first_run == instance.first_run)
+            else {
                 return Ok(0);
             };
             instance = found;
@@ -132,10 +133,13 @@ impl Workflows {
             let (instances, more) = self.list((Order::Id, after.as_deref()), PAGE, status).await?;
             after = instances.last().map(|(id, _)| id.clone());
             let matching = instances.into_iter().filter(|(_, instance)| purge.matches(instance));
-            let is_link = |(_, it): &(String, Instance)| it.parent.is_some() && it.has_children;
+            let is_link = |(_, instance): &(String, Instance)| {
+                instance.parent.is_some() && instance.has_children
+            };
             let (links, others): (Vec<_>, Vec<_>) = matching.partition(is_link);
-            let ended =
-                |(id, it): &(String, Instance)| Ended::of(Keys::new(&self.hub().app, id), it);
+            let ended = |(id, instance): &(String, Instance)| {
+                Ended::of(Keys::new(&self.hub().app, id), instance)
+            };
             let others: Vec<Ended> = others.iter().map(ended).collect();
             count.fetch_add(remove(self.hub(), &others).await?, Relaxed);
             for (id, instance) in &links {
@@ -191,7 +195,8 @@ async fn remove(hub: &Hub, instances: &[Ended]) -> Result<u32, WorkflowError> {
 async fn delete_instance(tx: &Tx, ended: &Ended) -> Result<bool, TransactError<WorkflowError>> {
     let keys = &ended.keys;
     let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
-    let Some(instance) = found.filter(|it| it.has_ended() && it.created_us == ended.created_us)
+    let Some(instance) =
+        found.filter(|instance| instance.has_ended() && instance.created_us == ended.created_us)
     else {
         return Ok(false);
     };

@@ -104,8 +104,10 @@ impl Rerun {
     /// The position of the event in the source's history, if it has all that this request replaces.
     fn position(&self, events: &[HistoryEvent]) -> Result<usize, WorkflowError> {
         let event = self.event;
-        let numbered =
-            events.iter().enumerate().filter(|(_, it)| u32::try_from(it.event_id) == Ok(event));
+        let numbered = events
+            .iter()
+            .enumerate()
+            .filter(|(_, candidate)| u32::try_from(candidate.event_id) == Ok(event));
         for (at, found) in numbered {
             let what = match found.event_type {
                 Some(EventType::TimerCreated(_)) if self.input.is_some() => "input",
@@ -154,13 +156,17 @@ fn copy(
     turn.record.replacement = replacement(source, kept, &turn.events);
     let origin = Some(pb::RerunParentInstanceInfo { instance_id: rerun.of.clone() });
     match turn.events.last_mut().and_then(|event| event.event_type.as_mut()) {
-        Some(EventType::TaskScheduled(it)) => it.rerun_parent_instance_info = origin,
-        Some(EventType::TimerCreated(it)) => it.rerun_parent_instance_info = origin,
-        Some(EventType::ChildWorkflowInstanceCreated(it)) => it.rerun_parent_instance_info = origin,
+        Some(EventType::TaskScheduled(task)) => task.rerun_parent_instance_info = origin,
+        Some(EventType::TimerCreated(timer)) => timer.rerun_parent_instance_info = origin,
+        Some(EventType::ChildWorkflowInstanceCreated(child)) => {
+            child.rerun_parent_instance_info = origin
+        }
         _ => {}
     }
     // The activities that run again begin now.
-    for event in turn.events.iter_mut().filter(|it| turn.record.activities.contains(&it.event_id)) {
+    for event in
+        turn.events.iter_mut().filter(|event| turn.record.activities.contains(&event.event_id))
+    {
         event.timestamp = Some(timestamp(context.now_us));
     }
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
@@ -185,7 +191,10 @@ fn replacement(
     let hash = |event| step_of(event).map(|(name, input)| call_hash(name, input));
     let had = hash(kept.last()?)?;
     let given = hash(copied.last()?)?;
-    let asked = source.replacement.filter(|it| it.given == had).map_or(had, |it| it.asked);
+    let asked = source
+        .replacement
+        .filter(|replacement| replacement.given == had)
+        .map_or(had, |replacement| replacement.asked);
     let position = u32::try_from(copied.len() - 1).ok()?;
     let attempt = Some(copied.last()?.event_id);
     (asked != given).then_some(Replacement { asked, given, position, attempt })

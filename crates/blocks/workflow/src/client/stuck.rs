@@ -278,7 +278,7 @@ pub(crate) fn failing_in_runs(
     events: &[HistoryEvent],
     times: u32,
 ) -> Option<Obstacle> {
-    instance.failing.as_ref().filter(|it| it.times >= times)?.obstacle(events)
+    instance.failing.as_ref().filter(|failing| failing.times >= times)?.obstacle(events)
 }
 
 /// An activity that keeps losing its worker, as one does that crashes it, or that has lost the last worker that knew it.
@@ -286,8 +286,9 @@ pub(crate) fn interrupted(instance: &Instance, events: &[HistoryEvent]) -> Optio
     events.iter().find_map(|event| {
         let Some(EventType::TaskScheduled(task)) = &event.event_type else { return None };
         let times = *instance.interruptions.get(&event.event_id)?;
-        let is_claimed = instance.claims.iter().any(|it| it.activities.contains(&event.event_id));
-        if instance.offer(event.event_id).is_some_and(|it| !it.is_overflow()) && !is_claimed {
+        let is_claimed =
+            instance.claims.iter().any(|claim| claim.activities.contains(&event.event_id));
+        if instance.offer(event.event_id).is_some_and(|offer| !offer.is_overflow()) && !is_claimed {
             return Some(Obstacle::Stalled(format!("Activity not available: {}", task.name)));
         }
         (times >= INTERRUPTIONS_MIN).then(|| Obstacle::Failing {
@@ -307,7 +308,8 @@ impl FailingActivity {
     /// What it is for its instance, unless it has succeeded in the `events` of the present run.
     fn obstacle(&self, events: &[HistoryEvent]) -> Option<Obstacle> {
         let Self { name, times, error, .. } = self.clone();
-        let has_succeeded = outcomes(events.iter()).any(|it| it.0 == name && it.1.is_none());
+        let has_succeeded =
+            outcomes(events.iter()).any(|outcome| outcome.0 == name && outcome.1.is_none());
         (!has_succeeded).then_some(Obstacle::Failing { activity: name, times, error })
     }
 }

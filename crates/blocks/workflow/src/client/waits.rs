@@ -117,8 +117,8 @@ impl Open {
             }
             Some(EventType::TimerCreated(timer)) => {
                 match (timer.origin, due(timer.fire_at.as_ref())) {
-                    (Some(Origin::ExternalEvent(it)), until_us) => {
-                        Awaited::Event { name: Some(it.name), until_us }
+                    (Some(Origin::ExternalEvent(external)), until_us) => {
+                        Awaited::Event { name: Some(external.name), until_us }
                     }
                     (Some(Origin::ActivityRetry(_) | Origin::ChildWorkflowRetry(_)), Some(at)) => {
                         Awaited::Retry(at)
@@ -126,8 +126,8 @@ impl Open {
                     (_, at) => Awaited::Timer(at.unwrap_or(u64::MAX)),
                 }
             }
-            Some(EventType::ExecutionResumed(it)) => {
-                return self.move_timers(moved_by(&it).unwrap_or_default());
+            Some(EventType::ExecutionResumed(resumed)) => {
+                return self.move_timers(moved_by(&resumed).unwrap_or_default());
             }
             Some(other) => return self.close(&other),
             None => return,
@@ -138,14 +138,14 @@ impl Open {
     /// Removes the wait that `event` ends.
     fn close(&mut self, event: &EventType) {
         let number = match event {
-            EventType::TaskCompleted(it) => Some(it.task_scheduled_id),
-            EventType::TaskFailed(it) => Some(it.task_scheduled_id),
-            EventType::ChildWorkflowInstanceCompleted(it) => Some(it.task_scheduled_id),
-            EventType::ChildWorkflowInstanceFailed(it) => Some(it.task_scheduled_id),
-            EventType::TimerFired(it) => Some(it.timer_id),
-            EventType::EventRaised(it) => self.waits.iter().find_map(|(number, wait)| {
+            EventType::TaskCompleted(task) => Some(task.task_scheduled_id),
+            EventType::TaskFailed(task) => Some(task.task_scheduled_id),
+            EventType::ChildWorkflowInstanceCompleted(child) => Some(child.task_scheduled_id),
+            EventType::ChildWorkflowInstanceFailed(child) => Some(child.task_scheduled_id),
+            EventType::TimerFired(timer) => Some(timer.timer_id),
+            EventType::EventRaised(raised) => self.waits.iter().find_map(|(number, wait)| {
                 let Awaited::Event { name: Some(name), .. } = &wait.what else { return None };
-                (name.to_lowercase() == it.name.to_lowercase()).then_some(*number)
+                (name.to_lowercase() == raised.name.to_lowercase()).then_some(*number)
             }),
             _ => None,
         };
@@ -181,7 +181,8 @@ impl Workflows {
                 open.apply(event);
             }
         }
-        let start = record.timers.iter().find(|it| it.number == START_TIMER && it.due_us > now_us);
+        let start =
+            record.timers.iter().find(|timer| timer.number == START_TIMER && timer.due_us > now_us);
         let first = match (start, turn_since) {
             _ if record.is_suspended => Some((Awaited::Resume, record.updated_us)),
             (Some(start), _) => Some((Awaited::Start(start.due_us), record.created_us)),

@@ -85,15 +85,15 @@ impl Flows {
                 writes.push(put(key, &place));
                 // A rate counts it from now on. A retried instance has had its first turn before.
                 let has_begun = !place.is_pending && (was_pending || was_queued);
-                has_begun && after.stage() == Stage::Admitted && !lacks(|it| it.rate.is_some())
+                has_begun && after.stage() == Stage::Admitted && !lacks(|flow| flow.rate.is_some())
             }
             Some(Entry::Queued { key, .. }) => {
                 writes.push(put(key, &Mark {}));
                 true
             }
             None => {
-                let was_free = before.is_some_and(|it| it.stage() == Stage::Free);
-                !was_free || !lacks(|it| it.concurrency.is_some())
+                let was_free = before.is_some_and(|before| before.stage() == Stage::Free);
+                !was_free || !lacks(|flow| flow.concurrency.is_some())
             }
         };
         if concerns_gate && let Some(group) = group {

@@ -160,7 +160,7 @@ impl Gates {
     /// Admits the next instances of `group`, and sets the gate's timer if no end of an instance will.
     pub(super) async fn admit(&self, slot: &Slot, group: &Group) -> Result<(), StoreFault> {
         let rule = self.flows.rule(&**self.world(), &group.workflow).await?;
-        let flow = &rule.map(|it| it.flow).unwrap_or_default();
+        let flow = &rule.map(|rule| rule.flow).unwrap_or_default();
         let body = |tx: Tx| async move { self.admit_in(&tx, group, flow).await };
         Box::pin(continuing(self.as_owner(slot, body))).await
     }
@@ -299,7 +299,7 @@ fn room_beside_pending(window: &Window, rate: Rate) -> u32 {
 
 async fn delete_unless_set_again(tx: &Tx, timer: &Timer) -> Attempt<()> {
     // The commit does not depend on a timer that has been set again, or a busy group would make it start over forever.
-    if tx.peek_raw(&timer.stored_key).await?.is_some_and(|it| it.revision == timer.revision) {
+    if tx.peek_raw(&timer.stored_key).await?.is_some_and(|row| row.revision == timer.revision) {
         tx.get_raw(&timer.stored_key).await?;
         tx.write(Write::Delete { key: timer.stored_key.clone() });
     }

@@ -51,7 +51,8 @@ pub(crate) struct Tally {
 
 impl Tally {
     fn has_waited_since(&mut self, since_us: u64) {
-        self.waiting_since_us = Some(self.waiting_since_us.map_or(since_us, |it| it.min(since_us)));
+        self.waiting_since_us =
+            Some(self.waiting_since_us.map_or(since_us, |earliest_us| earliest_us.min(since_us)));
     }
 }
 

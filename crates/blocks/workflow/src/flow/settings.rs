@@ -60,7 +60,8 @@ impl Flows {
     /// Whether it is known that `workflow` has no flow for which `has_limit` holds.
     pub(super) fn lacks(&self, workflow: &str, has_limit: fn(&Flow) -> bool) -> bool {
         self.known.borrow().as_ref().is_some_and(|known| {
-            known.is_settled && known.by_name.get(workflow).is_none_or(|it| !has_limit(&it.flow))
+            known.is_settled
+                && known.by_name.get(workflow).is_none_or(|rule| !has_limit(&rule.flow))
         })
     }
 
@@ -90,7 +91,8 @@ impl Flows {
         world: &dyn World,
         workflow: &str,
     ) -> Result<Option<Rule>, StoreFault> {
-        let is_settled = |known: &Option<Known>| known.as_ref().is_none_or(|it| it.is_settled);
+        let is_settled =
+            |known: &Option<Known>| known.as_ref().is_none_or(|known| known.is_settled);
         let rule = |known: &Option<Known>| known.as_ref()?.by_name.get(workflow).cloned();
         {
             let known = self.known.borrow();

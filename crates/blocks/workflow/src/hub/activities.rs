@@ -3,7 +3,7 @@
 //! An activity counts as in flight until its runner has taken its [`Report`]. So at any moment a runner knows of each
 //! activity that this process has started: either it is in flight, or the runner has its result.
 
-use crate::{workers::REFUSALS_MAX};
+use crate::workers::REFUSALS_MAX;
 use outrigger_proto::workflows::HistoryEvent;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};

@@ -6,7 +6,7 @@ use crate::{
     events::start_among,
     flow::{Flows, Rule},
     record::{Destination, Instance},
-    };
+};
 use outrigger_proto::workflows::HistoryEvent;
 use outrigger_resources::saga::Options;
 use parking_lot::Mutex;
@@ -118,8 +118,7 @@ impl Documents {
     /// Gives `record` the destination of its workflow, unless it has one.
     pub(crate) fn add_destination(&self, record: &mut Instance) {
         if record.destination.is_none() {
-            record.destination =
-                self.destinations.lock().get(&record.name).cloned().map(Box::new);
+            record.destination = self.destinations.lock().get(&record.name).cloned().map(Box::new);
         }
     }
 

@@ -48,7 +48,10 @@ use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus};
 use outrigger_resources::saga::Flow;
 use outrigger_work::Tracker;
 use parking_lot::Mutex;
-use std::{sync::{Arc, OnceLock}, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 

@@ -8,7 +8,11 @@ use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_work::{Slot, Slots};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::AtomicBool}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 

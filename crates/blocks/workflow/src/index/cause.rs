@@ -90,17 +90,18 @@ impl Instance {
     fn error_of<'a>(&'a self, failure: &'a TaskFailureDetails) -> InstanceError<'a> {
         let known = self.summary.as_ref().and_then(|summary| summary.diagnosis.as_ref());
         InstanceError {
-            cause: CauseId(
-                known.map_or_else(|| diagnose(self, failure, &[], None).cause, |it| it.cause),
-            ),
+            cause: CauseId(known.map_or_else(
+                || diagnose(self, failure, &[], None).cause,
+                |diagnosis| diagnosis.cause,
+            )),
             error_type: known
-                .and_then(|it| it.error_type.as_deref())
+                .and_then(|diagnosis| diagnosis.error_type.as_deref())
                 .unwrap_or(&failure.error_type),
             raised_type: &failure.error_type,
-            step: known.and_then(|it| it.step.as_deref()),
+            step: known.and_then(|diagnosis| diagnosis.step.as_deref()),
             message: &failure.error_message,
             at_us: self.halted_us().unwrap_or(self.updated_us),
-            is_declined: known.is_some_and(|it| it.is_declined),
+            is_declined: known.is_some_and(|diagnosis| diagnosis.is_declined),
         }
     }
 
@@ -151,7 +152,7 @@ pub(super) fn diagnose(
     for event in history {
         if let Some(EventType::ExecutionStarted(started)) = &event.event_type {
             data.add_json(started.input.as_deref().unwrap_or_default());
-            started.workflow_instance.iter().for_each(|it| data.add(&it.instance_id));
+            started.workflow_instance.iter().for_each(|instance| data.add(&instance.instance_id));
         }
     }
     instance.tags.values().for_each(|value| data.add(value));
@@ -165,9 +166,9 @@ pub(super) fn diagnose(
         format!("{}\n{}\n{place}", details.error_type, data.pattern(message))
     };
     let [of_step_print, own_print] =
-        [of_step, own].map(|it| it.map(fingerprint).unwrap_or_default());
+        [of_step, own].map(|text| text.map(fingerprint).unwrap_or_default());
     let step = waiting_at.or(step.map(|(name, _)| name));
-    let is_refusal = is_declined(failure) || passed_on.is_some_and(|(_, it)| is_declined(it));
+    let is_refusal = is_declined(failure) || passed_on.is_some_and(|(_, cause)| is_declined(cause));
     let shortened = |name: &str| format!("{name:.NAME_CHARS_MAX$}");
     Diagnosis {
         cause: CauseId::of(&[&instance.name, step.unwrap_or_default(), &of_step_print, &own_print])
@@ -210,7 +211,8 @@ fn passes_on(failure: &TaskFailureDetails, of_step: &TaskFailureDetails) -> bool
 fn unwrapped(message: &str) -> &str {
     let [after_number, by_go, by_java] = WRAPPERS;
     let numbered = message.rsplit_once(" task #").and_then(|(_, rest)| {
-        rest.trim_start_matches(|it: char| it.is_ascii_digit()).strip_prefix(after_number)
+        rest.trim_start_matches(|character: char| character.is_ascii_digit())
+            .strip_prefix(after_number)
     });
     let mut rest = numbered.unwrap_or(message);
     for wrapper in [by_go, by_java] {
@@ -228,7 +230,7 @@ fn place(stack_trace: &str) -> String {
     }
     // JavaScript and Java have it first: `at charge (shop.js:7:3)`.
     let frame = stack_trace.lines().find_map(|line| line.trim_start().strip_prefix("at "));
-    frame.and_then(|it| it.split_once('(')).map_or("", |(function, _)| function).to_owned()
+    frame.and_then(|frame| frame.split_once('(')).map_or("", |(function, _)| function).to_owned()
 }
 
 /// A type as it is compared: in lower case, and without its package.

@@ -90,7 +90,10 @@ impl Filter {
     pub fn matches(&self, instance: &Instance) -> bool {
         let created = Wall(instance.created_us / 1_000);
         let has_custom_status = |wanted: &str| {
-            instance.custom_status.as_deref().is_some_and(|it| unquoted(it) == unquoted(wanted))
+            instance
+                .custom_status
+                .as_deref()
+                .is_some_and(|status| unquoted(status) == unquoted(wanted))
         };
         (self.status.is_empty() || self.status.contains(&instance.status()))
             && self.name.as_ref().is_none_or(|name| *name == instance.name)
@@ -128,7 +131,8 @@ impl Filter {
             return true;
         }
         let Some(error) = instance.error() else { return false };
-        let has_type = |wanted: &str| error.types().iter().any(|it| same_type(it, wanted));
+        let has_type =
+            |wanted: &str| error.types().iter().any(|error_type| same_type(error_type, wanted));
         let has_text = |text: &str| error.message.to_lowercase().contains(&text.to_lowercase());
         let failed = Wall(error.at_us / 1_000);
         self.error.as_deref().is_none_or(has_type)
@@ -175,7 +179,7 @@ pub(crate) fn status_named(word: &str) -> Result<OrchestrationStatus, UnknownSta
 
 /// The inverse of [`status_named`].
 pub(crate) fn name_of_status(status: OrchestrationStatus) -> &'static str {
-    STATUSES.iter().find(|(_, it)| *it == status).map_or("", |(name, _)| name)
+    STATUSES.iter().find(|(_, candidate)| *candidate == status).map_or("", |(name, _)| name)
 }
 
 mod statuses {

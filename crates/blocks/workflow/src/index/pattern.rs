@@ -48,8 +48,9 @@ impl Data {
         let mut at = 0;
         while let Some(word) = words.get(at) {
             let rest = &words[at..];
-            let is_next =
-                |value: &&Vec<String>| rest.get(..value.len()).is_some_and(|it| **value == it);
+            let is_next = |value: &&Vec<String>| {
+                rest.get(..value.len()).is_some_and(|words| **value == words)
+            };
             let value_length = self.0.iter().filter(is_next).map(Vec::len).max();
             let is_data = value_length.is_some() || is_variable(word) && !is_status(&words, at);
             if !is_data {
@@ -64,19 +65,22 @@ impl Data {
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    let is_separator = |it: char| !it.is_alphanumeric() && !"-_.@".contains(it);
+    let is_separator =
+        |character: char| !character.is_alphanumeric() && !"-_.@".contains(character);
     let words = text.split(is_separator).map(|word| word.trim_matches(['.', '-']));
     words.filter(|word| !word.is_empty()).take(WORDS_MAX)
 }
 
 /// Whether `word` is a number, an id, a time or an address.
 fn is_variable(word: &str) -> bool {
-    word.contains(|it: char| it.is_ascii_digit() || it == '@')
-        || word.len() >= HEXADECIMAL_MIN && word.chars().all(|it| it.is_ascii_hexdigit())
+    word.contains(|character: char| character.is_ascii_digit() || character == '@')
+        || word.len() >= HEXADECIMAL_MIN
+            && word.chars().all(|character| character.is_ascii_hexdigit())
 }
 
 fn is_status(words: &[&str], at: usize) -> bool {
-    let announces = |word: &str| BEFORE_STATUS.iter().any(|it| it.eq_ignore_ascii_case(word));
+    let announces =
+        |word: &str| BEFORE_STATUS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word));
     // Python's `requests` begins with the status: `503 Server Error`.
     words[at].parse::<u16>().is_ok_and(|number| (400..600).contains(&number))
         && (at > 0 && announces(words[at - 1]) || at == 0 && words.get(2) == Some(&"Error"))

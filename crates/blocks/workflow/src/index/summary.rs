@@ -36,7 +36,8 @@ impl Instance {
 
     /// Finds the cause of its error, if it has one, among the `events` that its code has seen.
     pub(crate) fn diagnose(&mut self, events: &[HistoryEvent], waiting_at: Option<&str>) {
-        let diagnosis = self.failure.as_ref().map(|it| diagnose(self, it, events, waiting_at));
+        let diagnosis =
+            self.failure.as_ref().map(|failure| diagnose(self, failure, events, waiting_at));
         if let Some(summary) = &mut self.summary {
             summary.diagnosis = diagnosis;
         }

@@ -102,12 +102,13 @@ impl Terms {
         }
         terms.sort_unstable();
         terms.dedup();
-        let failure =
-            instance.error().filter(|it| state == OrchestrationStatus::Failed && !it.is_declined);
+        let failure = instance
+            .error()
+            .filter(|error| state == OrchestrationStatus::Failed && !error.is_declined);
         Self {
             created_us: instance.created_us,
             terms,
-            failure: failure.map(|it| (it.at_us, it.cause)),
+            failure: failure.map(|failure| (failure.at_us, failure.cause)),
         }
     }
 
@@ -137,12 +138,13 @@ impl Filter {
         let mut conditions = Vec::new();
         if self.status.is_empty()
             || labels.is_empty()
-            || !self.status.iter().all(|it| is_exceptional(*it))
+            || !self.status.iter().all(|state| is_exceptional(*state))
         {
             conditions.extend(labels.into_iter().map(|label| vec![label]));
             conditions.push(with_status(&self.status));
         } else {
-            let with_each = |label| self.status.iter().map(|it| combined(label, *it)).collect();
+            let with_each =
+                |label| self.status.iter().map(|state| combined(label, *state)).collect();
             conditions.extend(labels.into_iter().map(with_each));
         }
         let single = [
@@ -179,7 +181,7 @@ pub(crate) const WITH_ERRORS: [OrchestrationStatus; 3] =
 
 fn with_status(statuses: &[OrchestrationStatus]) -> Vec<u64> {
     let busy = statuses.contains(&OrchestrationStatus::Running).then(busy);
-    statuses.iter().map(|it| status(*it)).chain(busy).collect()
+    statuses.iter().map(|state| status(*state)).chain(busy).collect()
 }
 
 /// The place of an instance in the indexes.

@@ -91,22 +91,24 @@ impl Summary {
                     }
                     _ => {}
                 },
-                Some(EventType::TaskFailed(it)) => failed.extend(self.close(it.task_scheduled_id)),
-                Some(EventType::ChildWorkflowInstanceFailed(it)) => {
-                    failed.extend(self.close(it.task_scheduled_id));
+                Some(EventType::TaskFailed(task)) => {
+                    failed.extend(self.close(task.task_scheduled_id))
                 }
-                Some(EventType::TaskCompleted(it)) => {
-                    self.close(it.task_scheduled_id);
+                Some(EventType::ChildWorkflowInstanceFailed(child)) => {
+                    failed.extend(self.close(child.task_scheduled_id));
                 }
-                Some(EventType::ChildWorkflowInstanceCompleted(it)) => {
-                    self.close(it.task_scheduled_id);
+                Some(EventType::TaskCompleted(task)) => {
+                    self.close(task.task_scheduled_id);
                 }
-                Some(EventType::TimerFired(it)) => {
-                    self.close(it.timer_id);
+                Some(EventType::ChildWorkflowInstanceCompleted(child)) => {
+                    self.close(child.task_scheduled_id);
+                }
+                Some(EventType::TimerFired(timer)) => {
+                    self.close(timer.timer_id);
                 }
                 Some(EventType::EventRaised(raised)) => {
                     let waiting = self.find(name_hash(&raised.name), WaitKind::Event);
-                    if let Some(number) = waiting.and_then(|it| it.numbers.first().copied()) {
+                    if let Some(number) = waiting.and_then(|wait| wait.numbers.first().copied()) {
                         self.close(number);
                     }
                 }
@@ -116,7 +118,7 @@ impl Summary {
     }
 
     fn find(&mut self, name: u64, kind: WaitKind) -> Option<&mut Waiting> {
-        self.waits.iter_mut().find(|it| it.name == name && it.kind() == kind)
+        self.waits.iter_mut().find(|wait| wait.name == name && wait.kind() == kind)
     }
 
     fn open(&mut self, event: &HistoryEvent, name: u64, kind: WaitKind) {
@@ -137,10 +139,10 @@ impl Summary {
 
     /// Ends the wait with this event number, and returns its name.
     fn close(&mut self, number: i32) -> Option<u64> {
-        let at = self.waits.iter().position(|it| it.numbers.contains(&number))?;
+        let at = self.waits.iter().position(|wait| wait.numbers.contains(&number))?;
         let waiting = &mut self.waits[at];
         let name = waiting.name;
-        waiting.numbers.retain(|it| *it != number);
+        waiting.numbers.retain(|other| *other != number);
         if waiting.numbers.is_empty() {
             self.waits.remove(at);
         }

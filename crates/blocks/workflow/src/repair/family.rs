@@ -54,7 +54,8 @@ pub(super) async fn retry(
     if !add_descendants(hub, retry, &mut all).await? || !store(hub, &all).await? {
         return Ok(None);
     }
-    let dropped_events = all.iter().map(|it| it.dropped_events).fold(0, u32::saturating_add);
+    let dropped_events =
+        all.iter().map(|reopened| reopened.dropped_events).fold(0, u32::saturating_add);
     let mut all = all.into_iter();
     let steps = all.next().map(|own| own.steps).unwrap_or_default();
     let relatives = all.map(|relative| relative.keys.instance).collect();
@@ -92,7 +93,7 @@ async fn add_ancestors(
     {
         let moved_on = || RetryError::ParentMovedOn(origin.instance.clone());
         let parent = read(hub, Keys::new(&origin.app, &origin.instance)).await?;
-        let parent = parent.filter(|it| has_started(it, &origin, &child.keys));
+        let parent = parent.filter(|parent| has_started(parent, &origin, &child.keys));
         let parent = parent.ok_or_else(moved_on)?;
         let was_told = parent.past.steps.by_number[&origin.number].outcome.is_some();
         let of_parent = |error: RetryError| error.of_relative(&origin.instance);
@@ -116,7 +117,9 @@ fn has_started(parent: &Stored, origin: &Origin, child: &Keys) -> bool {
     let step = parent.past.steps.by_number.get(&origin.number);
     let event = step.map(|step| &parent.past.events[step.position]);
     let started = event.and_then(|event| requested_by(&parent.keys, &parent.record.run, event));
-    started.is_some_and(|(at, it)| at == *origin && (it.app, it.instance) == child.pair())
+    started.is_some_and(|(at, started)| {
+        at == *origin && (started.app, started.instance) == child.pair()
+    })
 }
 
 /// Adds the failed children that the instances in `all` wait for again, and theirs. Returns `false` if one has changed meanwhile.
@@ -125,7 +128,7 @@ async fn add_descendants(
     retry: &Retry,
     all: &mut Vec<Reopened>,
 ) -> Result<bool, RetryError> {
-    let mut seen: HashSet<_> = all.iter().map(|it| it.keys.pair()).collect();
+    let mut seen: HashSet<_> = all.iter().map(|reopened| reopened.keys.pair()).collect();
     let mut next = 0;
     while let Some(parent) = all.get_mut(next) {
         next += 1;
@@ -154,11 +157,12 @@ fn add(all: &mut Vec<Reopened>, one: Reopened) -> Result<(), RetryError> {
 /// Commits the retries, unless one of the instances has changed since it was read.
 async fn store(hub: &Hub, all: &[Reopened]) -> Result<bool, WorkflowError> {
     let body = |tx: Tx| async move {
-        let checks = all.iter().map(|it| is_unchanged(&tx, &it.keys, it.condition));
+        let checks =
+            all.iter().map(|reopened| is_unchanged(&tx, &reopened.keys, reopened.condition));
         if try_join_all(checks).await?.contains(&false) {
             return Ok(false);
         }
-        all.iter().flat_map(|it| &it.writes).for_each(|write| tx.write(write.clone()));
+        all.iter().flat_map(|reopened| &reopened.writes).for_each(|write| tx.write(write.clone()));
         Ok(true)
     };
     commit(&hub.space, body).await

@@ -54,7 +54,8 @@ impl Past {
         let latest = self.latest_turn(cut);
         let (open, handled): (Vec<_>, Vec<_>) =
             self.final_failures(cut).partition(|(_, step)| self.next_after(step, cut).is_none());
-        let is_quoted = |step: &Step| self.error_of(step).is_some_and(|it| quotes(error, it));
+        let is_quoted =
+            |step: &Step| self.error_of(step).is_some_and(|step_error| quotes(error, step_error));
         // Java's error for a fan-out only counts the failures.
         let blames_some_step = error.error_type.contains("TaskFailed");
         let is_last_cause = |step: &Step| step.began >= latest && is_quoted(step);
@@ -215,7 +216,7 @@ mod tests {
         let events = words.iter().map(|word| {
             let (id, rest) = word.split_at(1);
             let number = id.parse().unwrap_or(-1);
-            let name = words.iter().find_map(|it| it.strip_prefix(id)).unwrap();
+            let name = words.iter().find_map(|word| word.strip_prefix(id)).unwrap();
             let event_type = match (id, rest) {
                 ("|", _) => EventType::WorkflowStarted(Default::default()),
                 ("#", _) => EventType::EventRaised(Default::default()),

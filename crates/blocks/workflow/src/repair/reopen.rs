@@ -147,7 +147,7 @@ impl Stored {
         match step.kind {
             Kind::Timer => Ok(false),
             _ if !self.record.has_ended() => Ok(true),
-            Kind::Child => Ok(self.child(step).await?.is_some_and(|(_, it)| !it.has_ended())),
+            Kind::Child => Ok(self.child(step).await?.is_some_and(|(_, child)| !child.has_ended())),
             // The end of the run has turned it into a request.
             Kind::Activity => {
                 let (app, instance) = self.keys.pair();
@@ -321,7 +321,10 @@ impl<'a> Edit<'a> {
         self.unsent.extend(target_of(event).map(|_| number));
         record.withdraw(number);
         record.interruptions.remove(&number);
-        record.claims.iter_mut().for_each(|claim| claim.activities.retain(|it| *it != number));
+        record
+            .claims
+            .iter_mut()
+            .for_each(|claim| claim.activities.retain(|activity| *activity != number));
     }
 
     /// Sets a timer again that had not fired at the cut. It gets the time that it had left there, since otherwise the timeout of a
@@ -365,8 +368,10 @@ impl<'a> Edit<'a> {
     fn note_for(&self, position: usize) -> Option<HistoryEvent> {
         let past = &self.stored.past;
         let event = &past.events[position];
-        let (number, failure) = outcome_of(event).filter(|(it, _)| self.plan.again.contains(it))?;
-        let step = past.steps.by_number.get(&number).filter(|it| it.outcome == Some(position))?;
+        let (number, failure) =
+            outcome_of(event).filter(|(number, _)| self.plan.again.contains(number))?;
+        let step =
+            past.steps.by_number.get(&number).filter(|step| step.outcome == Some(position))?;
         let is_child = step.kind == Kind::Child;
         Some(Note::Outcome { number, is_child, error: failure.map(error_text) }.at(time_of(event)))
     }
@@ -487,7 +492,7 @@ impl<'a> Edit<'a> {
             .plan
             .again
             .iter()
-            .chain(self.unknown.iter().filter(|it| !self.plan.again.contains(it)));
+            .chain(self.unknown.iter().filter(|number| !self.plan.again.contains(number)));
         let steps: Vec<String> = again.map(|number| past.describe(*number)).collect();
         let what = match (recipient, &steps[..]) {
             (Some(number), _) => format!("{} gets its result by hand", past.describe(number)),

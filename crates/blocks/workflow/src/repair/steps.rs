@@ -202,13 +202,13 @@ pub(super) fn turn_start(events: &[HistoryEvent], position: usize) -> usize {
 /// What the action `event` is called in messages.
 pub(super) fn describe(event: &HistoryEvent) -> String {
     let name = match &event.event_type {
-        Some(EventType::TaskScheduled(it)) => &it.name,
-        Some(EventType::ChildWorkflowInstanceCreated(it)) => &it.name,
-        Some(EventType::TimerCreated(it)) => match &it.origin {
+        Some(EventType::TaskScheduled(task)) => &task.name,
+        Some(EventType::ChildWorkflowInstanceCreated(child)) => &child.name,
+        Some(EventType::TimerCreated(timer)) => match &timer.origin {
             Some(Origin::ExternalEvent(awaited)) => &awaited.name,
             _ => "a timer",
         },
-        Some(EventType::EventSent(it)) => &it.name,
+        Some(EventType::EventSent(sent)) => &sent.name,
         _ => "a workflow",
     };
     format!("step {} ({name:.200})", event.event_id)
@@ -230,8 +230,8 @@ fn call_of(event: &HistoryEvent) -> Option<u64> {
 /// The id by which an SDK refers to the step when it retries it.
 fn id_of(event: &HistoryEvent) -> &str {
     match &event.event_type {
-        Some(EventType::TaskScheduled(it)) => &it.task_execution_id,
-        Some(EventType::ChildWorkflowInstanceCreated(it)) => &it.instance_id,
+        Some(EventType::TaskScheduled(task)) => &task.task_execution_id,
+        Some(EventType::ChildWorkflowInstanceCreated(child)) => &child.instance_id,
         _ => "",
     }
 }

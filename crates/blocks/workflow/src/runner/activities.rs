@@ -39,7 +39,8 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         self.add_claims(&mut record, &taken, &mut commit);
-        let is_same = |it: &Instance| it.claims == record.claims && it.offers == record.offers;
+        let is_same =
+            |other: &Instance| other.claims == record.claims && other.offers == record.offers;
         if self.record().is_some_and(is_same) && commit.started.is_empty() {
             return Ok(None);
         }
@@ -85,7 +86,8 @@ impl Runner {
             claim.activities.retain(|number| pending.contains(number));
             let mut lost = Vec::new();
             if Some(&claim.session) == session.as_ref() {
-                let is_over = |it: &mut i32| !running.contains(it) && !taken.contains(it);
+                let is_over =
+                    |number: &mut i32| !running.contains(number) && !taken.contains(number);
                 lost.extend(claim.activities.extract_if(.., is_over));
             } else if !claim.activities.is_empty() && self.is_lost(claim) {
                 lost.append(&mut claim.activities);
@@ -151,7 +153,7 @@ impl Runner {
             }
             let class = Class::new(Kind::Activity, &scheduled.name, scheduled.bytes);
             let is_declined =
-                record.offer(*number).is_some_and(|it| self.hub.ownership.has_declined(it));
+                record.offer(*number).is_some_and(|offer| self.hub.ownership.has_declined(offer));
             if is_declined && !self.retries && !served.contains(&class) {
                 continue;
             }
@@ -175,7 +177,9 @@ impl Runner {
         }
         if !activities.is_empty() {
             commit.is_fenced |= activities.iter().any(|number| record.offer(*number).is_none());
-            record.offers.retain(|it| !it.is_overflow() || !activities.contains(&it.number));
+            record
+                .offers
+                .retain(|offer| !offer.is_overflow() || !activities.contains(&offer.number));
             record.claims.push(Claim { session, since_us: self.hub.now_us(), activities });
         }
     }

@@ -34,8 +34,8 @@ pub(super) fn announce(hub: &Hub, id: &str, record: &mut Instance, is_first: boo
         ended_us: record.ended_us,
         repair: record.repair.clone(),
         output: record.output.clone().filter(|output| output.len() <= OUTPUT_BYTES_MAX),
-        failure: record.failure.as_ref().map(|it| {
-            crate::events::failure(&it.error_type, format!("{:.2000}", it.error_message))
+        failure: record.failure.as_ref().map(|details| {
+            crate::events::failure(&details.error_type, format!("{:.2000}", details.error_message))
         }),
         ..started.clone()
     });

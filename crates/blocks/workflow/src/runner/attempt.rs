@@ -113,7 +113,8 @@ impl Attempt {
             None
         };
         let instance = read::record(&hub.space, &hub.app, &self.runner).await.ok().flatten();
-        if instance.is_some_and(|it| it.state() == pb::OrchestrationStatus::Terminated) {
+        if instance.is_some_and(|instance| instance.state() == pb::OrchestrationStatus::Terminated)
+        {
             return self.give_back();
         }
         drop(in_flight);
@@ -138,7 +139,7 @@ impl Attempt {
         let world = &**self.hub.world();
         let name = &self.request.name;
         let in_flight = InFlight::new(world, "an activity, or a step of a saga");
-        let work = self.hub.observer.get().and_then(|it| it.watch_activity());
+        let work = self.hub.observer.get().and_then(|observer| observer.watch_activity());
         let response = match self.hub.admission.limits().activity_timeouts.get(name).copied() {
             None => self.response(&mut sent).await,
             Some(timeout) => {
@@ -165,7 +166,9 @@ impl Attempt {
         let is_lost = response.is_none();
         WatchedWork::end(
             work,
-            response.as_ref().is_none_or(|it| it.failure_details.is_some() && !self.is_refusal(it)),
+            response.as_ref().is_none_or(|response| {
+                response.failure_details.is_some() && !self.is_refusal(response)
+            }),
         );
         self.report(response, false);
         if is_lost && let Some(response) = self.late_response(&mut sent, LATE_RESULT_WITHIN).await {

@@ -137,7 +137,7 @@ impl Runner {
         let mut writes = Vec::new();
         if let (Some(record), Some(loaded)) = (&commit.record, &self.loaded) {
             if let Some(Unstored { cleanup, row }) =
-                self.creating.iter().flat_map(|it| it.unstored.clone()).next()
+                self.creating.iter().flat_map(|creating| creating.unstored.clone()).next()
             {
                 writes = cleanup;
                 if record.is_new && record.run == loaded.record.run {
@@ -187,7 +187,8 @@ impl Runner {
 
     /// The writes that store the start event and the timers of a new instance, for a commit without its first turn.
     fn creation_writes(&self, record: &Instance) -> Vec<Write> {
-        let start = self.loaded.iter().flat_map(|loaded| &loaded.events).flat_map(|it| &it.start);
+        let start =
+            self.loaded.iter().flat_map(|loaded| &loaded.events).flat_map(|events| &events.start);
         let events = start.map(|event| event.encode_to_vec().into()).collect();
         let timers = record.timers.iter().map(|timer| self.keys.timer_write(*timer));
         timers.chain([put(self.keys.start(), &Batch { events })]).collect()
@@ -203,12 +204,14 @@ impl Runner {
     ) -> Result<bool, TransactError<Outdated>> {
         let changed = || Err(TransactError::Refused(Outdated::Changed));
         let revision =
-            async |key| Ok::<_, TransactError<_>>(tx.get_raw(key).await?.map(|it| it.revision));
+            async |key| Ok::<_, TransactError<_>>(tx.get_raw(key).await?.map(|row| row.revision));
         if !commit.is_blind && revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
             return changed();
         }
         if let Some((row, expected)) = &commit.required
-            && revision(row).await?.is_none_or(|found| expected.is_some_and(|it| it != found))
+            && revision(row)
+                .await?
+                .is_none_or(|found| expected.is_some_and(|expected| expected != found))
         {
             return changed();
         }
@@ -239,7 +242,7 @@ impl Runner {
         if commit
             .writes
             .iter()
-            .all(|it| matches!(it, Write::Delete { .. } | Write::DeleteRange { .. }))
+            .all(|write| matches!(write, Write::Delete { .. } | Write::DeleteRange { .. }))
         {
             tx.making_room();
         }

@@ -65,8 +65,7 @@ impl Runner {
 
     /// If `event` is a recursive termination, the messages that pass it on to the instance's children.
     async fn terminations(&self, event: &HistoryEvent) -> Result<Vec<Outgoing>, StoreFault> {
-        let recurses =
-            matches!(&event.event_type, Some(EventType::ExecutionTerminated(it)) if it.recurse);
+        let recurses = matches!(&event.event_type, Some(EventType::ExecutionTerminated(terminated)) if terminated.recurse);
         let Some(record) = self.record().filter(|record| recurses && record.has_children) else {
             return Ok(Vec::new());
         };

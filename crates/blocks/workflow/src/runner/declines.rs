@@ -69,7 +69,9 @@ impl Runner {
         }
         record.offers.push(offer);
         let session = self.hub.ownership.session();
-        for claim in record.claims.iter_mut().filter(|it| Some(&it.session) == session.as_ref()) {
+        for claim in
+            record.claims.iter_mut().filter(|claim| Some(&claim.session) == session.as_ref())
+        {
             claim.activities.retain(|claimed| *claimed != number);
         }
         if self.commit(Commit { record: Some(record), ..Commit::default() }).await? {

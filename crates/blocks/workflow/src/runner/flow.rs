@@ -17,7 +17,9 @@ use outrigger_keyspace::{StoreFault, Write};
 impl Runner {
     /// Derives the instance's key, and queues it if its workflow has limits; `None` if that takes no commit.
     pub(super) async fn enter_flow(&mut self) -> Result<Option<Next>, StoreFault> {
-        let Some(record) = self.record().filter(|it| it.may_enter_flow()) else { return Ok(None) };
+        let Some(record) = self.record().filter(|record| record.may_enter_flow()) else {
+            return Ok(None);
+        };
         let rule = if self.is_unstored() {
             self.hub.rule_of(&self.keys.app, &record.name).await?
         } else {

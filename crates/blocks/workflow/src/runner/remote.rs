@@ -58,7 +58,7 @@ impl Runner {
         message.has_begun |= is_interrupted;
         message.interruptions += u32::from(is_interrupted);
         let offer = message.offer.as_ref();
-        let may_run = slot.is_some() || offer.is_some_and(|it| hub.takes(it));
+        let may_run = slot.is_some() || offer.is_some_and(|offer| hub.takes(offer));
         let is_declined = offer.is_some_and(|offer| hub.ownership.has_declined(offer));
         let mut ticket = None;
         let mut overflows = false;
@@ -90,7 +90,10 @@ impl Runner {
         if message.claim.is_none() && overflows {
             message.offer = Some(Offer::default());
             commit.writes.push(self.keys.offers_write(1, false));
-        } else if message.offer.take_if(|it| message.claim.is_some() && it.is_overflow()).is_some()
+        } else if message
+            .offer
+            .take_if(|offer| message.claim.is_some() && offer.is_overflow())
+            .is_some()
         {
             commit.writes.push(self.keys.offers_write(0, false));
         }

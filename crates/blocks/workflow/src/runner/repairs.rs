@@ -35,7 +35,9 @@ impl Runner {
 
     /// Appends the events and results among `late` to the history of a failed instance, so that they share the history's fate.
     pub(super) fn keep_for_retry(&self, late: &[NewEvent], commit: &mut Commit) {
-        let Some(stored) = self.record().filter(|it| self.hub.keeps_events(it)) else { return };
+        let Some(stored) = self.record().filter(|record| self.hub.keeps_events(record)) else {
+            return;
+        };
         let mut record = stored.clone();
         let mut events = Vec::new();
         for new in late.iter().filter(|new| new.is_for(&self.keys.app, stored)) {
@@ -68,7 +70,8 @@ impl Runner {
         if !self.load_events().await? {
             return Ok(Some(Next::Again));
         }
-        let Turn { record, outgoing, .. } = self.with_context(|it| send_again(it, record))?;
+        let Turn { record, outgoing, .. } =
+            self.with_context(|context| send_again(context, record))?;
         let commit =
             Commit { record: Some(record), outgoing, is_fenced: true, ..Commit::default() };
         self.commit(commit).await.map(|_| Some(Next::Again))
@@ -97,14 +100,15 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         let filled: Vec<i32> = outcomes.keys().copied().collect();
-        let past = self.with_context(|it| it.past.iter().map(decoded).collect::<Result<_, _>>())?;
+        let past = self
+            .with_context(|context| context.past.iter().map(decoded).collect::<Result<_, _>>())?;
         commit.writes = history_writes(&self.keys, &mut record, &with_outcomes(past, outcomes));
         let run = record.run.clone();
         commit.record = Some(record);
         if self.commit(commit).await? {
             // A second copy of a failure would undo the next retry.
             let is_filled =
-                |it: &NewEvent| activity_of(&it.event).is_some_and(|n| filled.contains(&n));
+                |new: &NewEvent| activity_of(&new.event).is_some_and(|n| filled.contains(&n));
             self.results.retain(|result| result.run != run || !is_filled(result));
             self.invalidate();
         }

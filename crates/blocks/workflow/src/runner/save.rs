@@ -31,9 +31,13 @@ impl Runner {
             }
             self.detach_activities(*run, &events, &mut commit)?;
         }
-        let is_first = self.record().is_some_and(|it| it.started_us < record.started_us);
-        let past = self.loaded.iter().filter(|it| !it.record.is_new).flat_map(|it| &it.events);
-        let bytes = past.map(|it| it.bytes).chain(encoded.iter().map(Bytes::len)).sum();
+        let is_first = self.record().is_some_and(|before| before.started_us < record.started_us);
+        let past = self
+            .loaded
+            .iter()
+            .filter(|loaded| !loaded.record.is_new)
+            .flat_map(|loaded| &loaded.events);
+        let bytes = past.map(|events| events.bytes).chain(encoded.iter().map(Bytes::len)).sum();
         if is_first && record.derived_tags.is_empty() {
             // The process that has created the instance may have had no document for it.
             self.hub.documents.derive_tags(&mut record, &events);
@@ -54,11 +58,13 @@ impl Runner {
             record.timers.extend(timers.last());
         }
         let deleted = cleared.iter().map(|timer| Write::Delete { key: self.keys.timer(*timer) });
-        commit.writes.extend(deleted.chain(timers.iter().map(|it| self.keys.timer_write(*it))));
+        commit
+            .writes
+            .extend(deleted.chain(timers.iter().map(|timer| self.keys.timer_write(*timer))));
         if is_first || record.has_ended() {
             record.keeps_id = self.hub.keeps_id(&record);
         }
-        let was_noted = self.record().is_some_and(|it| it.custom_status.is_some());
+        let was_noted = self.record().is_some_and(|before| before.custom_status.is_some());
         commit.writes.extend(extension_writes(&self.hub, &self.keys, was_noted, &mut record));
         commit.writes.extend(announce(&self.hub, &self.keys.instance, &mut record, is_first));
         let taken = self.release_claims(&mut record, &mut commit);
@@ -91,8 +97,9 @@ impl Runner {
             record.lists_children = self.hub.vault.keys.is_encrypted();
         }
         if record.has_all_children_listed() {
-            let new =
-                events.iter().filter_map(|it| family::requested_by(&self.keys, &record.run, it));
+            let new = events
+                .iter()
+                .filter_map(|event| family::requested_by(&self.keys, &record.run, event));
             commit.writes.extend(new.map(|(origin, child)| put(origin.key(), &child)));
         }
     }
@@ -118,7 +125,8 @@ impl Runner {
         commit.writes.push(put(self.keys.batch(record.events), &batch));
         record.events = record.events.saturating_add(events.len() as u32);
         if loaded.record.is_new {
-            let is_stored = self.creating.as_ref().is_none_or(|it| it.unstored.is_none());
+            let is_stored =
+                self.creating.as_ref().is_none_or(|creating| creating.unstored.is_none());
             commit.writes.extend(is_stored.then(|| Write::Delete { key: self.keys.start() }));
             loaded.events = Some(Events::default());
         }

@@ -27,8 +27,8 @@ use outrigger_work::{idempotency::Receipt, planted::Bug};
 /// The app whose workflow has sent a start message; empty if the message does not say.
 fn sender_of(start: &NewEvent) -> &str {
     match &start.event.event_type {
-        Some(EventType::ExecutionStarted(it)) if start.sender.is_empty() => {
-            it.parent_instance.as_ref().map_or("", |parent| parent.app_id())
+        Some(EventType::ExecutionStarted(started)) if start.sender.is_empty() => {
+            started.parent_instance.as_ref().map_or("", |parent| parent.app_id())
         }
         _ => &start.sender,
     }
@@ -70,9 +70,11 @@ impl Runner {
         } else if let Some(request) = self.start_requests.pop_front() {
             let is_repeated = request.receipt.as_ref().is_some_and(Receipt::is_taken);
             // An instance that has failed since a signal-with-start has looked for it gets the event instead.
-            let wants_event = |it| request.raised.is_some() && self.hub.keeps_events(it);
+            let wants_event = |record| request.raised.is_some() && self.hub.keeps_events(record);
             let is_unique = request.is_unique
-                || self.record().is_some_and(|it| self.hub.keeps_id(it) || wants_event(it));
+                || self
+                    .record()
+                    .is_some_and(|record| self.hub.keeps_id(record) || wants_event(record));
             let allowed = match replaced {
                 _ if !is_free || exists && is_unique || is_repeated => {
                     Err(WorkflowError::Exists(self.keys.instance.clone()))
@@ -122,13 +124,13 @@ impl Runner {
         // The first turn may run in a process that has other documents.
         self.hub.documents.add_destination(&mut record);
         self.hub.documents.derive_tags(&mut record, std::slice::from_ref(&event));
-        let raised = client.as_ref().and_then(|it| it.raised.as_deref().cloned());
+        let raised = client.as_ref().and_then(|client| client.raised.as_deref().cloned());
         record.takes_signals = raised.is_some();
         let known = self.loaded.take();
         cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
         let unstored = Some(Unstored { cleanup, row });
         self.creating = Some(Creating { client, unstored });
-        let indexed = known.and_then(|it| it.indexed);
+        let indexed = known.and_then(|loaded| loaded.indexed);
         let events = Events::beginning_with([event].into_iter().chain(raised).collect());
         self.loaded = Some(Loaded { record, indexed, is_needed: false, events: Some(events) });
     }

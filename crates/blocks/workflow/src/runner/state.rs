@@ -165,7 +165,7 @@ impl Runner {
     pub(super) fn may_run(&self, record: &Instance, number: i32) -> bool {
         !record.is_stopped()
             && !record.is_queued()
-            && (self.is_owner() || record.offer(number).is_some_and(|it| self.hub.takes(it)))
+            && (self.is_owner() || record.offer(number).is_some_and(|offer| self.hub.takes(offer)))
     }
 
     pub(super) fn is_turn_offered(&self) -> bool {
@@ -212,13 +212,13 @@ impl Runner {
     pub(super) fn is_starting_from_inbox(&self) -> bool {
         self.creating
             .as_ref()
-            .and_then(|it| it.unstored.as_ref())
-            .is_some_and(|it| it.row.is_some())
+            .and_then(|creating| creating.unstored.as_ref())
+            .is_some_and(|unstored| unstored.row.is_some())
     }
 
     /// The idempotency key of the request for an instance that is not stored yet.
     pub(super) fn receipt(&self) -> Option<&Receipt> {
-        let creating = self.creating.as_ref().filter(|it| it.unstored.is_some());
+        let creating = self.creating.as_ref().filter(|creating| creating.unstored.is_some());
         creating?.client.as_ref()?.receipt.as_ref()
     }
 

@@ -15,7 +15,7 @@ impl Runner {
     pub(super) fn summarize(&self, record: &mut Instance, events: &[HistoryEvent]) {
         let known = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
         let history = || {
-            let past = known.iter().flat_map(|it| &it.past);
+            let past = known.iter().flat_map(|events| &events.past);
             Vec::from_iter(past.filter_map(|event| decoded(event).ok()))
         };
         let rule = self.hub.extension().and_then(|extension| extension.operator_wait);
@@ -39,7 +39,7 @@ impl Runner {
         } else if has_new_error && record.failure.is_some() && !record.has_ended() {
             // A turn that pauses its instance is not stored, so the failure of the step is still among the new events.
             let mut seen = history();
-            seen.extend(known.iter().flat_map(|it| &it.start).cloned());
+            seen.extend(known.iter().flat_map(|events| &events.start).cloned());
             let new = self.inbox.events.iter().chain(&self.results);
             let new = new.filter(|new| new.is_for(&self.keys.app, record));
             seen.extend(new.map(|new| new.event.clone()));

@@ -56,7 +56,8 @@ async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
 impl Runner {
     /// Runs the next turn; `None` if none is due, or the instance has been queued for it.
     pub(super) async fn turn(&mut self) -> Result<Option<Next>, StoreFault> {
-        let Some(name) = self.record().filter(|it| self.has_turn(it)).map(|it| it.name.clone())
+        let Some(name) =
+            self.record().filter(|record| self.has_turn(record)).map(|record| record.name.clone())
         else {
             return Ok(None);
         };
@@ -94,8 +95,9 @@ impl Runner {
     /// Lets the results of many children gather. Each turn replays the whole history, and would otherwise take a worker
     /// away from them for a few results at a time.
     async fn pause_after_turn(&self, took: Duration) {
-        let is_waiting =
-            |it: &Instance| it.children.len() > MANY_CHILDREN && it.activities.is_empty();
+        let is_waiting = |record: &Instance| {
+            record.children.len() > MANY_CHILDREN && record.activities.is_empty()
+        };
         if self.record().is_some_and(is_waiting) && !self.inbox.has_backlog {
             self.hub.world().sleep((4 * took).min(PAUSE_MAX)).await;
         }
@@ -105,8 +107,9 @@ impl Runner {
     fn has_turn(&self, record: &Instance) -> bool {
         let now_us = self.hub.now_us();
         let is_early = |timer: &PendingTimer| timer.number == START_TIMER && timer.due_us > now_us;
-        let is_declined =
-            record.offer(TURN).map_or(record.is_stalled, |it| self.hub.ownership.has_declined(it));
+        let is_declined = record
+            .offer(TURN)
+            .map_or(record.is_stalled, |offer| self.hub.ownership.has_declined(offer));
         let is_held = record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted()
             || is_declined && !self.retries
             // Behind a backlog, the outcomes for the gaps would never be read.
@@ -200,7 +203,8 @@ impl Runner {
         };
         let mut commit = self.consume(consumed.0);
         let rows = commit.rows.clone();
-        let mut turn = self.with_context(|it| conclude(it, record.clone(), events, response));
+        let mut turn =
+            self.with_context(|context| conclude(context, record.clone(), events, response));
         turn.cleared.extend(&fired);
         if self.overlooks_signals(&turn, &mut commit) {
             return Ok(());
@@ -261,7 +265,8 @@ impl Runner {
             ..TurnRequest::default()
         };
         let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
-        let task = Task { request, past: events.map(|it| it.past.clone()).unwrap_or_default() };
+        let task =
+            Task { request, past: events.map(|events| events.past.clone()).unwrap_or_default() };
         let mut outcome = pin!(ask_each(&hub, ticket, &task, record));
         let world = hub.world();
         let _listed = hub.turns.add((self.keys.instance.clone(), world.wall()));

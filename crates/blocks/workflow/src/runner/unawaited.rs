@@ -29,7 +29,7 @@ impl Runner {
     ) -> Result<(), StoreFault> {
         self.release_claims(&mut run, commit);
         let mut unfinished = BTreeSet::from_iter(run.activities.iter().copied());
-        for new in self.inbox.events.iter().chain(&self.results).filter(|it| it.run == run.run) {
+        for new in self.inbox.events.iter().chain(&self.results).filter(|new| new.run == run.run) {
             if let Some(number) = activity_of(&new.event) {
                 unfinished.remove(&number);
             }
@@ -58,7 +58,8 @@ impl Runner {
             for event in context.past.iter().map(decoded).chain(last_events.iter().cloned().map(Ok))
             {
                 let event = event?;
-                let is_own = event.router.as_ref().is_none_or(|it| it.target_app_id.is_none());
+                let is_own =
+                    event.router.as_ref().is_none_or(|router| router.target_app_id.is_none());
                 if matches!(event.event_type, Some(EventType::TaskScheduled(_)))
                     && is_own
                     && unfinished.remove(&event.event_id)
@@ -68,10 +69,10 @@ impl Runner {
                         .record
                         .claims
                         .iter()
-                        .find(|it| it.activities.contains(&event.event_id));
-                    request.message.claim = claim.map(|it| Claim {
-                        session: it.session.clone(),
-                        since_us: it.since_us,
+                        .find(|claim| claim.activities.contains(&event.event_id));
+                    request.message.claim = claim.map(|claim| Claim {
+                        session: claim.session.clone(),
+                        since_us: claim.since_us,
                         activities: vec![event.event_id],
                     });
                     request.message.is_claim_inherited = claim.is_some();
@@ -84,13 +85,17 @@ impl Runner {
 
     /// Tells the requests of activities that have outlived their run how those have ended.
     pub(super) async fn pass_on_reports(&mut self) -> Result<(), StoreFault> {
-        let is_over = |run: &str| self.record().is_none_or(|it| it.has_ended() || it.run != run);
+        let is_over =
+            |run: &str| self.record().is_none_or(|record| record.has_ended() || record.run != run);
         // After a retry the run goes on, but still gets the result from the request.
         let is_requested = |run: &str, number: i32| {
-            self.record().is_some_and(|it| it.run == run && it.remote_activities.contains(&number))
+            self.record().is_some_and(|record| {
+                record.run == run && record.remote_activities.contains(&number)
+            })
         };
-        let results = self.inbox.events.iter().filter(|it| is_over(&it.run)).chain(&self.results);
-        let results = results.filter_map(|it| Some((&it.run, activity_of(&it.event)?, Some(it))));
+        let results = self.inbox.events.iter().filter(|new| is_over(&new.run)).chain(&self.results);
+        let results =
+            results.filter_map(|new| Some((&new.run, activity_of(&new.event)?, Some(new))));
         let is_restarted = |run: &str, number: i32| {
             self.hub.activities.in_flight(&self.keys.instance, run).contains(&number)
         };
@@ -105,9 +110,9 @@ impl Runner {
             .map(|(run, number, result)| Report {
                 run: run.clone(),
                 number,
-                result: result.map(|it| it.event.clone()),
+                result: result.map(|result| result.event.clone()),
                 is_late: true,
-                is_unknown: result.is_some_and(|it| it.is_unknown),
+                is_unknown: result.is_some_and(|result| result.is_unknown),
             })
             .collect();
         if reports.is_empty() {
@@ -122,7 +127,8 @@ impl Runner {
                 Caller { app, instance, run: report.run.clone() }.request_id(report.number);
             if snapshot.get(&unawaited_mark(request.clone())).await?.is_some() {
                 self.hub.signal(&request, Signal::Activity(report));
-                self.results.retain(|it| it.run != run || activity_of(&it.event) != number);
+                self.results
+                    .retain(|result| result.run != run || activity_of(&result.event) != number);
             }
         }
         Ok(())

@@ -88,7 +88,7 @@ async fn has_earlier_release(hub: &Hub) -> Result<bool, StoreFault> {
 
 async fn is_unchanged(tx: &Tx, app: &str, revision: u64) -> Result<bool, ReadError> {
     let row = tx.get_raw(&SEARCH_INDEX.key(&(app.to_owned(),))).await?;
-    Ok(row.map_or(0, |it| it.revision) == revision)
+    Ok(row.map_or(0, |row| row.revision) == revision)
 }
 
 /// Empties the index, so that no row outlives an instance that an earlier release has purged.
@@ -115,7 +115,7 @@ async fn index_batch(hub: &Hub, found: &StoredState) -> Result<(), WorkflowError
     let (mut batch, has_more) =
         by_id(&*snapshot, &hub.app, found.state.after.as_deref(), BATCH).await?;
     drop(snapshot);
-    for (id, instance) in batch.iter_mut().filter(|(_, it)| it.lacks_summary()) {
+    for (id, instance) in batch.iter_mut().filter(|(_, instance)| instance.lacks_summary()) {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         summarize(&*snapshot, &Keys::new(&hub.app, id), instance).await?;
     }

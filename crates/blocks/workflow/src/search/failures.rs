@@ -83,7 +83,9 @@ impl Workflows {
                 filter.status = WITH_ERRORS.to_vec();
             }
             let add = |id, instance: Instance| {
-                if let Some((cause, at_us)) = instance.error().map(|it| (it.cause, it.at_us)) {
+                if let Some((cause, at_us)) =
+                    instance.error().map(|error| (error.cause, error.at_us))
+                {
                     groups.add(cause, at_us, (id, instance));
                 }
             };

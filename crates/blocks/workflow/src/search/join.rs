@@ -55,7 +55,7 @@ pub(super) async fn candidates(
     let mut rejected = 0;
     for turn in (0..conditions.len()).cycle() {
         let Some(head) = first(&mut conditions[turn], snapshot, &window).await? else { break };
-        if let Some(missed) = candidate.take_if(|it| *it != head) {
+        if let Some(missed) = candidate.take_if(|position| *position != head) {
             agreeing = 0;
             rejected += 1;
             if rejected == REJECTED_MAX {
@@ -99,8 +99,8 @@ struct Window {
 
 impl Window {
     fn new(filter: &Filter, direction: Direction) -> Self {
-        let start_us = filter.since.map_or(0, |it| it.0.saturating_mul(1_000));
-        let end_us = filter.until.map_or(u64::MAX, |it| it.0.saturating_mul(1_000));
+        let start_us = filter.since.map_or(0, |since| since.0.saturating_mul(1_000));
+        let end_us = filter.until.map_or(u64::MAX, |until| until.0.saturating_mul(1_000));
         Self { start: encoded(&(start_us,)), end: encoded(&(end_us,)), direction }
     }
 
@@ -165,7 +165,7 @@ impl Cursor {
 
     /// Moves to the first position in `window`.
     async fn seek(&mut self, snapshot: &dyn Snapshot, window: &Window) -> Result<(), StoreFault> {
-        let passed = self.ahead.iter().take_while(|it| !window.contains(it)).count();
+        let passed = self.ahead.iter().take_while(|position| !window.contains(position)).count();
         if passed > 0 {
             self.ahead.drain(..passed);
             self.rows += ROWS_MIN;

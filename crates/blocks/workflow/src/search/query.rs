@@ -87,7 +87,10 @@ impl Workflows {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Matches, WorkflowError> {
-        let after = after.filter(|it| !it.is_empty()).map(|it| order.parse(it)).transpose()?;
+        let after = after
+            .filter(|cursor| !cursor.is_empty())
+            .map(|cursor| order.parse(cursor))
+            .transpose()?;
         let limit = limit.clamp(1, PAGE_ROWS_MAX);
         let mut instances = Vec::new();
         let mut ends = Vec::new();
@@ -96,7 +99,7 @@ impl Workflows {
             // One more than the limit, to tell whether there are more.
             let (found, end) =
                 Box::pin(engine.matching(filter, order, after.clone(), limit + 1)).await?;
-            instances.extend(found.into_iter().map(|it| (order.position_of(&it), it)));
+            instances.extend(found.into_iter().map(|found| (order.position_of(&found), found)));
             ends.extend(end);
         }
         // Beyond the first end, the instances of one engine are unknown.
@@ -269,7 +272,7 @@ impl Workflows {
             Order::Oldest => filter.until.is_some_and(|until| created_us / 1_000 >= until.0),
             Order::Newest => filter.since.is_some_and(|since| created_us / 1_000 < since.0),
         };
-        let end = match instances.last().map(|it| order.position_of(it)) {
+        let end = match instances.last().map(|last| order.position_of(last)) {
             Some(last) if has_more && !is_past_times(&last) => Some(last),
             _ => None,
         };
@@ -287,7 +290,7 @@ async fn records_of(
     let ids = Vec::from_iter(candidates.positions.into_iter().map(|(_, id)| id));
     let (instances, is_cut) = records(snapshot, app, &ids).await?;
     let end =
-        if is_cut { instances.last().map(|it| order.position_of(it)) } else { candidates.next };
+        if is_cut { instances.last().map(|last| order.position_of(last)) } else { candidates.next };
     Ok((instances, end))
 }
 

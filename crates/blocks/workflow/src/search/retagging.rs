@@ -49,7 +49,7 @@ impl Workflows {
             let mut documents = engine.hub().documents.all_options();
             documents.retain(|name, _| filter.name.as_ref().is_none_or(|wanted| wanted == name));
             for (name, options) in &documents {
-                let is_derived = |tag: &&String| options.tags.iter().any(|(it, _)| it == *tag);
+                let is_derived = |tag: &&String| options.tags.iter().any(|(name, _)| name == *tag);
                 if let Some(tag) = filter.tags.keys().find(is_derived)
                     && !Box::pin(engine.has_caught_up(name, options)).await?
                 {
@@ -81,8 +81,8 @@ impl Workflows {
     ) -> Result<Option<Retagged>, StoreFault> {
         let key = RETAGGED.key(&(self.hub().app.clone(), name.to_owned()));
         let stored = self.hub().space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        let stored = stored.map(|it| RETAGGED.decode(it.bytes)).transpose()?;
-        Ok(stored.filter(|it| it.rules == rules_of(options)))
+        let stored = stored.map(|row| RETAGGED.decode(row.bytes)).transpose()?;
+        Ok(stored.filter(|progress| progress.rules == rules_of(options)))
     }
 
     /// The next instances to examine.
@@ -149,7 +149,8 @@ impl Workflows {
     async fn retag(&self, name: &str, options: &Options) -> Result<bool, WorkflowError> {
         let hub = self.hub();
         // The document may have been reloaded meanwhile.
-        let is_current = hub.documents.options_of(name).is_some_and(|it| it.tags == options.tags);
+        let is_current =
+            hub.documents.options_of(name).is_some_and(|current| current.tags == options.tags);
         if !is_current || hub.ownership.slot(BUILDING_SLOT).is_none() || !self.is_indexed().await? {
             return Ok(false);
         }
@@ -168,7 +169,8 @@ impl Workflows {
         let (batch, next) = self.following(name, &progress).await?;
         let has_more = next.is_some();
         // At the end, the id is dropped: it must not outlast a purge of its instance.
-        let last_us = batch.last().map_or(progress.after_us, |(_, it)| it.created_us + 1);
+        let last_us =
+            batch.last().map_or(progress.after_us, |(_, instance)| instance.created_us + 1);
         (progress.after_us, progress.after_id) = next.unwrap_or((last_us, String::new()));
         progress.is_done = !has_more && hub.now_us() >= progress.until_us;
         progress.has_caught_up |= !has_more;
@@ -182,7 +184,9 @@ impl Workflows {
             for Outdated { keys, run, input } in &changed {
                 let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
                 // A later run has derived its tags itself.
-                let Some(mut instance) = found.filter(|it| it.run == *run) else { continue };
+                let Some(mut instance) = found.filter(|instance| instance.run == *run) else {
+                    continue;
+                };
                 let before = instance.indexed();
                 instance.derive_tags(options, input.as_deref());
                 tx.write(put(keys.record.clone(), &instance));

@@ -21,7 +21,7 @@ impl StoredState {
         let app = (app.to_owned(),);
         let rows = snapshot.get_many(&[SEARCH_INDEX.key(&app), ALL_BY_TIME.key(&app)]).await?;
         let [row, of_earlier_release] = <[_; 2]>::try_from(rows).unwrap_or_default();
-        let revision = row.as_ref().map_or(0, |it| it.revision);
+        let revision = row.as_ref().map_or(0, |row| row.revision);
         let state = match (row, of_earlier_release) {
             (Some(row), None) => SEARCH_INDEX.decode(row.bytes)?,
             _ => IndexState::default(),

@@ -121,8 +121,11 @@ impl Pass {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let mut scan = Scan::new(&*snapshot, &INSTANCES, range.clone()).limit(PAGE);
         let rows = scan.rows().await?;
-        let rest =
-            if scan.has_more() { rows.last().map(|it| range.after(&it.stored_key)) } else { None };
+        let rest = if scan.has_more() {
+            rows.last().map(|row| range.after(&row.stored_key))
+        } else {
+            None
+        };
         let now_us = hub.now_us();
         let is_due = |record: &Instance| {
             let age = Duration::from_micros(now_us.saturating_sub(record.ended_us));

@@ -78,7 +78,8 @@ impl Keys {
         let before = before.as_ref();
         let now = now.as_ref();
         let none = Terms::default();
-        let [old, new] = [before, now].map(|indexed| indexed.map_or(&none, |it| &it.terms));
+        let [old, new] =
+            [before, now].map(|indexed| indexed.map_or(&none, |indexed| &indexed.terms));
         let mut writes = old.writes_to(new, self);
         writes.extend(self.listing_writes(before, now));
         writes

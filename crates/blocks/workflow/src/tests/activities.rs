@@ -430,9 +430,6 @@ async fn an_activity_that_outlives_its_run_is_repeated_only_if_it_loses_its_work
         shop.close().await;
         let after_restart = setup.scripted(&setup.app("shop"));
         setup.pass(120).await;
-        assert_eq!(
-            [ran, after_restart].map(|it| it.lock().len()),
-            [usize::from(is_lost), 0]
-        );
+        assert_eq!([ran, after_restart].map(|it| it.lock().len()), [usize::from(is_lost), 0]);
     }
 }

@@ -8,9 +8,16 @@ use outrigger_proto::workflows::{
     self as pb, HistoryEvent, OrchestrationStatus, history_event::EventType,
     workflow_action::WorkflowActionType as Action,
 };
-use prost::Message;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, HashMap}, sync::{Arc, atomic::{AtomicU64, AtomicUsize, Ordering}}, time::Duration};
+use prost::Message;
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 /// The results of activities by execution id, each applied once however often it ran.
 #[derive(Default)]

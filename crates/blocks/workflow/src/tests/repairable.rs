@@ -27,7 +27,14 @@ use outrigger_proto::workflows::{
     workflow_action::WorkflowActionType as Action,
 };
 use parking_lot::Mutex;
-use std::{collections::HashMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// The code of all apps of a test.
 #[derive(Default)]

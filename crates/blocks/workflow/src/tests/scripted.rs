@@ -13,8 +13,8 @@ use outrigger_proto::workflows::{
     self as pb, HistoryEvent, OrchestrationStatus, history_event::EventType,
     workflow_action::WorkflowActionType as Action,
 };
-use prost::Message;
 use parking_lot::Mutex;
+use prost::Message;
 use std::sync::Arc;
 
 /// The activities that a worker has run.

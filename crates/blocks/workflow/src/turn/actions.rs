@@ -202,9 +202,9 @@ impl Turn {
         };
         // The next run is given this one as an ancestor, in the place of the one before, so that the size has a bound.
         let scope = record.ancestry.as_mut().map(|ancestry| {
-            ancestry
-                .chunks
-                .pop_if(|it| it.app_id == context.app && it.instance_id == context.instance);
+            ancestry.chunks.pop_if(|chunk| {
+                chunk.app_id == context.app && chunk.instance_id == context.instance
+            });
             ancestry.scope
         });
         record.ancestry = propagated_history(
@@ -279,7 +279,7 @@ impl Turn {
             let app = parent.app_id.unwrap_or_else(|| context.app.to_owned());
             let run = waiting.execution_id.unwrap_or_default();
             let router = from_app(context.app)
-                .map(|it| TaskRouter { target_app_id: Some(app.clone()), ..it });
+                .map(|router| TaskRouter { target_app_id: Some(app.clone()), ..router });
             let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
             self.send(app, waiting.instance_id, ended, &run);
         }

@@ -30,14 +30,14 @@ impl Instance {
 impl Turn {
     /// If this turn resumes a stopped instance, gives its timers the time that they had left.
     pub(crate) fn restart_clock(mut self, now_us: u64) -> Self {
-        let stopped_at = self.record.tags.remove(STOPPED_AT).and_then(|it| it.parse().ok());
-        let event = self.events.last_mut().and_then(|it| it.event_type.as_mut());
+        let stopped_at = self.record.tags.remove(STOPPED_AT).and_then(|text| text.parse().ok());
+        let event = self.events.last_mut().and_then(|event| event.event_type.as_mut());
         if let (Some(stopped_us), Some(EventType::ExecutionResumed(resumption))) =
             (stopped_at, event)
         {
             let by_us = now_us.cast_signed().saturating_sub_unsigned(stopped_us);
             resumption.input = Some(format!("{MOVED_BY}{by_us}"));
-            for timer in self.record.timers.iter_mut().filter(|it| it.number < PURGE_TIMER) {
+            for timer in self.record.timers.iter_mut().filter(|timer| timer.number < PURGE_TIMER) {
                 self.cleared.push(*timer);
                 timer.due_us = moved(timer.due_us, by_us);
                 self.timers.push(*timer);

@@ -27,18 +27,25 @@ pub(crate) fn after_run(
         let first = || {
             let since_us = time_of(event);
             let new = || FailingActivity { name: name.to_owned(), since_us, ..Default::default() };
-            Some(before.as_deref().filter(|it| it.name == name).cloned().unwrap_or_else(new))
+            Some(
+                before
+                    .as_deref()
+                    .filter(|failing| failing.name == name)
+                    .cloned()
+                    .unwrap_or_else(new),
+            )
         };
         match (by_name.entry(name).or_insert_with(first), failure) {
             (Some(known), Some(failure)) => {
-                let error = failure.failure_details.as_ref().map_or("", |it| &it.error_message);
+                let error =
+                    failure.failure_details.as_ref().map_or("", |details| &details.error_message);
                 error[..error.floor_char_boundary(ERROR_BYTES_MAX)].clone_into(&mut known.error);
                 known.times = known.times.saturating_add(1);
             }
             (known, _) => *known = None,
         }
     }
-    by_name.into_values().flatten().max_by_key(|it| it.times).map(Box::new)
+    by_name.into_values().flatten().max_by_key(|failing| failing.times).map(Box::new)
 }
 
 /// For each activity that has ended: its name, its failure if any, and the event that says so.

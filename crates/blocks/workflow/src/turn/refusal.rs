@@ -28,7 +28,7 @@ pub(crate) fn of_turn(
         )
     };
     if response.actions.iter().any(lacks_version) {
-        let name = record.code_version.as_deref().or(version.map(|it| it.name()));
+        let name = record.code_version.as_deref().or(version.map(|version| version.name()));
         let why = format!("Version not available: {}", name.unwrap_or_default());
         return Some(Refusal::Stall(StalledReason::VersionNotAvailable, why));
     }

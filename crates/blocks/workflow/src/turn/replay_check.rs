@@ -43,7 +43,7 @@ impl ReplayCheck {
         let is_known_code = last_worker == LastWorker::Same;
         let ending = endings(response).next();
         // The same code can raise in a replay too, if it reads a setting that has changed.
-        let has_failed = ending.is_some_and(|it| it.failure_details.is_some());
+        let has_failed = ending.is_some_and(|ending| ending.failure_details.is_some());
         if is_known_code && !has_failed {
             return Ok(Vec::new());
         }
@@ -52,7 +52,8 @@ impl ReplayCheck {
         let before_last_step = Self::before_last_step(&past[..end], allows_renaming)?;
         // Code that ends right after its last step shows that before the step too. Java's does not if it has only returned
         // without waiting for the step, which is right: that SDK completes such a workflow in the next turn.
-        let ends_with_step = before_last_step.as_ref().is_some_and(|it| it.events + 1 == end);
+        let ends_with_step =
+            before_last_step.as_ref().is_some_and(|before| before.events + 1 == end);
         let mut checks = Vec::new();
         if ending.is_some() && end > 0 && !ends_with_step {
             checks.push(Self { events: end, next: None, allows_renaming });

@@ -36,8 +36,10 @@ impl Instance {
         step.attempt.take_if(|attempt| new.iter().any(|event| has_failed(event, *attempt)));
         for action in actions {
             let (name, input) = match &mut action.workflow_action_type {
-                Some(WorkflowActionType::ScheduleTask(it)) => (&it.name, &mut it.input),
-                Some(WorkflowActionType::CreateChildWorkflow(it)) => (&it.name, &mut it.input),
+                Some(WorkflowActionType::ScheduleTask(task)) => (&task.name, &mut task.input),
+                Some(WorkflowActionType::CreateChildWorkflow(child)) => {
+                    (&child.name, &mut child.input)
+                }
                 _ => continue,
             };
             if step.attempt.is_none()

@@ -19,7 +19,10 @@ use outrigger_kernel::Wall;
 use outrigger_keyspace::{Corrupt, Level, Record, Snapshot, Space, StoreFault, Table};
 use outrigger_server::metrics::AppMetrics;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, OnceLock}};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 use tokio::sync::watch;
 
 /// The apps whose bucket has a [`MARKER`].
@@ -69,7 +72,7 @@ impl Instance {
     /// If this copy of the record lacks it, since it is encrypted or in the archive. [`Workflows::get`](crate::Workflows::get) fetches it.
     pub fn whole_output(&self) -> Result<Option<&str>, StoreFault> {
         Sealed::refuse(self.sealed.as_deref())?;
-        if self.archived.as_ref().is_some_and(|it| it.has_details) {
+        if self.archived.as_ref().is_some_and(|archived| archived.has_details) {
             return Err(VaultError::Archive("the output has not been fetched".to_owned()).into());
         }
         Ok(self.output.as_deref())
@@ -82,7 +85,7 @@ impl Instance {
         keys: &Keys,
     ) -> Result<(), StoreFault> {
         Sealed::refuse(self.sealed.as_deref())?;
-        if self.archived.as_ref().is_none_or(|it| !it.has_details) {
+        if self.archived.as_ref().is_none_or(|archived| !archived.has_details) {
             return Ok(());
         }
         let value = snapshot.get(&keys.batch(0)).await?;

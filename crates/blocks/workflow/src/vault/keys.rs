@@ -18,7 +18,10 @@ use outrigger_keyspace::{
 };
 use outrigger_work::Scan;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tokio::sync::{Notify, watch};
 
 const KEYS_IN_USE: Table<(String,), KeyInUse> = Table::new(0x0660);
@@ -135,7 +138,7 @@ impl Keyring {
             known.sealers = Some(Arc::clone(&sealers));
             let missing = sealers.get(&self.app).filter(|sealer| sealer.key.is_none());
             let before = self.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
-            if let Some(sealer) = missing.filter(|it| before.as_ref() != Some(&it.name)) {
+            if let Some(sealer) = missing.filter(|sealer| before.as_ref() != Some(&sealer.name)) {
                 tracing::error!(
                     app = self.app,
                     remedy = self.remedy_for(&sealer.name),
@@ -158,7 +161,9 @@ impl Keyring {
             }
             if let Some(primary) = &storage.primary {
                 let public_key = primary.public_key();
-                if in_use.is_none_or(|it| it.key.is_some() && it.public_key != public_key) {
+                if in_use
+                    .is_none_or(|in_use| in_use.key.is_some() && in_use.public_key != public_key)
+                {
                     let name = primary.name().to_owned();
                     let public_key = Bytes::copy_from_slice(&public_key.0);
                     tx.put(&KEYS_IN_USE, &row, &KeyInUse { name, public_key }, None);

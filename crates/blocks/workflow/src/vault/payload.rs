@@ -104,7 +104,11 @@ impl HasPayload for Instance {
             output: self.output.take(),
             failure: self.failure.as_mut().and_then(take_failure),
             ancestry: self.ancestry.take(),
-            failing_error: self.failing.as_mut().map(|it| take(&mut it.error)).unwrap_or_default(),
+            failing_error: self
+                .failing
+                .as_mut()
+                .map(|failing| take(&mut failing.error))
+                .unwrap_or_default(),
             stall_reason: take(&mut self.stall_reason),
             offered_stalls: offers
                 .filter_map(|offer| Some((offer.number, offer.stall.as_mut()?.description.take()?)))
@@ -149,14 +153,17 @@ pub(super) struct MessagePayload {
 /// The part of an event that stays readable. An event of a type that is not named here shows only its number, time and route.
 fn outline(event: HistoryEvent) -> HistoryEvent {
     let event_type = match event.event_type {
-        Some(EventType::ExecutionStarted(it)) => {
-            Some(EventType::ExecutionStarted(pb::ExecutionStartedEvent { input: None, ..it }))
+        Some(EventType::ExecutionStarted(started)) => {
+            Some(EventType::ExecutionStarted(pb::ExecutionStartedEvent { input: None, ..started }))
         }
-        Some(EventType::TaskScheduled(it)) => {
-            Some(EventType::TaskScheduled(pb::TaskScheduledEvent { input: None, ..it }))
+        Some(EventType::TaskScheduled(task)) => {
+            Some(EventType::TaskScheduled(pb::TaskScheduledEvent { input: None, ..task }))
         }
-        Some(EventType::ExecutionTerminated(it)) => {
-            Some(EventType::ExecutionTerminated(pb::ExecutionTerminatedEvent { input: None, ..it }))
+        Some(EventType::ExecutionTerminated(terminated)) => {
+            Some(EventType::ExecutionTerminated(pb::ExecutionTerminatedEvent {
+                input: None,
+                ..terminated
+            }))
         }
         Some(EventType::ExecutionResumed(_)) => {
             Some(EventType::ExecutionResumed(pb::ExecutionResumedEvent::default()))

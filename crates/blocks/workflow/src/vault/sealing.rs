@@ -188,7 +188,7 @@ pub(crate) fn judge(
 ) -> Result<Verdict, VaultError> {
     let plain = match needed_key(stored)? {
         None => stored.clone(),
-        Some((id, _)) if sealer.is_some_and(|it| key_id(it.public_key) == id) => {
+        Some((id, _)) if sealer.is_some_and(|sealer| key_id(sealer.public_key) == id) => {
             return Ok(Verdict::Current);
         }
         Some((_, name)) => match open(form, stored, storage) {

@@ -13,9 +13,12 @@ use super::{
     permits::PermitSource,
     pool::{Reservation, Ticket, Workers},
 };
-use crate::{record::Lane};
+use crate::record::Lane;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, HashMap}, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 use tokio::sync::Notify;
 
 /// The total size of large turns in flight and of large activities on their way to a worker. Each exists in several

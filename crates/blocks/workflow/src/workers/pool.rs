@@ -13,9 +13,13 @@ use super::{
 use bytes::Bytes;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
-use prost::Message as _;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, HashMap, HashSet}, pin::pin, sync::{Arc, Weak}};
+use prost::Message as _;
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    pin::pin,
+    sync::{Arc, Weak},
+};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 /// The default maximum number of turns and of activities that one worker has in flight.
@@ -285,7 +289,9 @@ impl Workers {
             }
             // Without a token, the response to an abandoned turn could be taken for the response to this one.
             let earlier = state.in_flight_for(&subject).map(|item| item.worker);
-            if earlier.and_then(|number| state.worker(number)).is_some_and(|it| !it.returns_tokens)
+            if earlier
+                .and_then(|number| state.worker(number))
+                .is_some_and(|worker| !worker.returns_tokens)
             {
                 return None;
             }
@@ -363,16 +369,17 @@ impl Workers {
     /// Accepts a worker's response. Returns `false` if nobody waits for it.
     pub(crate) fn respond(&self, response: Response) -> bool {
         let (subject, token) = match &response {
-            Response::Turn(it) => ((it.instance_id.clone(), None), &it.completion_token),
-            Response::Activity(it) => {
-                ((it.instance_id.clone(), Some(it.task_id)), &it.completion_token)
+            Response::Turn(turn) => ((turn.instance_id.clone(), None), &turn.completion_token),
+            Response::Activity(activity) => {
+                ((activity.instance_id.clone(), Some(activity.task_id)), &activity.completion_token)
             }
         };
         let mut state = self.state.lock();
         let returned = u64::from_str_radix(token, 16).ok();
         let token = returned.or_else(|| state.tokens.get(&subject).copied());
-        let is_about =
-            |token: &u64| state.in_flight.get(token).is_some_and(|it| it.subject == subject);
+        let is_about = |token: &u64| {
+            state.in_flight.get(token).is_some_and(|in_flight| in_flight.subject == subject)
+        };
         let Some(item) = token.filter(is_about).and_then(|token| state.forget(token)) else {
             return false;
         };
@@ -401,7 +408,8 @@ impl Workers {
     /// Records that `worker` does not know the activity `name`. Returns whether another one may.
     pub(crate) fn lacks_activity(&self, worker: u64, name: &str) -> bool {
         let mut state = self.state.lock();
-        if let Some(worker) = state.worker(worker).filter(|it| it.lacks.len() < CACHED_MAX) {
+        if let Some(worker) = state.worker(worker).filter(|worker| worker.lacks.len() < CACHED_MAX)
+        {
             worker.lacks.insert(name.to_owned());
         }
         state.workers.iter().any(|other| other.number != worker && !other.lacks.contains(name))

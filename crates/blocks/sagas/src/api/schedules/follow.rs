@@ -167,7 +167,9 @@ impl Follower<'_> {
         let committed = self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await;
         let ((decided, skipped), _) = committed.map_err(TransactError::into_error)?;
         // A pause may be long, so ever fewer of the times in a row are logged.
-        if let Some(skipped) = skipped.filter(|it| it.count.is_none_or(u64::is_power_of_two)) {
+        if let Some(skipped) =
+            skipped.filter(|skipped| skipped.count.is_none_or(u64::is_power_of_two))
+        {
             tracing::info!(
                 app_id = &*self.host.app_id,
                 reason = ?skipped.reason(),

@@ -228,12 +228,13 @@ async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<Declared>, Faul
 
 async fn find(host: &Host, app_id: &Parameter, name: &str) -> Result<Declared, Fault> {
     let mut all = declared(host, app_id).await?;
-    if let Some(at) = all.iter().position(|it| it.name == name) {
+    if let Some(at) = all.iter().position(|schedule| schedule.name == name) {
         return Ok(all.swap_remove(at));
     }
     // The schedules of a workflow with that name come first.
-    all.sort_by_key(|it| it.workflow != name);
-    let names = Vec::from_iter(all.iter().take(NAMED_MAX).map(|it| it.name.as_str())).join(", ");
+    all.sort_by_key(|schedule| schedule.workflow != name);
+    let names = Vec::from_iter(all.iter().take(NAMED_MAX).map(|schedule| schedule.name.as_str()))
+        .join(", ");
     let others = match all.len() {
         0 => String::new(),
         1..=NAMED_MAX => format!(", but {names}"),
@@ -248,9 +249,9 @@ impl Declared {
     async fn read(&self) -> Result<(Ledger, Option<Wall>), StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let ledger = snapshot.get(&LEDGERS.key(&self.identity.ledger_key())).await?;
-        let ledger = ledger.map(|it| LEDGERS.decode(it.bytes)).transpose()?.unwrap_or_default();
+        let ledger = ledger.map(|row| LEDGERS.decode(row.bytes)).transpose()?.unwrap_or_default();
         let due = snapshot.get(&SCHEDULES.key(&self.identity.due_key(&self.text))).await?;
-        let due = due.map(|it| SCHEDULES.decode(it.bytes)).transpose()?;
+        let due = due.map(|row| SCHEDULES.decode(row.bytes)).transpose()?;
         Ok((ledger, due.map(|due| Wall(due.at_ms)).filter(|due| due.0 != u64::MAX)))
     }
 
@@ -259,7 +260,8 @@ impl Declared {
         let world = &**self.space.world();
         let key = &self.identity.ledger_key();
         let body = |tx: Tx| async move {
-            let mut ledger = tx.get(&LEDGERS, key).await?.map(|(it, _)| it).unwrap_or_default();
+            let mut ledger =
+                tx.get(&LEDGERS, key).await?.map(|(ledger, _)| ledger).unwrap_or_default();
             let obeyed = ledger.obey(order, world.wall());
             if obeyed.is_ok() {
                 tx.put(&LEDGERS, key, &ledger, None);

@@ -144,7 +144,10 @@ impl WorkflowBatch {
             skipped: progress.skipped,
             failed: progress.failed,
             errors: Vec::from_iter(
-                progress.errors.into_iter().map(|it| BatchFailure { id: it.id, error: it.message }),
+                progress
+                    .errors
+                    .into_iter()
+                    .map(|failure| BatchFailure { id: failure.id, error: failure.message }),
             ),
             reason: Some(progress.reason).filter(|reason| !reason.is_empty()),
         }

@@ -114,7 +114,7 @@ impl FilterQuery {
         }
         status.sort_unstable();
         status.dedup();
-        if let Some(cause) = self.cause.get().filter(|it| CauseId::parse(it).is_none()) {
+        if let Some(cause) = self.cause.get().filter(|cause| CauseId::parse(cause).is_none()) {
             return Err(invalid(format!(
                 "{cause:?} is not the id of a cause, as `outrigger workflow failures` prints it"
             )));
@@ -152,10 +152,11 @@ impl FilterQuery {
 
 impl From<&Filter> for FilterQuery {
     fn from(filter: &Filter) -> Self {
-        let statuses = Vec::from_iter(filter.status.iter().map(|it| name_of_status(*it))).join(",");
+        let statuses =
+            Vec::from_iter(filter.status.iter().map(|status| name_of_status(*status))).join(",");
         Self {
             tags: Tags(filter.tags.clone()),
-            status: Some(statuses).filter(|it| !it.is_empty()).into(),
+            status: Some(statuses).filter(|statuses| !statuses.is_empty()).into(),
             name: filter.name.clone().into(),
             since: filter.since.map(rfc3339).into(),
             until: filter.until.map(rfc3339).into(),
@@ -234,7 +235,7 @@ impl<Q> Filtered<Q> {
     /// The same for a route that has always ignored unknown parameters, such as those against caches. It refuses only the misspelt
     /// ones, and returns a warning for each of the others.
     pub(super) fn lenient_filter(&self, world: &dyn World) -> Result<(Filter, Vec<String>), Fault> {
-        if let Some(stray) = self.strays.iter().find(|it| matches!(it, Stray::Misspelt(..))) {
+        if let Some(stray) = self.strays.iter().find(|stray| matches!(stray, Stray::Misspelt(..))) {
             return Err(invalid(stray.to_string()));
         }
         let warnings = self.strays.iter().map(|stray| format!("{stray}, and was ignored"));

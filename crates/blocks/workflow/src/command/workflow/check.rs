@@ -57,9 +57,9 @@ pub(super) async fn run(args: CheckArgs, context: &Context) -> Outcome {
         let what = format!("{} has no open instance to check", source.name());
         return Err(Failure::new("OUTR-0021", Exit::NotFound, what));
     }
-    report
-        .findings
-        .sort_by_key(|it| (!it.fails_check(), it.workflow_name.clone(), it.divergence.step));
+    report.findings.sort_by_key(|finding| {
+        (!finding.fails_check(), finding.workflow_name.clone(), finding.divergence.step)
+    });
     let passed = is_complete && !report.findings.iter().any(Finding::fails_check);
     print(args.client_args.output.format(), &Summary { passed, is_complete, report }, &source);
     Ok(if passed { ExitCode::SUCCESS } else { Exit::Problems.into() })
@@ -143,7 +143,7 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
     }
     output::text(match (passed, report.findings.is_empty()) {
         (true, true) => "The code agrees with their histories.",
-        (true, false) if report.findings.iter().any(|it| it.has_failed) => {
+        (true, false) if report.findings.iter().any(|finding| finding.has_failed) => {
             "The code breaks no open instance. But those failed ones would stall at their retry: if you mean to retry them, put the change behind is_patched."
         }
         (true, false) => {

@@ -106,7 +106,7 @@ impl SuspendArgs {
         } else {
             let found = look_up(&client_args, context, id).await;
             // Its children may be suspended all the same.
-            if !recursive && found.is_some_and(|it| it.runtime_status == "STALLED") {
+            if !recursive && found.is_some_and(|instance| instance.runtime_status == "STALLED") {
                 let what = format!("{id} is stalled, not suspended, so resume has no effect on it");
                 let id = output::shell_value(id);
                 return Err(usage(&what).help(format!(

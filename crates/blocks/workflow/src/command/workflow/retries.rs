@@ -13,7 +13,7 @@ pub(super) fn folded(events: &[WorkflowEvent]) -> Vec<WorkflowEvent> {
         let failure = failure_of(rest);
         let same = rest
             .chunks(ATTEMPT_EVENTS)
-            .take_while(|it| failure.is_some() && failure_of(it) == failure);
+            .take_while(|attempt| failure.is_some() && failure_of(attempt) == failure);
         let attempts = same.count();
         if attempts < 3 {
             shown.push(first.clone());

@@ -75,7 +75,7 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
     } else {
         let call = StartWorkflow::call(&client, path).query(&query);
         print_started(format, &call.content(input.unwrap_or_default()).send(&what).await?);
-        if earlier.is_some_and(|it| it.runtime_status == "FAILED" && !it.is_saga) {
+        if earlier.is_some_and(|earlier| earlier.runtime_status == "FAILED" && !earlier.is_saga) {
             output::note(
                 "Warning: this has replaced a failed instance, so the steps that it had finished run again. \
                  `outrigger workflow retry` lets a failed instance go on instead, and `reuseIds: false` refuses such a start.",

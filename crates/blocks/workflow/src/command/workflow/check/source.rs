@@ -161,7 +161,8 @@ impl<'a> Export<'a> {
         let exported: Exported =
             serde_json::from_str(line).map_err(|error| unreadable(&place, error))?;
         let is_open = OPEN_STATUSES.contains(&exported.runtime_status.as_str());
-        let may_be_retried = exported.recording.as_ref().is_some_and(|it| it.has_failed);
+        let may_be_retried =
+            exported.recording.as_ref().is_some_and(|recording| recording.has_failed);
         if exported.is_saga || !(is_open || may_be_retried) {
             return Ok(true);
         }

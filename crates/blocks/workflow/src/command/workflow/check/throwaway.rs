@@ -9,7 +9,7 @@ use crate::{
         codes,
     },
     check::{Recording, report::Divergence},
-    };
+};
 use outrigger_command::{
     ADMIN_TOKEN_VARIABLES, Context,
     client::Client,
@@ -20,8 +20,8 @@ use outrigger_server::http::{
     Operation,
     answer::{Decode, Json},
 };
-use serde::Deserialize;
 use parking_lot::Mutex;
+use serde::Deserialize;
 use std::{collections::VecDeque, process::Stdio, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
@@ -66,7 +66,8 @@ fn no_worker() -> Failure {
 
 fn text(lines: &Lines) -> String {
     // The test runtime's advice is about options that this command lacks. The code's own lines begin with its name.
-    let is_advice = |line: &str| ["help:", "more:"].iter().any(|it| line.trim().starts_with(it));
+    let is_advice =
+        |line: &str| ["help:", "more:"].iter().any(|prefix| line.trim().starts_with(prefix));
     let mut lines = lines.lock();
     lines.retain(|line| !is_advice(line));
     lines.make_contiguous().join("\n")
