@@ -13,7 +13,7 @@ use crate::{
 };
 use futures_util::{FutureExt, future::join_all};
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
@@ -67,7 +67,7 @@ impl ComponentTypes for WorkflowBlock {
 
 impl Lifecycle for WorkflowBlock {
     fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
+        host.part().get_or_init(|| Workflows::new(space.clone(), &host.typed_storage_name()));
         prepare_engines(host);
     }
 
@@ -171,7 +171,7 @@ impl Scaling for WorkflowBlock {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(vec![("workflows", 0)]) };
             let mut count = 0;
-            for name in workflows.stored_names(app) {
+            for name in workflows.engine_names(&StorageName::from_text(app)) {
                 count += api::problems::backlog(workflows, &name).await?;
             }
             Ok(vec![("workflows", count)])
@@ -194,9 +194,11 @@ impl Recovery for WorkflowBlock {
         work: &'a Unfinished,
         ruling: Ruling,
     ) -> BoxFuture<'a, Result<(), RulingError>> {
-        Box::pin(
-            async move { rule(&Workflows::new(space.clone(), &work.app), &work.id, ruling).await },
-        )
+        Box::pin(async move {
+            let workflows =
+                Workflows::new(space.clone(), &StorageName::from_text(work.app.as_str()));
+            rule(&workflows, &work.id, ruling).await
+        })
     }
 }
 

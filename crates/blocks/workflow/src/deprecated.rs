@@ -27,6 +27,13 @@ impl Workflows {
         self.extension(SAGAS).define(versions, stored);
     }
 
+    /// The name of this engine, as text.
+    #[deprecated(note = "use `name`")]
+    #[must_use]
+    pub fn app(&self) -> &str {
+        self.name()
+    }
+
     /// The sagas that have a custom status and have not ended.
     ///
     /// # Errors
@@ -36,6 +43,7 @@ impl Workflows {
         &self,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Vec<(String, String, Instance)>, StoreFault> {
-        self.noted(SAGAS, is_wanted).await
+        let noted = self.noted(SAGAS, |app| is_wanted(app)).await?;
+        Ok(noted.into_iter().map(|(app, id, instance)| (app.into(), id, instance)).collect())
     }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowEr
     action: Action,
     visit: impl Fn(Keys, Instance) -> F,
 ) -> Result<Vec<T>, WorkflowError> {
-    let root = Keys::new(&hub.app, id);
+    let root = Keys::new(&hub.engine, id);
     let mut seen = HashSet::from([root.pair()]);
     let mut open = VecDeque::from(requested_children(hub, &root, &instance.first_run).await?);
     let mut results = Vec::new();
@@ -35,11 +35,13 @@ pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowEr
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let Some(record) = find(&*snapshot, &origin, &child).await? else { return Ok(None) };
         drop(snapshot);
-        match hub.access.authorize_in(&child.app, action, Subject::Named(&record.name)).await {
+        let keys = child.keys();
+        match hub.access.authorize_in(keys.engine.app(), action, Subject::Named(&record.name)).await
+        {
             Err(WorkflowError::Denied(_)) if action == Action::Terminate => return Ok(None),
             allowed => allowed?,
         }
-        let keys = Keys::new(&child.app, &child.instance);
+
         let first_run = record.first_run.clone();
         let result = visit(keys.clone(), record).await?;
         Ok::<_, WorkflowError>(Some((

@@ -1,6 +1,9 @@
 //! Builds the events of a history, and reads single ones. Pure.
 
-use crate::time::{micros, timestamp};
+use crate::{
+    names::EngineName,
+    time::{micros, timestamp},
+};
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, StoreFault};
 use outrigger_proto::workflows::{
@@ -29,9 +32,9 @@ pub(crate) fn turn_started(now_us: u64) -> HistoryEvent {
     unnumbered_event(now_us, EventType::WorkflowStarted(pb::WorkflowStartedEvent { version: None }))
 }
 
-/// The router of an event that comes from `app` and stays there.
-pub(crate) fn from_app(app: &str) -> Option<TaskRouter> {
-    Some(TaskRouter { source_app_id: app.to_owned(), ..TaskRouter::default() })
+/// The router of an event that comes from `engine` and stays there.
+pub(crate) fn from_app(engine: &EngineName) -> Option<TaskRouter> {
+    Some(TaskRouter { source_app_id: engine.to_text(), ..TaskRouter::default() })
 }
 
 /// The details of a failure that the runtime reports.
@@ -106,7 +109,7 @@ pub(crate) fn is_turn_start(event: &HistoryEvent) -> bool {
     matches!(event.event_type, Some(EventType::WorkflowStarted(_)))
 }
 
-/// The app that gets the request for an activity or a child workflow, unless the owner of the instance runs it.
+/// The name of the engine that gets the request for an activity or a child workflow, unless the owner of the instance runs it.
 pub(crate) fn target_of(event: &HistoryEvent) -> Option<&String> {
     event.router.as_ref()?.target_app_id.as_ref()
 }

@@ -8,11 +8,12 @@
 
 use crate::{
     error::WorkflowError,
-    names::SEPARATOR,
+    names::EngineName,
     record::Instance,
     retry::{Retry, RetryError},
 };
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 
 /// The version of an extension's activity request that may have been handed to a worker before.
 pub const REPEATED: &str = "repeated";
@@ -58,9 +59,9 @@ impl Extension {
         Self { operator_wait: Some(rule), ..self }
     }
 
-    /// The name under which the instances of `app` are stored.
-    pub(crate) fn stored_name(&self, app: &str) -> String {
-        format!("{app}{SEPARATOR}{}", self.name)
+    /// The name under which its instances of `app` are stored.
+    pub(crate) fn engine_name(&self, app: &StorageName) -> EngineName {
+        EngineName::of_extension(app, self.name)
     }
 
     /// Refuses an event of a client whose `name` is that of a command.

@@ -32,14 +32,15 @@ pub(crate) fn requested_by(
     let Some(EventType::ChildWorkflowInstanceCreated(child)) = &event.event_type else {
         return None;
     };
-    let (app, instance) = keys.pair();
+    let engine = keys.engine.to_text();
+    let instance = keys.instance.clone();
 
     let child = Child {
-        app: target_of(event).unwrap_or(&app).clone(),
+        engine: target_of(event).unwrap_or(&engine).clone(),
         instance: child.instance_id.clone(),
         origin: None,
     };
-    Some((Origin { app, instance, run: run.to_owned(), number: event.event_id }, child))
+    Some((Origin { engine, instance, run: run.to_owned(), number: event.event_id }, child))
 }
 
 /// The children that the instance has asked for, in all its runs. Their ids may belong to other instances.
@@ -54,8 +55,8 @@ pub(crate) async fn requested(
     }
     let mut earlier = Scan::new(snapshot, &EARLIER_CHILDREN, EARLIER_CHILDREN.range(&keys.pair()));
     while let Some(row) = earlier.next().await? {
-        let (app, instance, run, number) = row.key;
-        let origin = Origin { app, instance, run, number: number.cast_signed() };
+        let (engine, instance, run, number) = row.key;
+        let origin = Origin { engine: engine.into(), instance, run, number: number.cast_signed() };
         children.push((row.value.origin.clone().unwrap_or(origin), row.value));
     }
     // Archiving has added the children of its history to those rows.
@@ -84,8 +85,8 @@ pub(crate) async fn adoption(
     record: &Instance,
 ) -> Result<Vec<Write>, StoreFault> {
     let mut writes = Vec::new();
-    let Some(parent) = record.origin(&keys.app) else { return Ok(writes) };
-    let adopter = current_record(snapshot, &Keys::new(&parent.app, &parent.instance)).await?;
+    let Some(parent) = record.origin(&keys.engine) else { return Ok(writes) };
+    let adopter = current_record(snapshot, &parent.keys()).await?;
     if adopter.is_none_or(|adopter| adopter.run != parent.run)
         && snapshot.get(&parent.key()).await?.is_none()
     {
@@ -94,19 +95,19 @@ pub(crate) async fn adoption(
     let mut open = requested(snapshot, keys, record).await?;
     let mut seen = HashSet::new();
     while let Some((origin, child)) = open.pop() {
-        let Some(found) = find(snapshot, &origin, &child).await? else { continue };
-        let of_child = Keys::new(&child.app, &child.instance);
+        let Some(descendant) = find(snapshot, &origin, &child).await? else { continue };
+        let of_child = child.keys();
         if !seen.insert(of_child.pair()) {
             continue;
         }
-        open.extend(requested(snapshot, &of_child, &found).await?);
-        if !found.has_ended() || (&origin.app, &origin.instance) == (&keys.app, &keys.instance) {
+        open.extend(requested(snapshot, &of_child, &descendant).await?);
+        if !descendant.has_ended() || origin.is_in(keys) {
             let place = Origin { run: origin.run.clone(), number: origin.number, ..parent.clone() };
             writes.push(put(place.key(), &Child { origin: Some(origin), ..child }));
         }
     }
     // An adopted instance does not know its row. So twice as many rows as are added are checked, from a random one on.
-    let all = EARLIER_CHILDREN.range(&(parent.app.clone(), parent.instance.clone()));
+    let all = EARLIER_CHILDREN.range(&(parent.engine.clone(), parent.instance.clone()));
     let sample = all.after(&Origin { run: record.run.clone(), ..parent }.key());
     let limit = Limit { rows: 2 * writes.len(), ..Limit::NONE };
     for row in Scan::new(snapshot, &EARLIER_CHILDREN, sample).limit(limit).rows().await? {
@@ -125,6 +126,7 @@ pub(crate) async fn find(
     origin: &Origin,
     child: &Child,
 ) -> Result<Option<Instance>, StoreFault> {
-    let record = current_record(snapshot, &Keys::new(&child.app, &child.instance)).await?;
-    Ok(record.filter(|record| origin.has_started(&child.app, record)))
+    let keys = child.keys();
+    let record = current_record(snapshot, &keys).await?;
+    Ok(record.filter(|record| origin.has_started(&keys.engine, record)))
 }

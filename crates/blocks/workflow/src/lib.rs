@@ -16,7 +16,7 @@
 //!
 //! | files | what |
 //! |---|---|
-//! | `error.rs`, `names.rs`, `time.rs`, `events.rs`, `sync.rs`, `transaction.rs`, `metrics.rs` | what all the others use |
+//! | `error.rs`, `names.rs`, `time.rs`, `events.rs`, `findings.rs`, `sync.rs`, `transaction.rs`, `metrics.rs` | what all the others use |
 //! | `record/`, `index/` | the record of an instance; what an instance can be found by: pure |
 //! | `retry.rs`, `extension.rs` | a request to retry; kinds of workflows whose worker is another block |
 //! | `tables/`, `row_owners.rs` | what is stored under which key |
@@ -56,6 +56,7 @@ mod error;
 mod events;
 mod extension;
 mod family;
+mod findings;
 mod flow;
 mod history;
 mod hub;
@@ -85,11 +86,15 @@ mod workers;
 mod workflows;
 
 pub use block::WorkflowBlock;
-pub use client::{Awaited, Found, Obstacle, Order, Purge, Rerun, Start, Stuck, Until, Wait};
+pub use client::{
+    Awaited, Found, Obstacle, Order, Purge, PurgeMode, Rerun, Start, Stuck, Until, Wait,
+};
 pub use error::WorkflowError;
 pub use extension::{COMMAND_PREFIX, Extension, OperatorWait, REPEATED, RetryCommand, RetryRule};
+pub use findings::Findings;
 pub use hub::{Action, Observer, Retention};
 pub use index::Filter;
+pub use names::EngineName;
 pub use record::{Claim, Destination, Instance, Offer, PendingTimer, Repair, Replacement, Summary};
 pub use retry::{Retried, Retry, RetryError};
 pub use search::{Count, Matches};

@@ -2,23 +2,26 @@
 
 use crate::{
     events::{propagated, run_of, time_of},
+    names::EngineName,
     record::{Instance, PendingTimer, START_TIMER},
     tables::{Batch, Caller, INSTANCES, Keys, Message, unawaited_mark},
     time::micros,
 };
 use bytes::Bytes;
-use outrigger_keyspace::{Direction, Level, Record, Snapshot, Space, StoreFault};
+use outrigger_keyspace::{Direction, KeyTuple, Level, Record, Snapshot, Space, StoreFault, Table};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
+use outrigger_server::problems::stored_apps;
 use prost::Message as _;
+use std::collections::BTreeSet;
 
 /// The record of an instance.
 pub(crate) async fn record(
     space: &Space,
-    app: &str,
+    engine: &EngineName,
     id: &str,
 ) -> Result<Option<Instance>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    current_record(&*snapshot, &Keys::new(app, id)).await
+    current_record(&*snapshot, &Keys::new(engine, id)).await
 }
 
 /// The current record of an instance. A child workflow exists as soon as its start message is in its inbox.
@@ -38,6 +41,16 @@ pub(crate) async fn current_record(
         let at = time_of(&event);
         beginning(&event, &message.ancestry, at)
     }))
+}
+
+/// The engines that have rows in `table`, whose keys begin with the name that `name_of` returns.
+pub(crate) async fn stored_engines<K: KeyTuple, V: Record>(
+    snapshot: &dyn Snapshot,
+    table: &Table<K, V>,
+    name_of: fn(K) -> String,
+) -> Result<BTreeSet<EngineName>, StoreFault> {
+    let names = stored_apps(snapshot, table, name_of).await?;
+    Ok(names.into_iter().map(EngineName::from_text).collect())
 }
 
 /// The input of the current run.
@@ -93,7 +106,7 @@ impl Caller {
         snapshot: &dyn Snapshot,
         number: i32,
     ) -> Result<bool, StoreFault> {
-        match current_record(snapshot, &Keys::new(&self.app, &self.instance)).await? {
+        match current_record(snapshot, &self.keys()).await? {
             Some(instance) if self.waits(&instance, number) => Ok(true),
             Some(instance) if instance.state() == OrchestrationStatus::Terminated => Ok(false),
             _ => Ok(snapshot.get(&unawaited_mark(self.request_id(number))).await?.is_some()),

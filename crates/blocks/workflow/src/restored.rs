@@ -9,8 +9,8 @@ use crate::{
     events::{decoded, time_of, unnumbered_event},
     extension::Extension,
     index::Indexed,
-    names::owner_of,
-    read::current_record,
+    names::EngineName,
+    read::{current_record, stored_engines},
     record::{FAILED_IN_BACKUP, Instance, STOPPED_AT, WAS_RUNNING, listed},
     tables::{BY_STATUS, INBOX, INSTANCES, Keys, Message},
     turn::COMPLETED,
@@ -18,13 +18,10 @@ use crate::{
     withheld,
     workflows::Workflows,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, Tx};
 use outrigger_proto::workflows::{OrchestrationStatus, history_event::EventType};
-use outrigger_server::{
-    problems::stored_apps,
-    recovery::{Ruling, RulingError, Unfinished},
-};
+use outrigger_server::recovery::{Ruling, RulingError, Unfinished};
 use outrigger_work::{Scan, rewrite};
 
 impl Instance {
@@ -63,17 +60,20 @@ pub async fn unfinished_of(
     let snapshot = without_keys(space).snapshot(Level::Linearizable).await?;
     let kind = extension.map_or("workflow", |extension| extension.noun);
     let suspended = listed(OrchestrationStatus::Suspended).unwrap_or_default();
-    let mut found = Vec::new();
-    for name in stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await? {
-        let app = owner_of(&name);
-        if name != extension.map_or_else(|| app.to_owned(), |extension| extension.stored_name(app))
-        {
+    let mut unfinished_work = Vec::new();
+    for name in stored_engines(&*snapshot, &BY_STATUS, |key| key.0.into()).await? {
+        let app = name.app();
+        let is_wanted = match extension {
+            Some(extension) => name == extension.engine_name(app),
+            None => !name.is_extension(),
+        };
+        if !is_wanted {
             continue;
         }
         let mut rows =
             Scan::new(&*snapshot, &BY_STATUS, BY_STATUS.range(&(name.clone(), suspended)));
-        let before = found.len();
-        while found.len() - before < max
+        let before = unfinished_work.len();
+        while unfinished_work.len() - before < max
             && let Some(row) = rows.next().await?
         {
             let (.., id) = &row.key;
@@ -82,12 +82,12 @@ pub async fn unfinished_of(
             let parent = waiting_parent(&*snapshot, &name, &instance).await?;
             let mut work =
                 Unfinished::new(kind, app, id, instance.name, Wall(instance.created_us / 1_000));
-            work.parent = parent;
+            work.parent = parent.map(|(app, id)| (app.into(), id));
             work.was_paused = !instance.tags.contains_key(WAS_RUNNING);
-            found.push(work);
+            unfinished_work.push(work);
         }
     }
-    Ok(found)
+    Ok(unfinished_work)
 }
 
 /// The record of an instance that is stopped and has no ruling yet.
@@ -118,19 +118,16 @@ async fn without_ruling(
     Ok(Some(instance))
 }
 
-/// The app and the id of the parent of an `instance` of `app`, unless that has ended.
+/// The app and the id of the parent of an `instance` of `engine`, unless that has ended.
 async fn waiting_parent(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     instance: &Instance,
-) -> Result<Option<(String, String)>, StoreFault> {
-    let Some(parent) = &instance.parent else { return Ok(None) };
-    let app = parent.app_id.as_deref().unwrap_or(app);
-    let id = parent.workflow_instance.clone().unwrap_or_default().instance_id;
-    let waits = current_record(snapshot, &Keys::new(app, &id))
-        .await?
-        .is_some_and(|record| !record.has_ended());
-    Ok(waits.then(|| (owner_of(app).to_owned(), id)))
+) -> Result<Option<(StorageName, String)>, StoreFault> {
+    let Some(origin) = instance.origin(engine) else { return Ok(None) };
+    let parent = origin.keys();
+    let waits = current_record(snapshot, &parent).await?.is_some_and(|record| !record.has_ended());
+    Ok(waits.then(|| (parent.engine.into_app(), parent.instance)))
 }
 
 /// Applies a ruling to the stopped instance `id` of `engine`.
@@ -142,7 +139,7 @@ pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), Ru
     match ruling {
         Ruling::Resume => {
             // The instance's owner does this too, unless it is of a release before 0.4.
-            withheld::release(&engine.hub().space, &Keys::new(engine.app(), id)).await?;
+            withheld::release(&engine.hub().space, &Keys::new(engine.name(), id)).await?;
             Ok(engine.resume(id, None).await?)
         }
         Ruling::Complete => Ok(engine.terminate(id, Some(COMPLETED.to_owned()), false).await?),
@@ -159,7 +156,7 @@ pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), Ru
 pub async fn stopped(engine: &Workflows, id: &str) -> Result<Instance, RulingError> {
     let snapshot =
         engine.hub().space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?;
-    without_ruling(&*snapshot, &Keys::new(engine.app(), id)).await?.ok_or(RulingError::NotWaiting)
+    without_ruling(&*snapshot, &Keys::new(engine.name(), id)).await?.ok_or(RulingError::NotWaiting)
 }
 
 impl From<WorkflowError> for RulingError {
@@ -182,8 +179,8 @@ fn can_be_stopped(instance: &Instance) -> bool {
 
 /// Moves the timers of the instances that have last changed after `latest`, as if that had been now.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
-    let repair = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
-        let keys = Keys::new(app, id);
+    let repair = |tx: &Tx, (engine, id): &(EngineName, String), mut instance: Instance| {
+        let keys = Keys::new(engine, id);
         let is_paused = instance.is_suspended;
         instance.stop_clock(tx, &keys, instance.updated_us);
         if is_paused {
@@ -209,13 +206,13 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
 
 /// Stops the instances of all apps and extensions in a store that has just been restored, and cancels their batches.
 pub(crate) async fn stop_all(space: &Space) -> Result<(), StoreFault> {
-    let stop = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
-        let keys = Keys::new(app, id);
+    let stop = |tx: &Tx, (engine, id): &(EngineName, String), mut instance: Instance| {
+        let keys = Keys::new(engine, id);
         if !instance.has_ended() {
             // Its last change is later if the store's time has been set back.
             let at_us = instance.updated_us.max(space.now().0 * 1_000);
             instance.stop_clock(tx, &keys, at_us);
-        } else if owner_of(app) == app {
+        } else if !engine.is_extension() {
             // A failed instance of an extension is never retried.
             instance.tag_as_failed(tx, &keys);
         }

@@ -1,6 +1,6 @@
 //! Whose each row of [this crate's tables](crate::tables) is.
 
-use crate::{names::owner_of, tables::UNAWAITED};
+use crate::{names::EngineName, tables::UNAWAITED};
 use outrigger_server::ownership::{Mobility, Owned, Owner, Ownership, StoredRow};
 
 pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
@@ -9,5 +9,5 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
         return Ok(Ownership::new("workflow-requests", String::new(), Owner::Anyone)
             .with(Mobility::Annotation));
     }
-    Ok(Ownership::of_app("workflows", owner_of(&row.text()?).to_owned()))
+    Ok(Ownership::of_app("workflows", EngineName::from_text(row.text()?).into_app().into()))
 }

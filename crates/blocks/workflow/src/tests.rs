@@ -28,7 +28,7 @@ mod versions;
 
 use crate::{Start, Until, Workflows};
 use fake_worker::ActivityLog;
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_kernel::{BoxFuture, StorageName, World};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Space, Status,
     Transaction, Watch, memory::Memory,
@@ -78,7 +78,7 @@ impl Setup {
         let is_unreachable = Arc::clone(&self.is_unreachable);
         let engine = Arc::new(Crashing { engine, left, is_unreachable });
         let space = Space::new(engine, Arc::clone(&self.world) as _);
-        Workflows::new(space, "shop")
+        Workflows::new(space, &StorageName::from_text("shop"))
     }
 
     fn engine_revision(&self) -> u64 {

@@ -6,14 +6,14 @@ use crate::{
     error::WorkflowError,
     extension::Extension,
     hub::{Documents, Hub, Observer, Retention, Scope},
-    names::{self, check_id, owner_of},
+    names::{self, EngineName, check_id},
     read::record,
     record::Destination,
     runner::spawn_runner,
     vault::Vault,
     workers::{Limits, Response},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::workflows as pb;
 use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
@@ -48,11 +48,11 @@ struct Engine {
     hub: Arc<Hub>,
     next: OnceLock<Workflows>,
     may_have_instances: AtomicBool,
-    defined: Mutex<Defined>,
+    definitions: Mutex<Definitions>,
 }
 
 #[derive(Default)]
-struct Defined {
+struct Definitions {
     /// By name, the version with which an instance starts.
     versions: BTreeMap<String, String>,
     /// Cancelled once all of them are stored.
@@ -60,17 +60,17 @@ struct Defined {
 }
 
 impl Workflows {
-    /// The workflows of `app` in `space`. Processes that use the same space and name share them. The name of an app
-    /// outside the default namespace is `namespace/id`.
+    /// The workflows of `app` in `space`. Processes that use the same space and name share them.
     #[must_use]
-    pub fn new(space: Space, app: &str) -> Self {
+    pub fn new(space: Space, app: &StorageName) -> Self {
         Self::with_lease(space, app, LEASE)
     }
 
     /// Like [`Workflows::new`], with the time after which other processes take over if this one does not respond.
     #[must_use]
-    pub fn with_lease(space: Space, app: &str, lease: Duration) -> Self {
-        let scope = Scope { app, client: app, needs_grant: false, extension: None, lease };
+    pub fn with_lease(space: Space, app: &StorageName, lease: Duration) -> Self {
+        let engine = &EngineName::of_code(app.clone());
+        let scope = Scope { engine, client: app, needs_grant: false, extension: None, lease };
         Self::open(scope, Vault::new(space, app), Arc::default())
     }
 
@@ -79,7 +79,7 @@ impl Workflows {
             hub: Arc::new(Hub::new(scope, vault, documents, spawn_runner)),
             next: OnceLock::new(),
             may_have_instances: AtomicBool::new(false),
-            defined: Mutex::default(),
+            definitions: Mutex::default(),
         }))
     }
 
@@ -112,32 +112,33 @@ impl Workflows {
 
     fn reach(&self, id: Option<&str>, needs_grant: bool) -> Result<Self, WorkflowError> {
         let Some(id) = id.filter(|id| !id.is_empty()) else { return Ok(self.clone()) };
-        Ok(self.other(&names::resolve(self.app(), id)?, needs_grant))
+        Ok(self.other(&names::resolve(self.name(), id)?, needs_grant))
     }
 
-    /// The workflows that are stored under the name `app`.
-    pub(crate) fn stored_as(&self, app: &str) -> Self {
-        self.other(app, false)
+    /// The workflows that are stored under the name `engine`.
+    pub(crate) fn stored_as(&self, engine: &EngineName) -> Self {
+        self.other(engine, false)
     }
 
-    fn other(&self, app: &str, needs_grant: bool) -> Self {
-        if app == self.app() {
+    fn other(&self, engine: &EngineName, needs_grant: bool) -> Self {
+        if engine == self.name() {
             return self.clone();
         }
         let hub = self.hub();
-        let scope = Scope { app, client: &hub.client, needs_grant, extension: None, lease: LEASE };
+        let scope =
+            Scope { engine, client: &hub.client, needs_grant, extension: None, lease: LEASE };
         // Only the processes of an app know its documents.
         Self::open(scope, Arc::clone(&hub.vault), Arc::default())
     }
 
     /// These workflows as the app `client` sees them, to which the access policy then applies.
-    pub(crate) fn for_client(&self, client: &str) -> Self {
+    pub(crate) fn for_client(&self, client: &StorageName) -> Self {
         let hub = self.hub();
-        if client == hub.client {
+        if *client == hub.client {
             return self.clone();
         }
         let scope = Scope {
-            app: &hub.app,
+            engine: &hub.engine,
             client,
             needs_grant: false,
             extension: None,
@@ -146,10 +147,10 @@ impl Workflows {
         Self::open(scope, Arc::clone(&hub.vault), Arc::default())
     }
 
-    /// The name of the app.
+    /// The name under which its instances are stored.
     #[must_use]
-    pub fn app(&self) -> &str {
-        &self.hub().app
+    pub fn name(&self) -> &EngineName {
+        &self.hub().engine
     }
 
     /// How many workers are connected to this process.
@@ -262,9 +263,9 @@ impl Workflows {
 
     fn new_engine(&self, extension: Extension) -> Self {
         let hub = self.hub();
-        let name = extension.stored_name(owner_of(&hub.app));
+        let name = extension.engine_name(hub.engine.app());
         let scope = Scope {
-            app: &name,
+            engine: &name,
             client: &hub.client,
             needs_grant: hub.access.needs_grant,
             extension: Some(extension),
@@ -283,7 +284,7 @@ impl Workflows {
         if !versions.is_empty() {
             self.expect_instances();
         }
-        *self.0.defined.lock() = Defined { versions, stored };
+        *self.0.definitions.lock() = Definitions { versions, stored };
     }
 
     /// This engine and those of the app's extensions.
@@ -304,19 +305,17 @@ impl Workflows {
         self.engines().filter_map(|engine| engine.hub().extension())
     }
 
-    /// The names under which the instances of any `app` are stored.
-    pub(crate) fn stored_names(&self, app: &str) -> Vec<String> {
-        [app.to_owned()]
-            .into_iter()
-            .chain(self.extensions().map(|extension| extension.stored_name(app)))
-            .collect()
+    /// The names of the engines of `app`, which may be any app.
+    pub(crate) fn engine_names(&self, app: &StorageName) -> Vec<EngineName> {
+        let of_extensions = self.extensions().map(|extension| extension.engine_name(app));
+        [EngineName::of_code(app.clone())].into_iter().chain(of_extensions).collect()
     }
 
     /// The engine that defines `name`, and the version with which that starts.
     pub(crate) async fn definer(&self, name: &str) -> Result<Option<(&Self, String)>, StoreFault> {
         let found = self.engines().skip(1).find_map(|engine| {
-            let defined = engine.0.defined.lock();
-            Some((engine, defined.versions.get(name)?.clone(), defined.stored.clone()))
+            let definitions = engine.0.definitions.lock();
+            Some((engine, definitions.versions.get(name)?.clone(), definitions.stored.clone()))
         });
         let Some((engine, version, stored)) = found else { return Ok(None) };
         let world = &**self.hub().world();
@@ -343,7 +342,7 @@ impl Workflows {
 
     pub(crate) async fn has(&self, id: &str) -> Result<bool, StoreFault> {
         let is_valid = check_id(id).is_ok();
-        Ok(is_valid && record(&self.hub().space, &self.hub().app, id).await?.is_some())
+        Ok(is_valid && record(&self.hub().space, &self.hub().engine, id).await?.is_some())
     }
 }
 
@@ -361,6 +360,6 @@ async fn poll_until(hub: &Hub, timeout: Duration, is_done: impl Fn() -> bool) {
 
 impl fmt::Debug for Workflows {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Workflows({})", self.hub().app)
+        write!(f, "Workflows({})", self.hub().engine)
     }
 }

@@ -110,7 +110,7 @@ async fn paths(
     let next = Box::pin(workflows.scan_open(&selection, query.after.get(), &mut paths)).await;
     let next = next.map_err(|error| unread(&error))?;
     // Without its namespace.
-    let app_id = workflows.app().rsplit('/').next().unwrap_or_default().to_owned();
+    let app_id = workflows.name().rsplit('/').next().unwrap_or_default().to_owned();
     Ok(Json(WorkflowPaths { app_id, paths: paths.take(), next }))
 }
 

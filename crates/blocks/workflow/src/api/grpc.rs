@@ -7,7 +7,7 @@ use super::{
     },
 };
 use crate::{
-    client::{Start, Until},
+    client::{PurgeMode, Start, Until},
     error::WorkflowError,
     workflows::Workflows,
 };
@@ -84,18 +84,18 @@ async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::Ge
 /// Runs an operation whose response is empty.
 async fn run_operation<F: Future<Output = Result<(), WorkflowError>>>(
     x: &Call,
-    (app, id): (Option<&str>, &str),
+    (app_id, id): (Option<&str>, &str),
     entry: &'static Entry,
     act: impl FnOnce(Workflows) -> F,
 ) -> Answer<()> {
-    counted(&x.host, entry, act(holder(find_for(x, app)?, id).await?)).await?;
+    counted(&x.host, entry, act(holder(find_for(x, app_id)?, id).await?)).await?;
     Ok(Response::new(()))
 }
 
 async fn purge(x: Call, request: Request<pb::PurgeWorkflowRequest>) -> Answer<()> {
     let pb::PurgeWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
-    let act =
-        async |workflows: Workflows| workflows.purge(&instance_id, true, false).await.map(drop);
+    let mode = PurgeMode { recurse: true, force: false };
+    let act = async |workflows: Workflows| workflows.purge(&instance_id, mode).await.map(drop);
     run_operation(&x, (app_id.as_deref(), &instance_id), &codes::WORKFLOW_PURGE, act).await
 }
 

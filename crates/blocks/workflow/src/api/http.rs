@@ -16,7 +16,7 @@ use super::{
     waits::wait,
 };
 use crate::{
-    client::{Rerun, Stuck, Until},
+    client::{PurgeMode, Rerun, Stuck, Until},
     time::shown_time,
 };
 use outrigger_server::{
@@ -127,7 +127,7 @@ async fn get(
         details.waits_for = Some(waits);
         details.parent = instance.parent.clone().map(|parent| ParentWorkflow {
             id: parent.workflow_instance.unwrap_or_default().instance_id,
-            app_id: parent.app_id.unwrap_or_else(|| workflows.app().to_owned()),
+            app_id: parent.app_id.unwrap_or_else(|| workflows.name().to_text()),
         });
         let trace_id =
             instance.trace.as_ref().and_then(|trace| trace.trace_parent.split('-').nth(1));
@@ -156,8 +156,8 @@ async fn stuck(
     let mut is_complete = true;
     for engine in workflows.engines_in_use() {
         let found = engine.stuck().await.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
-        stuck.extend(found.0);
-        is_complete &= found.1;
+        stuck.extend(found.items);
+        is_complete &= found.is_complete;
     }
     let shown =
         |Stuck { id, name, why }| StuckWorkflow { id, workflow_name: name, why: why.to_string() };
@@ -231,7 +231,8 @@ async fn purge(x: &Exchange<'_>, request: Request<'_, PurgeWorkflow>) -> Result<
     let [_, id] = request.path()?;
     let query = request.query();
     let workflows = holder(find(x.host, query.app_id.get())?, &id).await?;
-    let purging = workflows.purge(&id, !is_true(&query.non_recursive), is_true(&query.force));
+    let mode = PurgeMode { recurse: !is_true(&query.non_recursive), force: is_true(&query.force) };
+    let purging = workflows.purge(&id, mode);
     counted(x.host, &codes::WORKFLOW_PURGE, purging).await?;
     Ok(Empty)
 }

@@ -28,19 +28,23 @@ use outrigger_work::idempotency::Receipt;
 use std::{collections::BTreeMap, sync::OnceLock};
 use tonic::Code;
 
-/// The workflows of `app`, or of the app itself.
-pub fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
+/// The workflows of the app `app_id`, or of the app itself.
+pub fn find(host: &Host, app_id: Option<&str>) -> Result<Workflows, Fault> {
     let own = Workflows::of(host)
         .ok_or_else(|| Fault::new(&codes::WORKFLOW_ENGINE, "the workflow engine has no store"))?;
-    found(own, own.for_app(app))
+    with_extensions(own, own.for_app(app_id))
 }
 
-fn found(own: &Workflows, found: Result<Workflows, WorkflowError>) -> Result<Workflows, Fault> {
-    let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
-    if found.app() != own.app() {
-        own.extensions().for_each(|extension| found.extension(*extension).expect_instances());
+/// Gives the workflows of another app the extensions of `own`. Whether they have instances there is not known here.
+fn with_extensions(
+    own: &Workflows,
+    target: Result<Workflows, WorkflowError>,
+) -> Result<Workflows, Fault> {
+    let target = target.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    if target.name() != own.name() {
+        own.extensions().for_each(|extension| target.extension(*extension).expect_instances());
     }
-    Ok(found)
+    Ok(target)
 }
 
 /// The engine that has the instance `id`: `workflows`, or that of an extension.
@@ -53,12 +57,12 @@ pub(super) async fn holder(workflows: Workflows, id: &str) -> Result<Workflows, 
 }
 
 /// Like [`find`], for a gRPC call, which can change another app's instances only as an operator's or by that app's policy.
-pub(super) fn find_for(x: &Call, app: Option<&str>) -> Result<Workflows, Fault> {
+pub(super) fn find_for(x: &Call, app_id: Option<&str>) -> Result<Workflows, Fault> {
     if x.is_of_operator {
-        return find(&x.host, app);
+        return find(&x.host, app_id);
     }
     let own = find(&x.host, None)?;
-    found(&own, own.for_app_as_granted(app))
+    with_extensions(&own, own.for_app_as_granted(app_id))
 }
 
 /// Starts an instance for a request with this trace, unless the request has a `key` that is known. Returns its id.
@@ -179,17 +183,24 @@ pub fn status(instance: &Instance) -> &'static str {
 pub(super) fn properties(found: &Found) -> Result<BTreeMap<String, String>, Fault> {
     let Found { instance, input } = found;
     let failure = instance.shown_failure();
-    let known = [
+    let properties = [
         ("dapr.workflow.input", input.clone()),
         ("dapr.workflow.output", output_of(instance)?),
         ("dapr.workflow.custom_status", instance.custom_status.clone()),
         ("dapr.workflow.failure.error_type", failure.map(|failure| failure.error_type.clone())),
-        ("dapr.workflow.failure.error_message", failure.map(|one| one.error_message.clone())),
-        ("dapr.workflow.failure.stack_trace", failure.and_then(|one| one.stack_trace.clone())),
+        (
+            "dapr.workflow.failure.error_message",
+            failure.map(|failure| failure.error_message.clone()),
+        ),
+        (
+            "dapr.workflow.failure.stack_trace",
+            failure.and_then(|failure| failure.stack_trace.clone()),
+        ),
         ("outrigger.workflow.archived", instance.is_archived().then(|| "true".to_owned())),
     ];
-    let known = known.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    Ok(known.collect())
+    let properties =
+        properties.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    Ok(properties.collect())
 }
 
 /// The output of an instance, for a response.

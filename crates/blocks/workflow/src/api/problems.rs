@@ -6,9 +6,10 @@
 use crate::{
     client::{Obstacle, TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
     events::decoded,
+    findings::Findings,
     flow,
-    names::owner_of,
-    read::current_record,
+    names::EngineName,
+    read::{current_record, stored_engines},
     record::{Instance, PURGE_TIMER, listed},
     search::recent_failures,
     tables::{BY_STATUS, Caller, INBOX, Keys, MARKS, SLOTS, TIMERS},
@@ -17,14 +18,12 @@ use crate::{
     workflows::Workflows,
 };
 use futures_util::future::try_join_all;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{KeyRange, Level, Snapshot, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
     metrics::{Declared, Sample},
-    problems::{
-        Apps, HANGS_AFTER, ListedProblem, Severity, command_line, most_urgent, stored_apps,
-    },
+    problems::{Apps, HANGS_AFTER, ListedProblem, Severity, command_line, most_urgent},
 };
 use outrigger_work::{Limit, Scan};
 use std::{
@@ -70,22 +69,22 @@ pub(crate) async fn problems(
     let snapshot = &*snapshot;
     let now_us = workflows.hub().now_us();
     let mut problems = Vec::new();
-    let mut active = stored_apps(snapshot, &MARKS, |key| key.0).await?;
-    active.extend(stored_apps(snapshot, &TIMERS, |key| key.0).await?);
-    active.retain(|app| apps.contains(owner_of(app)));
-    for app in &active {
-        let has_workers = !workflows.hub().ownership.members(app).await?.is_empty();
-        let runs = running.contains(owner_of(app));
-        let search = Search { snapshot, app, now_us, has_workers, runs };
-        let app = owner_of(app);
+    let mut active = stored_engines(snapshot, &MARKS, |key| key.0.into()).await?;
+    active.extend(stored_engines(snapshot, &TIMERS, |key| key.0.into()).await?);
+    active.retain(|engine| apps.contains(engine.app()));
+    for engine in &active {
+        let has_workers = !workflows.hub().ownership.members(engine).await?.is_empty();
+        let runs = running.contains(engine.app().as_str());
+        let search = Search { snapshot, engine, now_us, has_workers, runs };
+        let app = engine.app();
         let slots = try_join_all((0..SLOTS).map(|slot| search.slot(slot))).await?;
-        if has_workers && slots.iter().any(|(_, is_complete)| !is_complete) {
+        if has_workers && slots.iter().any(|slot| !slot.is_complete) {
             let what = "not all workflow instances were checked";
             let problem = ListedProblem::new(Severity::Warning, "not-checked", app, what);
             let next = command_line("workflow list", &[], Some(app));
             problems.push(problem.cause("too many of them have work at once").next(next));
         }
-        problems.extend(slots.into_iter().flat_map(|(found, _)| found));
+        problems.extend(slots.into_iter().flat_map(|slot| slot.items));
     }
     problems.extend(recent_failures(snapshot, apps).await?);
     problems.extend(super::queues::problems(workflows, apps).await?);
@@ -94,7 +93,7 @@ pub(crate) async fn problems(
 
 /// The problem of an app whose workers in this process have no room left.
 pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
-    let app = &workflows.hub().app;
+    let app = workflows.name().app();
     let why = Obstacle::Blocked(workflows.hub().workers.blocked_by()?);
     let problem =
         ListedProblem::new(Severity::Error, "workers-blocked", app, "no activity can start");
@@ -103,7 +102,7 @@ pub(crate) fn blocked(workflows: &Workflows) -> Option<ListedProblem> {
 
 /// The instances whose code has not ended a turn that this process has given to a worker long ago.
 pub(crate) fn hanging_turns(workflows: &Workflows) -> Vec<ListedProblem> {
-    let app = &workflows.hub().app;
+    let app = workflows.name().app();
     let now = workflows.hub().world().wall();
     most_urgent(workflows.hub().turns.select(|(id, since)| {
         (since.plus(HANGS_AFTER) <= now).then(|| {
@@ -117,23 +116,24 @@ pub(crate) fn hanging_turns(workflows: &Workflows) -> Vec<ListedProblem> {
     }))
 }
 
-/// The search among the instances of one app.
+/// The search among the instances of one engine.
 struct Search<'a> {
     snapshot: &'a dyn Snapshot,
-    app: &'a str,
+    engine: &'a EngineName,
     now_us: u64,
     has_workers: bool,
+    /// Whether its app has a runtime.
     runs: bool,
 }
 
 impl Search<'_> {
-    /// The problems in a slot, and whether all of its instances with work were inspected.
-    async fn slot(&self, slot: u32) -> Result<(Vec<ListedProblem>, bool), StoreFault> {
-        let marked = marked(self.snapshot, self.app, slot, INSPECTED_MAX + 1).await?;
+    /// The problems in a slot. They are complete if all of its instances with work were inspected.
+    async fn slot(&self, slot: u32) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
+        let marked = marked(self.snapshot, self.engine, slot, INSPECTED_MAX + 1).await?;
         let is_complete = marked.len() <= INSPECTED_MAX;
         let mut instances: BTreeMap<_, _> = marked.into_iter().map(|id| (id, true)).collect();
         // The timers for purging lie between the others.
-        let timers = timed(self.snapshot, self.app, slot, u64::MAX, 4 * INSPECTED_MAX).await?;
+        let timers = timed(self.snapshot, self.engine, slot, u64::MAX, 4 * INSPECTED_MAX).await?;
         for (id, due_us) in timers.into_iter().take(INSPECTED_MAX) {
             *instances.entry(id).or_default() |= due_us <= self.now_us;
         }
@@ -145,7 +145,7 @@ impl Search<'_> {
                 problem => problems.extend(problem?),
             }
         }
-        Ok((problems, is_complete))
+        Ok(Findings { items: problems, is_complete })
     }
 
     async fn instance(
@@ -153,7 +153,7 @@ impl Search<'_> {
         id: &str,
         has_work: bool,
     ) -> Result<Option<ListedProblem>, StoreFault> {
-        let keys = Keys::new(self.app, id);
+        let keys = Keys::new(self.engine, id);
         let (instance, request) = match current_record(self.snapshot, &keys).await? {
             Some(instance) => (instance, None),
             None => {
@@ -165,9 +165,9 @@ impl Search<'_> {
             return Ok(None);
         }
         let is_request = request.is_some();
-        let app = owner_of(self.app);
+        let app = self.engine.app();
         let subject = match &request {
-            Some((caller, _)) => format!("the workflow {} of {}", caller.instance, caller.app),
+            Some((caller, _)) => format!("the workflow {} of {}", caller.instance, caller.engine),
             None => format!("the workflow {id} ({})", instance.name),
         };
         let problem = |severity, kind, what: &str, since_us: u64| {
@@ -229,7 +229,7 @@ impl Search<'_> {
         if !self.runs || !instance.needs_repair() {
             return problem;
         }
-        problem.next(command_line("workflow retry", &[id], Some(owner_of(self.app))))
+        problem.next(command_line("workflow retry", &[id], Some(self.engine.app())))
     }
 
     /// An activity that another app has requested has no record. Returns one with its claim, and the caller and its event; `None`
@@ -331,45 +331,48 @@ fn is_failure(event: &HistoryEvent) -> bool {
     matches!(event.event_type, Some(EventType::TaskFailed(_)))
 }
 
-/// The instances of `app` that have work for its workers, or work in flight. A suspended one counts only while an activity runs.
-pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, StoreFault> {
+/// The instances of `engine` that have work for its workers, or work in flight. A suspended one counts only while an activity runs.
+pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Result<u64, StoreFault> {
     let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let snapshot = &*snapshot;
     let now_us = workflows.hub().now_us();
     let mut instances = BTreeSet::new();
     for slot in 0..SLOTS {
-        let marked = marked(snapshot, app, slot, OF_SLOT_MAX).await?;
+        let marked = marked(snapshot, engine, slot, OF_SLOT_MAX).await?;
         let inspected = marked.iter().take(INSPECTED_MAX);
         let waiting =
-            try_join_all(inspected.map(|id| waits_for_other_apps(snapshot, app, id))).await?;
-        let counted = marked.into_iter().zip(waiting.into_iter().chain(std::iter::repeat(false)));
-        instances.extend(counted.filter_map(|(id, waits)| (!waits).then_some(id)));
-        let due = timed(snapshot, app, slot, now_us + 1, OF_SLOT_MAX).await?;
+            try_join_all(inspected.map(|id| waits_for_other_apps(snapshot, engine, id))).await?;
+        for (at, id) in marked.into_iter().enumerate() {
+            // Those beyond the inspected ones count.
+            if waiting.get(at) != Some(&true) {
+                instances.insert(id);
+            }
+        }
+        let due = timed(snapshot, engine, slot, now_us + 1, OF_SLOT_MAX).await?;
         instances.extend(due.into_iter().map(|(id, _)| id));
     }
     if !instances.is_empty() {
-        let mut suspended = with_status(snapshot, app, OrchestrationStatus::Suspended).await?;
+        let mut suspended = with_status(snapshot, engine, OrchestrationStatus::Suspended).await?;
         suspended.retain(|id| instances.remove(id));
         let keys: Vec<_> =
-            suspended.iter().take(OF_SLOT_MAX).map(|id| Keys::new(app, id)).collect();
+            suspended.iter().take(OF_SLOT_MAX).map(|id| Keys::new(engine, id)).collect();
         let records = try_join_all(keys.iter().map(|keys| current_record(snapshot, keys))).await?;
-        let runs = |record: &Option<Instance>| {
-            record.as_ref().is_some_and(|record| !record.claims.is_empty())
-        };
-        instances.extend(
-            suspended.into_iter().zip(records).filter(|pair| runs(&pair.1)).map(|pair| pair.0),
-        );
+        for (id, record) in suspended.into_iter().zip(records) {
+            if record.is_some_and(|record| !record.claims.is_empty()) {
+                instances.insert(id);
+            }
+        }
     }
-    Ok(instances.len() as u64 + flow::report::due_gates(snapshot, app, now_us).await?)
+    Ok(instances.len() as u64 + flow::report::due_gates(snapshot, engine, now_us).await?)
 }
 
 /// Whether the instance only waits for activities that other apps run. These count in their backlog.
 async fn waits_for_other_apps(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     id: &str,
 ) -> Result<bool, StoreFault> {
-    let keys = Keys::new(app, id);
+    let keys = Keys::new(engine, id);
     let waits = |instance: Instance| instance.needs_owner() && !instance.needs_worker();
     Ok(current_record(snapshot, &keys).await?.is_some_and(waits)
         && Scan::new(snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?.is_none())
@@ -379,20 +382,21 @@ async fn waits_for_other_apps(
 pub(crate) async fn gauges(
     workflows: &Workflows,
     apps: &Apps,
-    mut running: BTreeSet<String>,
+    running: BTreeSet<String>,
 ) -> Result<Vec<Sample>, StoreFault> {
     let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
-    let stored = stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await?;
-    running.extend(stored.iter().map(|name| owner_of(name).to_owned()));
-    running.retain(|app| apps.contains(app));
+    let stored = stored_engines(&*snapshot, &BY_STATUS, |key| key.0.into()).await?;
+    let mut shown = BTreeSet::from_iter(running.into_iter().map(StorageName::from_text));
+    shown.extend(stored.iter().map(|engine| engine.app().clone()));
+    shown.retain(|app| apps.contains(app));
     let mut samples = Vec::new();
-    for app in running {
+    for app in shown {
         let mut value = 0.0;
-        for name in workflows.stored_names(&app).iter().filter(|name| stored.contains(*name)) {
+        for name in workflows.engine_names(&app).iter().filter(|name| stored.contains(*name)) {
             value +=
                 with_status(&*snapshot, name, OrchestrationStatus::Running).await?.len() as f64;
         }
-        samples.push(Sample { gauge: &GAUGES[0], labels: vec![app], value });
+        samples.push(Sample { gauge: &GAUGES[0], labels: vec![app.into()], value });
     }
     for (labels, count) in flow::report::queued_counts(&*snapshot, apps).await? {
         samples.push(Sample { gauge: &GAUGES[1], labels: labels.into(), value: count as f64 });
@@ -402,45 +406,48 @@ pub(crate) async fn gauges(
 
 async fn with_status(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     status: OrchestrationStatus,
 ) -> Result<Vec<String>, StoreFault> {
-    let range = BY_STATUS.range(&(app.to_owned(), listed(status).unwrap_or_default()));
-    let found = Scan::new(snapshot, &BY_STATUS, range).limit(rows(COUNTED_MAX)).rows().await?;
-    Ok(found.into_iter().map(|row| row.key.2).collect())
+    let range = BY_STATUS.range(&(engine.clone(), listed(status).unwrap_or_default()));
+    let scanned = Scan::new(snapshot, &BY_STATUS, range).limit(rows(COUNTED_MAX)).rows().await?;
+    Ok(scanned.into_iter().map(|row| row.key.2).collect())
 }
 
 async fn marked(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     slot: u32,
     max: usize,
 ) -> Result<Vec<String>, StoreFault> {
-    let found = Scan::new(snapshot, &MARKS, MARKS.range(&(app.to_owned(), slot)))
+    let scanned = Scan::new(snapshot, &MARKS, MARKS.range(&(engine.clone(), slot)))
         .limit(rows(max))
         .rows()
         .await?;
-    Ok(found.into_iter().map(|row| row.key.2).collect())
+    Ok(scanned.into_iter().map(|row| row.key.2).collect())
 }
 
 /// The instances with timers before `end_us`, each with the time, the earliest first.
 async fn timed(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     slot: u32,
     end_us: u64,
     max: usize,
 ) -> Result<Vec<(String, u64)>, StoreFault> {
-    let at = |time_us: u64| TIMERS.start_with(&(app.to_owned(), slot, time_us));
-    let found = Scan::new(snapshot, &TIMERS, KeyRange::new(at(0), at(end_us)))
+    let at = |time_us: u64| TIMERS.start_with(&(engine.clone(), slot, time_us));
+    let scanned = Scan::new(snapshot, &TIMERS, KeyRange::new(at(0), at(end_us)))
         .limit(rows(max))
         .rows()
         .await?;
-    Ok(found
-        .into_iter()
-        .filter(|row| row.key.4 != PURGE_TIMER)
-        .map(|row| (row.key.3, row.key.2))
-        .collect())
+    let mut timers = Vec::new();
+    for row in scanned {
+        let (_, _, due_us, id, number) = row.key;
+        if number != PURGE_TIMER {
+            timers.push((id, due_us));
+        }
+    }
+    Ok(timers)
 }
 
 const fn rows(rows: usize) -> Limit {

@@ -14,7 +14,6 @@ use crate::{
         tables::{Group, NAME_BYTES_MAX},
     },
     hub::{Action, Subject},
-    names::owner_of,
     read::current_record,
     record::Instance,
     tables::Keys,
@@ -147,12 +146,12 @@ impl Workflows {
         let mut found = Vec::new();
         for engine in self.engines_in_use() {
             let rule = match workflow {
-                Some(name) => engine.hub().rule_of(engine.app(), name).await?,
+                Some(name) => engine.hub().rule_of(engine.name(), name).await?,
                 None => None,
             };
             let first_name = rule.and_then(|rule| rule.first_name);
             let workflow = first_name.as_deref().or(workflow);
-            let selection = Selection { app: engine.app(), workflow, key };
+            let selection = Selection { engine: engine.name(), workflow, key };
             let mut census = Census::of_queued(&*snapshot, selection, Effort::REQUEST).await?;
             census.add_places(&*snapshot, selection, Effort::REQUEST).await?;
             is_complete &= !census.is_cut_short;
@@ -164,10 +163,11 @@ impl Workflows {
         let mut queues = Vec::new();
         for (engine, group, tally) in found {
             let hub = engine.hub();
-            let example = current_record(&*snapshot, &Keys::new(&hub.app, &tally.example)).await?;
+            let example =
+                current_record(&*snapshot, &Keys::new(&hub.engine, &tally.example)).await?;
             let hindrance = if tally.queued > 0 {
                 let flow = hub.flow_of(&group.workflow).await?;
-                let at = (&*hub.app, &group);
+                let at = (&hub.engine, &group);
                 Some(Hindrance::of(&*snapshot, at, flow.as_deref(), hub.now_us()).await?)
             } else {
                 (tally.pending > 0).then_some(Hindrance::Worker)
@@ -199,7 +199,7 @@ impl Workflows {
         let hub = self.hub();
         let flow = hub.flow_of(&record.name).await?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let at = (&*hub.app, &group);
+        let at = (&hub.engine, &group);
         let hindrance = Hindrance::of(&*snapshot, at, flow.as_deref(), hub.now_us()).await?;
         let mut wait = WorkflowWait {
             kind: hindrance.kind(),
@@ -226,7 +226,7 @@ pub(crate) async fn problems(
     let mut problems = Vec::new();
     for name in with_queues(&*snapshot, apps).await? {
         let has_workers = !workflows.hub().ownership.members(&name).await?.is_empty();
-        let all = Selection { app: &name, workflow: None, key: None };
+        let all = Selection { engine: &name, workflow: None, key: None };
         let census = Census::of_queued(&*snapshot, all, Effort::DOCTOR).await?;
         let since = |(group, tally): (Group, Tally)| Some((tally.waiting_since_us?, group));
         let mut queues: Vec<_> = census.groups.into_iter().filter_map(since).collect();
@@ -234,7 +234,7 @@ pub(crate) async fn problems(
         queues.sort();
         for (waiting_us, group) in queues.into_iter().take(INSPECTED_MAX) {
             let flow = stored_rule(&*snapshot, &name, &group.workflow).await?.map(|rule| rule.flow);
-            let app = owner_of(&name);
+            let app = name.app();
             let problem = |severity, since_us: u64| {
                 let what = format!("queued instances of {} do not start", group.workflow);
                 ListedProblem::new(severity, "workflow-queue-blocked", app, what)

@@ -116,9 +116,12 @@ async fn paused_child(workflows: &Workflows, id: &str) -> Option<Fault> {
     const NAMED_MAX: usize = 5;
     let paused = workflows.paused_descendants(id).await.ok().filter(|paused| !paused.is_empty())?;
     let mut names = Vec::new();
-    for (app, child) in paused.iter().take(NAMED_MAX) {
-        let place =
-            if app == workflows.app() { String::new() } else { format!(" of the app {app}") };
+    for (engine, child) in paused.iter().take(NAMED_MAX) {
+        let place = if engine == workflows.name() {
+            String::new()
+        } else {
+            format!(" of the app {engine}")
+        };
         names.push(format!("{child:?}{place}"));
     }
     if paused.len() > NAMED_MAX {

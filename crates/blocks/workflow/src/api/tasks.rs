@@ -5,8 +5,9 @@ use super::{
     operation::{counted, fault, find, find_for, holder, output_of, start_once},
 };
 use crate::{
-    client::{Found, Order, Purge, Rerun, Start, Until},
+    client::{Found, Order, Purge, PurgeMode, Rerun, Start, Until},
     error::WorkflowError,
+    findings::Findings,
     time::{micros, timestamp},
     workers::{WORKER_CONCURRENCY, WorkItem},
     workflows::Workflows,
@@ -62,9 +63,13 @@ struct History {
 
 /// The target app of a request, if it names one.
 fn target(router: Option<&pb::TaskRouter>) -> Option<String> {
-    let app = router?.target_app_id.clone()?;
+    let app_id = router?.target_app_id.clone()?;
     let namespace = router?.target_app_namespace();
-    Some(if app.is_empty() || namespace.is_empty() { app } else { format!("{namespace}/{app}") })
+    Some(if app_id.is_empty() || namespace.is_empty() {
+        app_id
+    } else {
+        format!("{namespace}/{app_id}")
+    })
 }
 
 /// The engine that has the instance `id` of the app that `router` names.
@@ -220,24 +225,28 @@ async fn purge(
         match request.request {
             Some(purge_request::Request::InstanceId(id)) => {
                 let workflows = workflows.holding(&id).await?;
-                workflows.purge(&id, request.recursive, force).await.map(|count| (count, true))
+                let count =
+                    workflows.purge(&id, PurgeMode { recurse: request.recursive, force }).await?;
+                Ok(Findings { items: count, is_complete: true })
             }
             Some(purge_request::Request::PurgeInstanceFilter(filter)) => {
                 let states = filter.runtime_status().collect();
                 let from_us = filter.created_time_from.as_ref().map(micros);
                 let to_us = filter.created_time_to.as_ref().map(micros);
                 let purge = Purge { from_us, to_us, states };
-                let mut all = (0, true);
+                let mut total = Findings { items: 0, is_complete: true };
                 for engine in workflows.engines_in_use() {
-                    let (count, is_complete) = engine.purge_all(purge.clone()).await?;
-                    all = (all.0 + count, all.1 && is_complete);
+                    let purged = engine.purge_all(purge.clone()).await?;
+                    total.items += purged.items;
+                    total.is_complete &= purged.is_complete;
                 }
-                Ok(all)
+                Ok(total)
             }
             None => Err(WorkflowError::Id(0)),
         }
     };
-    let (count, is_complete) = counted(&x.host, &codes::WORKFLOW_PURGE, purging).await?;
+    let Findings { items: count, is_complete } =
+        counted(&x.host, &codes::WORKFLOW_PURGE, purging).await?;
     Ok(Response::new(pb::PurgeInstancesResponse {
         deleted_instance_count: i32::try_from(count).unwrap_or(i32::MAX),
         is_complete: Some(is_complete),

@@ -178,11 +178,11 @@ mod tests {
 
     #[test]
     fn a_child_in_another_app_names_that_app() {
-        let child = |app: Option<&str>| {
+        let child = |app_id: Option<&str>| {
             let event = HistoryEvent {
                 event_type: Some(EventType::ChildWorkflowInstanceCreated(Default::default())),
                 router: Some(TaskRouter {
-                    target_app_id: app.map(str::to_owned),
+                    target_app_id: app_id.map(str::to_owned),
                     ..Default::default()
                 }),
                 ..Default::default()

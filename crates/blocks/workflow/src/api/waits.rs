@@ -25,13 +25,16 @@ pub(super) fn wait(Wait { what, since_us }: Wait) -> WorkflowWait {
         }
         Awaited::Activity { name, app, attempt, is_running } => WorkflowWait {
             name: Some(name),
-            app_id: app,
+            app_id: app.map(String::from),
             attempt: Some(attempt),
             state: Some(if is_running { "running" } else { "queued" }.to_owned()),
             ..of("activity")
         },
-        Awaited::Child { name, id, app } => {
-            WorkflowWait { name: Some(name), id: Some(id), app_id: app, ..of("child") }
-        }
+        Awaited::Child { name, id, app } => WorkflowWait {
+            name: Some(name),
+            id: Some(id),
+            app_id: app.map(String::from),
+            ..of("child")
+        },
     }
 }

@@ -12,6 +12,7 @@ use super::{
     tables::{Outcome, Plan, Target, Verb},
 };
 use crate::{
+    client::PurgeMode,
     error::WorkflowError,
     events::unnumbered_event,
     read::record,
@@ -113,7 +114,7 @@ impl Actions<'_> {
         target: &Target,
         sent: Stamp,
     ) -> Result<Outcome, WorkflowError> {
-        let row = INBOX.key(&(engine.app().to_owned(), target.id.clone(), sent));
+        let row = INBOX.key(&(engine.name().clone(), target.id.clone(), sent));
         engine.until_applied(&target.id, row).await?;
         let verb = self.plan.verb();
         if (verb == Verb::Terminate || self.plan.is_recursive)
@@ -157,13 +158,14 @@ impl Actions<'_> {
         if !self.plan.applies_to(engine, &instance) {
             return Ok(Outcome::Skipped);
         }
-        engine.purge_found(&target.id, instance, true, self.plan.is_forced).await?;
+        let mode = PurgeMode { recurse: true, force: self.plan.is_forced };
+        engine.purge_found(&target.id, instance, mode).await?;
         Ok(Outcome::Done)
     }
 }
 
 /// The record of `target`, unless it is gone or another instance has its id.
 async fn current(engine: &Workflows, target: &Target) -> Result<Option<Instance>, StoreFault> {
-    let found = record(&engine.hub().space, engine.app(), &target.id).await?;
+    let found = record(&engine.hub().space, engine.name(), &target.id).await?;
     Ok(found.filter(|instance| instance.first_run == target.first_run))
 }

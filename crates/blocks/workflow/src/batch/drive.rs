@@ -16,12 +16,14 @@ use super::{
 };
 use crate::{
     error::WorkflowError,
+    names::EngineName,
     tables::{BATCH_DATA, Keys},
     transaction::transact,
     vault::Lack,
     workflows::Workflows,
 };
 use futures_util::{StreamExt, stream};
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Level, Stamp, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{RETRY_DELAY, Slot};
 use std::sync::{
@@ -35,13 +37,13 @@ const AT_ONCE: usize = 32;
 pub(super) struct Drive<'a> {
     /// The workflows of the batch's app, as its client sees them.
     workflows: Workflows,
-    key: (String, String),
+    key: (EngineName, String),
     plan: Plan,
     slot: &'a Slot,
 }
 
 /// The row of the batch, and the revision of the commit that has written it.
-struct Stored {
+struct StoredProgress {
     progress: Progress,
     revision: u64,
 }
@@ -53,8 +55,13 @@ fn is_transient(error: &WorkflowError) -> bool {
 }
 
 impl<'a> Drive<'a> {
-    pub(super) fn new(own: &Workflows, key: (String, String), plan: Plan, slot: &'a Slot) -> Self {
-        let workflows = own.for_client(&plan.client);
+    pub(super) fn new(
+        own: &Workflows,
+        key: (EngineName, String),
+        plan: Plan,
+        slot: &'a Slot,
+    ) -> Self {
+        let workflows = own.for_client(&StorageName::from_text(&plan.client));
         for extension in own.extensions() {
             if plan.extensions.iter().any(|name| name == extension.name) {
                 workflows.extension(*extension).expect_instances();
@@ -64,7 +71,7 @@ impl<'a> Drive<'a> {
     }
 
     /// Runs the batch to its end, and returns its key. `running` is the number of the app's batches.
-    pub(super) async fn run(mut self, running: &AtomicU32) -> (String, String) {
+    pub(super) async fn run(mut self, running: &AtomicU32) -> (EngineName, String) {
         let mut is_failing = false;
         while !self.slot.draining.is_cancelled() {
             match Box::pin(self.step(running)).await {
@@ -72,8 +79,8 @@ impl<'a> Drive<'a> {
                 Ok(false) => break,
                 Err(error) => {
                     if !std::mem::replace(&mut is_failing, true) {
-                        let (app, batch) = &self.key;
-                        tracing::warn!(app, batch, %error, "the store failed for a batch; retrying");
+                        let (engine, batch) = &self.key;
+                        tracing::warn!(app = engine.as_str(), batch, %error, "the store failed for a batch; retrying");
                     }
                     self.workflows.hub().world().sleep(RETRY_DELAY).await;
                 }
@@ -109,7 +116,7 @@ impl<'a> Drive<'a> {
             return Ok(false);
         }
         let keys = |target: &Target| {
-            Some(Keys::new(actions::engine_of(&self.workflows, target)?.app(), &target.id))
+            Some(Keys::new(actions::engine_of(&self.workflows, target)?.name(), &target.id))
         };
         let page = page.iter().filter_map(keys).collect();
         let running = running.load(Ordering::Relaxed);
@@ -118,7 +125,7 @@ impl<'a> Drive<'a> {
     }
 
     /// Reads the batch's row, and completes its plan with the data.
-    async fn read(&mut self) -> Result<Option<Stored>, StoreFault> {
+    async fn read(&mut self) -> Result<Option<StoredProgress>, StoreFault> {
         let snapshot = self.workflows.hub().space.snapshot(Level::Linearizable).await?;
         let Some(value) = snapshot.get(&PROGRESS.key(&self.key)).await? else { return Ok(None) };
         if self.plan.data.is_none()
@@ -126,7 +133,10 @@ impl<'a> Drive<'a> {
         {
             self.plan.data = Some(BATCH_DATA.decode(data.bytes)?);
         }
-        Ok(Some(Stored { revision: value.revision, progress: PROGRESS.decode(value.bytes)? }))
+        Ok(Some(StoredProgress {
+            revision: value.revision,
+            progress: PROGRESS.decode(value.bytes)?,
+        }))
     }
 
     fn actions(&self) -> Actions<'_> {
@@ -155,7 +165,7 @@ impl<'a> Drive<'a> {
         for Selected { engine, id, instance } in page {
             match self.actions().admit(engine, &id, instance.as_ref()).await {
                 Ok(Some(instance)) => {
-                    let keys = Keys::new(engine.app(), &id);
+                    let keys = Keys::new(engine.name(), &id);
                     if let Some(message) = self.actions().message(instance) {
                         messages.extend(keys.enqueue_writes_in(instance.lane(), &message));
                         notices.push(keys.notice_write());
@@ -175,7 +185,7 @@ impl<'a> Drive<'a> {
     }
 
     /// Completes the action for each instance of the page, and counts them.
-    async fn act(&self, page: &[Target], stored: &mut Stored) -> Result<(), WorkflowError> {
+    async fn act(&self, page: &[Target], stored: &mut StoredProgress) -> Result<(), WorkflowError> {
         let actions = self.actions();
         let revision = stored.revision;
         let mut acting = Vec::new();
@@ -197,10 +207,14 @@ impl<'a> Drive<'a> {
     }
 
     /// Commits the batch's row together with `messages`. Returns `false`, and writes nothing, if somebody else has changed the row.
-    async fn save(&self, stored: &mut Stored, messages: &[Write]) -> Result<bool, WorkflowError> {
+    async fn save(
+        &self,
+        stored: &mut StoredProgress,
+        messages: &[Write],
+    ) -> Result<bool, WorkflowError> {
         let hub = self.workflows.hub();
         stored.progress.end_if_over(hub.now_us());
-        let Stored { progress, revision } = &*stored;
+        let StoredProgress { progress, revision } = &*stored;
         let body = |tx: Tx| async move {
             if !self.slot.fence.holds(&tx).await? {
                 self.slot.draining.cancel();

@@ -27,7 +27,7 @@ pub(crate) use tables::{Plan, Progress, State, Verb};
 
 use crate::{
     hub::{Action, Subject},
-    names::check_id,
+    names::{EngineName, check_id},
     search::Count,
     tables::BATCH_DATA,
     transaction::transact,
@@ -62,7 +62,7 @@ impl Workflows {
         Plan {
             verb: verb.into(),
             as_of_us: self.hub().now_us(),
-            client: self.hub().client.clone(),
+            client: self.hub().client.clone().into(),
             extensions: extensions.map(|extension| extension.name.to_owned()).collect(),
             ..Plan::default()
         }
@@ -106,11 +106,11 @@ impl Workflows {
             is_total_partial: !count.is_complete,
             ..Progress::default()
         };
-        let key = &(hub.app.clone(), id);
+        let key = &(hub.engine.clone(), id);
         let data = &plan.data.take();
         let plan = &plan;
         let body = |tx: Tx| async move {
-            let running = PLANS.range(&(hub.app.clone(),));
+            let running = PLANS.range(&(hub.engine.clone(),));
             let running = tx.scan(&running, RUNNING_MAX, Direction::Forward).await?;
             if running.more || running.entries.len() >= RUNNING_MAX {
                 return Err(TransactError::Refused(BatchError::TooMany));
@@ -153,7 +153,7 @@ impl Workflows {
     ) -> Result<(Vec<(String, Progress)>, bool), BatchError> {
         let hub = self.hub();
         hub.access.authorize(Action::Get, Subject::All).await?;
-        let all = PROGRESS.range(&(hub.app.clone(),));
+        let all = PROGRESS.range(&(hub.engine.clone(),));
         let range = match after {
             Some(id) => KeyRange::new(all.start, PROGRESS.key(&self.batch_key(id)?)),
             None => all,
@@ -172,7 +172,7 @@ impl Workflows {
         let body = |tx: Tx| async move {
             let plan = tx.get(&PLANS, key).await?.map(|(plan, _)| plan);
             // An app may always stop what it has started.
-            if plan.as_ref().is_none_or(|plan| plan.client != hub.client) {
+            if plan.as_ref().is_none_or(|plan| plan.client != hub.client.as_str()) {
                 let action = plan.map_or(Action::Get, |plan| plan.verb().action());
                 let allowed = hub.access.authorize(action, Subject::All).await;
                 allowed.map_err(|denied| TransactError::Refused(denied.into()))?;
@@ -189,13 +189,16 @@ impl Workflows {
         Ok(transact(&hub.space, body).await?.0)
     }
 
-    fn batch_key(&self, id: &str) -> Result<(String, String), BatchError> {
+    fn batch_key(&self, id: &str) -> Result<(EngineName, String), BatchError> {
         check_id(id).map_err(|_| BatchError::NotFound(id.to_owned()))?;
-        Ok((self.hub().app.clone(), id.to_owned()))
+        Ok((self.hub().engine.clone(), id.to_owned()))
     }
 }
 
-async fn existing(tx: &Tx, key: &(String, String)) -> Result<Progress, TransactError<BatchError>> {
+async fn existing(
+    tx: &Tx,
+    key: &(EngineName, String),
+) -> Result<Progress, TransactError<BatchError>> {
     match tx.get(&PROGRESS, key).await? {
         Some((progress, _)) => Ok(progress),
         None => Err(TransactError::Refused(BatchError::NotFound(key.1.clone()))),
@@ -204,7 +207,7 @@ async fn existing(tx: &Tx, key: &(String, String)) -> Result<Progress, TransactE
 
 /// Cancels the batches of all apps in a store that has just been restored.
 pub(crate) async fn cancel_restored(space: &Space) -> Result<(), StoreFault> {
-    let cancel = |tx: &Tx, key: &(String, String), mut progress: Progress| {
+    let cancel = |tx: &Tx, key: &(EngineName, String), mut progress: Progress| {
         progress.page.clear();
         progress.is_exhausted = false;
         progress.cancel(RESTORED.to_owned());
@@ -216,7 +219,7 @@ pub(crate) async fn cancel_restored(space: &Space) -> Result<(), StoreFault> {
 
 /// Erases the [quotes] of all batches: their filters, and the ids and messages of their errors.
 pub(crate) async fn erase_quotes(space: &Space) -> Result<(), StoreFault> {
-    let erase = |_: &(String, String), progress: &mut Progress| {
+    let erase = |_: &(EngineName, String), progress: &mut Progress| {
         ERASED.clone_into(&mut progress.selection);
         progress.errors.clear();
     };

@@ -4,7 +4,7 @@ use super::{
     drive::Drive,
     tables::{PLANS, Plan},
 };
-use crate::{hub::Hub, workflows::Workflows};
+use crate::{hub::Hub, names::EngineName, workflows::Workflows};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault};
@@ -34,7 +34,7 @@ impl Workflows {
 
     async fn take_part_in_batches(&self) {
         let hub = self.hub();
-        let slots = Slots::new(&hub.space, STORE, &hub.app, 1).with_lease(hub.ownership.lease);
+        let slots = Slots::new(&hub.space, STORE, &hub.engine, 1).with_lease(hub.ownership.lease);
         while until_batches(hub, true).await {
             let stop = async {
                 until_batches(hub, false).await;
@@ -52,7 +52,7 @@ async fn own(workflows: Workflows, slot: Slot) {
     let mut driven = BTreeSet::new();
     let mut drives = FuturesUnordered::new();
     loop {
-        for row in until_done(&**hub.world(), &hub.app, || read_plans(hub)).await {
+        for row in until_done(&**hub.world(), &hub.engine, || read_plans(hub)).await {
             if driven.insert(row.key.clone()) {
                 let drive = Drive::new(&workflows, row.key, row.value, &slot);
                 drives.push(Box::pin(drive.run(&running)));
@@ -71,7 +71,7 @@ async fn own(workflows: Workflows, slot: Slot) {
 }
 
 fn plans(hub: &Hub) -> KeyRange {
-    PLANS.range(&(hub.app.clone(),))
+    PLANS.range(&(hub.engine.clone(),))
 }
 
 /// Waits until the app has running batches, or until it has none. Returns `false` if this process stops first.
@@ -105,7 +105,7 @@ async fn has_plans(hub: &Hub) -> Result<bool, StoreFault> {
     Ok(!snapshot.scan(&plans(hub), 1, Direction::Forward).await?.entries.is_empty())
 }
 
-async fn read_plans(hub: &Hub) -> Result<Vec<Row<(String, String), Plan>>, StoreFault> {
+async fn read_plans(hub: &Hub) -> Result<Vec<Row<(EngineName, String), Plan>>, StoreFault> {
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     Scan::new(&*snapshot, &PLANS, plans(hub)).rows().await
 }

@@ -134,7 +134,7 @@ async fn with_children(
             continue;
         }
         let unfinished = |keys, child: Instance| ready(Ok((!child.has_ended()).then_some(keys)));
-        let engine = workflows.stored_as(&keys.app);
+        let engine = workflows.stored_as(&keys.engine);
         let found =
             visit_descendants(engine.hub(), (&keys.instance, &parent), Action::Get, unfinished);
         // Those of an app that does not show them are not waited for.

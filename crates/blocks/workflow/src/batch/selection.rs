@@ -84,11 +84,13 @@ impl<'a> Selection<'a> {
     /// Refuses a batch that the access policy does not allow. Each instance is checked again when its turn comes.
     pub(super) async fn authorize(&self, workflows: &Workflows) -> Result<(), WorkflowError> {
         let hub = workflows.hub();
-        if hub.client == hub.app {
+        if hub.engine.is_code_of(&hub.client) {
             return Ok(());
         }
         let mut actions = vec![self.plan.verb().action()];
-        actions.extend(self.plan.is_forced.then_some(Action::Terminate));
+        if self.plan.is_forced {
+            actions.push(Action::Terminate);
+        }
         for action in actions {
             if let Some(filter) = &self.filter {
                 let subject = filter.name.as_deref().map_or(Subject::All, Subject::Named);
@@ -183,7 +185,7 @@ impl<'a> Selection<'a> {
         let mut page = Vec::from_iter(found.instances.into_iter().map(selected));
         for engine in workflows.engines_in_use().into_iter().skip(1) {
             let keys = Vec::from_iter(
-                page.iter().map(|candidate| Keys::new(engine.app(), &candidate.id).record),
+                page.iter().map(|candidate| Keys::new(engine.name(), &candidate.id).record),
             );
             let snapshot = engine.hub().space.snapshot(Level::Linearizable).await?;
             for (selected, stored) in page.iter_mut().zip(snapshot.get_many(&keys).await?) {
@@ -224,7 +226,7 @@ impl<'a> Selection<'a> {
 async fn named<'w>(workflows: &'w Workflows, id: &str) -> Result<Selected<'w>, StoreFault> {
     let id = id.to_owned();
     for engine in workflows.engines_in_use().into_iter().rev() {
-        if let Some(instance) = record(&engine.hub().space, engine.app(), &id).await? {
+        if let Some(instance) = record(&engine.hub().space, engine.name(), &id).await? {
             return Ok(Selected { engine, id, instance: Some(instance) });
         }
     }

@@ -2,17 +2,17 @@
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0640` | app, batch | [`Progress`]: how far a batch is. It expires some time after the end |
-//! | `0x0641` | app, batch | [`Plan`]: what a batch does. It never changes, and exists until the batch ends |
-//! | `0x0642` | app, batch | the [`Plan::data`] of that plan. It has a row of its own, so that it can be encrypted |
+//! | `0x0640` | engine, batch | [`Progress`]: how far a batch is. It expires some time after the end |
+//! | `0x0641` | engine, batch | [`Plan`]: what a batch does. It never changes, and exists until the batch ends |
+//! | `0x0642` | engine, batch | the [`Plan::data`] of that plan. It has a row of its own, so that it can be encrypted |
 
-use crate::{hub::Action, tables::BATCH_DATA};
+use crate::{hub::Action, names::EngineName, tables::BATCH_DATA};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Table, Tx};
 use std::time::Duration;
 
-pub(super) const PROGRESS: Table<(String, String), Progress> = Table::new(0x0640);
-pub(super) const PLANS: Table<(String, String), Plan> = Table::new(0x0641);
+pub(super) const PROGRESS: Table<(EngineName, String), Progress> = Table::new(0x0640);
+pub(super) const PLANS: Table<(EngineName, String), Plan> = Table::new(0x0641);
 
 /// How long a batch can be shown after its end.
 const KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -218,7 +218,7 @@ impl Progress {
     }
 
     /// Writes this row. The plan of a batch that has ended is deleted, and with it the filter, the ids and the event's data.
-    pub(super) fn store(&self, tx: &Tx, key: &(String, String)) {
+    pub(super) fn store(&self, tx: &Tx, key: &(EngineName, String)) {
         let ended = Wall(self.ended_us / 1_000);
         tx.put(&PROGRESS, key, self, self.has_ended().then(|| ended.plus(KEPT)));
         if self.has_ended() {

@@ -99,7 +99,9 @@ impl Workflows {
             let is_excused = excused.contains(&excuse_of(&sample.id));
             let verdict = if is_excused { None } else { self.verdict_on(sample).await? };
             suspect.is_fatal = verdict.as_ref().is_some_and(Divergence::is_fatal);
-            suspect.ids.extend(verdict.is_some().then(|| sample.id.clone()));
+            if verdict.is_some() {
+                suspect.ids.push(sample.id.clone());
+            }
             verdicts.push(verdict);
             if suspect.is_fatal {
                 break;

@@ -156,7 +156,7 @@ impl Workflows {
     /// The recording of an instance; `None` unless it is open, or a retry would replay it.
     pub(crate) async fn recording(&self, id: &str) -> Result<Option<Recording>, WorkflowError> {
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        let found = Recording::read(&*snapshot, &Keys::new(&self.hub().app, id)).await?;
+        let found = Recording::read(&*snapshot, &Keys::new(&self.hub().engine, id)).await?;
         self.hub()
             .access
             .authorize_for(Action::Get, found.as_ref().map(|(record, _)| record))

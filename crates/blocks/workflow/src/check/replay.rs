@@ -83,7 +83,7 @@ impl Workflows {
     /// Waits until a worker is connected to this process.
     pub async fn until_worker_connects(&self) {
         let workers = &self.hub().workers;
-        workers.when(|| (workers.count() > 0).then_some(())).await;
+        workers.until(|| workers.count() > 0).await;
     }
 }
 
@@ -172,7 +172,7 @@ impl Replay<'_> {
             // A run of its own, so that no history which a worker has cached is taken for this one, or the reverse.
             execution_id: Some(hub.new_id()),
             new_events,
-            router: from_app(&hub.app),
+            router: from_app(&hub.engine),
             propagated_history: self.ancestry.clone(),
             ..TurnRequest::default()
         };

@@ -71,7 +71,9 @@ impl Workflows {
             for batch in listed.chunks(READS_AT_ONCE) {
                 let mut keys = Vec::new();
                 for (id, record) in batch {
-                    keys.extend(selection.includes(record).then(|| Keys::new(&self.hub().app, id)));
+                    if selection.includes(record) {
+                        keys.push(Keys::new(self.name(), id));
+                    }
                     last.clone_from(id);
                 }
                 let mut reads = Vec::new();

@@ -4,17 +4,17 @@ use crate::{
     error::WorkflowError,
     extension::{COMMAND_PREFIX, Extension},
     hub::{Action, Signal},
-    names::owner_of,
-    read::current_record,
+    read::{current_record, stored_engines},
     record::Instance,
     tables::{INSTANCES, Keys, NOTED, put},
     transaction::commit,
     workflows::Workflows,
 };
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Level, StoreFault, Tx, Write};
 use outrigger_proto::workflows::{EventRaisedEvent, history_event::EventType};
-use outrigger_server::problems::stored_apps;
+
 use outrigger_work::{Limit, Scan};
 
 /// How many instances with a custom status are read for each app.
@@ -43,9 +43,10 @@ impl Workflows {
         keys: &[Bytes],
         value: &Bytes,
     ) -> Result<Option<Bytes>, WorkflowError> {
-        let own = &Keys::new(&self.hub().app, id);
+        let instance_keys = &Keys::new(&self.hub().engine, id);
         let body = |tx: Tx| async move {
-            let found = tx.get(&INSTANCES, &own.pair()).await?.map(|(instance, _)| instance);
+            let found =
+                tx.get(&INSTANCES, &instance_keys.pair()).await?.map(|(instance, _)| instance);
             let Some(mut instance) =
                 found.filter(|instance| instance.run == run && !instance.has_ended())
             else {
@@ -55,8 +56,8 @@ impl Workflows {
             let before = instance.held.len();
             for key in keys {
                 if !instance.held.contains(key) {
-                    if let Some(theirs) = tx.get_raw(key).await? {
-                        return Ok(Some(theirs.bytes));
+                    if let Some(held_by_other) = tx.get_raw(key).await? {
+                        return Ok(Some(held_by_other.bytes));
                     }
                     instance.held.push(key.clone());
                 }
@@ -64,7 +65,7 @@ impl Workflows {
             for key in &instance.held[before..] {
                 tx.write(Write::Put { key: key.clone(), value: value.clone(), expires_at: None });
             }
-            tx.write(put(own.record.clone(), &instance));
+            tx.write(put(instance_keys.record.clone(), &instance));
             Ok(None)
         };
         let held = commit(&self.hub().space, body).await;
@@ -79,22 +80,21 @@ impl Workflows {
     pub async fn noted(
         &self,
         extension: Extension,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Vec<(String, String, Instance)>, StoreFault> {
+        is_wanted: impl Fn(&StorageName) -> bool,
+    ) -> Result<Vec<(StorageName, String, Instance)>, StoreFault> {
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        let mut found = Vec::new();
-        let names = stored_apps(&*snapshot, &NOTED, |key| key.0).await?;
-        for name in names.into_iter().filter(|name| {
-            is_wanted(owner_of(name)) && *name == extension.stored_name(owner_of(name))
-        }) {
+        let mut noted = Vec::new();
+        for name in stored_engines(&*snapshot, &NOTED, |key| key.0.into()).await? {
+            let app = name.app();
+            if !is_wanted(app) || name != extension.engine_name(app) {
+                continue;
+            }
             let range = NOTED.range(&(name.clone(),));
             for row in Scan::new(&*snapshot, &NOTED, range).limit(NOTED_MAX).rows().await? {
                 let instance = current_record(&*snapshot, &Keys::new(&name, &row.key.1)).await?;
-                found.extend(
-                    instance.map(|instance| (owner_of(&name).to_owned(), row.key.1, instance)),
-                );
+                noted.extend(instance.map(|instance| (app.clone(), row.key.1, instance)));
             }
         }
-        Ok(found)
+        Ok(noted)
     }
 }

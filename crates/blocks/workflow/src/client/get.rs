@@ -61,7 +61,7 @@ impl Workflows {
         let Some((mut instance, snapshot)) = self.read_when(id, until).await? else {
             return Ok(None);
         };
-        let keys = Keys::new(&self.hub().app, id);
+        let keys = Keys::new(&self.hub().engine, id);
         instance.fetch_details(&*snapshot, &keys).await?;
         let input = if with_input { input(&*snapshot, &keys).await? } else { None };
         Ok(Some(Found { instance, input }))
@@ -82,7 +82,7 @@ impl Workflows {
         until: Until,
     ) -> Result<Option<(Instance, Arc<dyn Snapshot>)>, WorkflowError> {
         let space = &self.hub().space;
-        let keys = Keys::new(&self.hub().app, id);
+        let keys = Keys::new(&self.hub().engine, id);
         // In most cases the instance is running already.
         let mut range = keys.watch_range(until, Some(OrchestrationStatus::Running));
         let mut changes = (until != Until::Now).then(|| space.watch(range.clone()));
@@ -123,7 +123,7 @@ impl Workflows {
     /// [`WorkflowError::NotFound`] where there is no such instance; when the store cannot be read.
     pub async fn history(&self, id: &str) -> Result<Vec<Bytes>, WorkflowError> {
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        let keys = Keys::new(&self.hub().app, id);
+        let keys = Keys::new(&self.hub().engine, id);
         let record = snapshot.get(&keys.record).await?;
         let record = record.map(|value| INSTANCES.decode(value.bytes)).transpose()?;
         self.hub().access.authorize_for(Action::Get, record.as_ref()).await?;

@@ -3,6 +3,7 @@
 use crate::{
     error::WorkflowError,
     hub::{Action, Hub, Subject},
+    names::EngineName,
     record::{Instance, listed},
     tables::{
         ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS, BY_TIME, INSTANCES, Keys, Mark, SEARCH_INDEX, put,
@@ -58,7 +59,7 @@ impl Workflows {
         status: Option<OrchestrationStatus>,
     ) -> Result<Page, WorkflowError> {
         self.hub().access.authorize(Action::Get, Subject::All).await?;
-        let app = &self.hub().app;
+        let engine = &self.hub().engine;
         let status = status.and_then(listed);
         let limit = Limit { rows: max.clamp(1, PAGE.rows), ..PAGE };
         let after = after.filter(|after| !after.is_empty());
@@ -66,24 +67,25 @@ impl Workflows {
             index_all(self.hub()).await?;
         }
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        let (ids, has_more) = match (order, status) {
-            (Order::Id, None) => return Ok(by_id(&*snapshot, app, after, limit).await?),
+        let IdPage { ids, has_more } = match (order, status) {
+            (Order::Id, None) => return Ok(by_id(&*snapshot, engine, after, limit).await?),
             (Order::Id, Some(status)) => {
-                let all = BY_STATUS.range(&(app.clone(), status));
-                let range = after.map(|id| all.after(&Keys::new(app, id).index_key(status)));
+                let all = BY_STATUS.range(&(engine.clone(), status));
+                let range = after.map(|id| all.after(&Keys::new(engine, id).index_key(status)));
                 let mut scan = Scan::new(&*snapshot, &BY_STATUS, range.unwrap_or(all)).limit(limit);
-                (scan.rows().await?.into_iter().map(|row| row.key.2).collect(), scan.has_more())
+                let ids = scan.rows().await?.into_iter().map(|row| row.key.2).collect();
+                IdPage { ids, has_more: scan.has_more() }
             }
             (_, None) => {
-                by_time(&*snapshot, app, (order, after.map(parse_position).transpose()?), limit)
+                by_time(&*snapshot, engine, (order, after.map(parse_position).transpose()?), limit)
                     .await?
             }
             (_, Some(status)) => {
                 let from = (order, after.map(parse_position).transpose()?);
-                by_status_and_time(&*snapshot, (app, status), from, limit.rows).await?
+                by_status_and_time(&*snapshot, engine, status, from, limit.rows).await?
             }
         };
-        let (page, is_cut) = records(&*snapshot, app, &ids).await?;
+        let (page, is_cut) = records(&*snapshot, engine, &ids).await?;
         Ok((page, has_more || is_cut))
     }
 
@@ -102,6 +104,12 @@ impl Workflows {
     }
 }
 
+/// A page of an index.
+struct IdPage {
+    ids: Vec<String>,
+    has_more: bool,
+}
+
 /// An order by time, and the time and id after which a page begins.
 type PageStart = (Order, Option<(u64, String)>);
 
@@ -113,12 +121,12 @@ pub(crate) fn parse_position(position: &str) -> Result<(u64, String), WorkflowEr
 
 pub(crate) async fn by_id(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     after: Option<&str>,
     limit: Limit,
 ) -> Result<Page, StoreFault> {
-    let all = INSTANCES.range(&(app.to_owned(),));
-    let range = after.map(|id| all.after(&Keys::new(app, id).record)).unwrap_or(all);
+    let all = INSTANCES.range(&(engine.clone(),));
+    let range = after.map(|id| all.after(&Keys::new(engine, id).record)).unwrap_or(all);
     let mut scan = Scan::new(snapshot, &INSTANCES, range).limit(limit);
     let page = scan.rows().await?.into_iter().map(|row| (row.key.1, row.value));
     Ok((page.collect(), scan.has_more()))
@@ -126,32 +134,34 @@ pub(crate) async fn by_id(
 
 async fn by_time(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     (order, after): PageStart,
     limit: Limit,
-) -> Result<(Vec<String>, bool), StoreFault> {
-    let all = BY_TIME.range(&(app.to_owned(),));
-    let range = match after.map(|(us, id)| BY_TIME.key(&(app.to_owned(), us, id))) {
+) -> Result<IdPage, StoreFault> {
+    let all = BY_TIME.range(&(engine.clone(),));
+    let range = match after.map(|(us, id)| BY_TIME.key(&(engine.clone(), us, id))) {
         Some(last) if order == Order::Newest => KeyRange::new(all.start, last),
         Some(last) => all.after(&last),
         None => all,
     };
     let scan = Scan::new(snapshot, &BY_TIME, range).limit(limit);
     let mut scan = if order == Order::Newest { scan.backward() } else { scan };
-    Ok((scan.rows().await?.into_iter().map(|row| row.key.2).collect(), scan.has_more()))
+    let ids = scan.rows().await?.into_iter().map(|row| row.key.2).collect();
+    Ok(IdPage { ids, has_more: scan.has_more() })
 }
 
 /// Reads all index rows of the status, but no records, and keeps the first `max` in the order.
 async fn by_status_and_time(
     snapshot: &dyn Snapshot,
-    (app, status): (&str, u32),
+    engine: &EngineName,
+    status: u32,
     (order, after): PageStart,
     max: usize,
-) -> Result<(Vec<String>, bool), StoreFault> {
+) -> Result<IdPage, StoreFault> {
     let mut first = BTreeSet::new();
     let mut has_more = false;
     let is_newest = order == Order::Newest;
-    let mut scan = Scan::new(snapshot, &BY_STATUS, BY_STATUS.range(&(app.to_owned(), status)));
+    let mut scan = Scan::new(snapshot, &BY_STATUS, BY_STATUS.range(&(engine.clone(), status)));
     while let Some(row) = scan.next().await? {
         let position = (row.value.created_us, row.key.2);
         if after
@@ -165,13 +175,14 @@ async fn by_status_and_time(
         }
     }
     let ids = first.into_iter().map(|(_, id)| id);
-    Ok((if is_newest { ids.rev().collect() } else { ids.collect() }, has_more))
+    let ids = if is_newest { ids.rev().collect() } else { ids.collect() };
+    Ok(IdPage { ids, has_more })
 }
 
 /// The records of `ids`, and whether the page is full before the last.
 pub(crate) async fn records(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     ids: &[String],
 ) -> Result<Page, StoreFault> {
     let mut instances = Vec::new();
@@ -180,7 +191,7 @@ pub(crate) async fn records(
         if bytes >= PAGE.bytes {
             return Ok((instances, true));
         }
-        let keys: Vec<_> = batch.iter().map(|id| Keys::new(app, id).record).collect();
+        let keys: Vec<_> = batch.iter().map(|id| Keys::new(engine, id).record).collect();
         for (id, found) in batch.iter().zip(snapshot.get_many(&keys).await?) {
             // 0.2 may have purged the instance and left its index entry.
             let Some(value) = found else { continue };
@@ -193,8 +204,8 @@ pub(crate) async fn records(
 
 /// Builds the indexes for instances that 0.2 has written, which had none by time.
 pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
-    let app = (hub.app.clone(),);
-    let marks = [ALL_BY_TIME.key(&app), SEARCH_INDEX.key(&app)];
+    let prefix = (hub.engine.clone(),);
+    let marks = [ALL_BY_TIME.key(&prefix), SEARCH_INDEX.key(&prefix)];
     let marks = hub.space.snapshot(Level::Linearizable).await?.get_many(&marks).await?;
     if marks.iter().any(Option::is_some) {
         return Ok(());
@@ -202,7 +213,7 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
     let mut after = None::<String>;
     loop {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let (page, has_more) = by_id(&*snapshot, &hub.app, after.as_deref(), PAGE).await?;
+        let (page, has_more) = by_id(&*snapshot, &hub.engine, after.as_deref(), PAGE).await?;
         // The id may be one that no app has.
         if page.is_empty() && after.is_none() && !hub.ownership.is_member() {
             return Ok(());
@@ -210,7 +221,7 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
         for batch in page.chunks(4 * BATCH_SIZE) {
             let body = async |tx: Tx| {
                 tx.relaxed();
-                for keys in batch.iter().map(|(id, _)| Keys::new(&hub.app, id)) {
+                for keys in batch.iter().map(|(id, _)| Keys::new(&hub.engine, id)) {
                     let found = tx.get(&INSTANCES, &keys.pair()).await?;
                     let indexed = found.map(|(instance, _)| instance.indexed());
                     keys.listing_writes(None, indexed.as_ref())
@@ -223,7 +234,7 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
         }
         after = page.into_iter().last().map(|(id, _)| id);
         if !has_more {
-            let done = [ALL_BY_STATUS, ALL_BY_TIME].map(|table| put(table.key(&app), &Mark {}));
+            let done = [ALL_BY_STATUS, ALL_BY_TIME].map(|table| put(table.key(&prefix), &Mark {}));
             hub.space.write(done.to_vec()).await?;
             return Ok(());
         }

@@ -22,7 +22,7 @@ pub use get::{Found, Until};
 pub use listing::Order;
 pub(crate) use listing::{Page, by_id, index_all, parse_position, records};
 pub use operations::Start;
-pub use purge::Purge;
+pub use purge::{Purge, PurgeMode};
 pub use rerun::Rerun;
 pub use stuck::{Obstacle, Stuck};
 pub(crate) use stuck::{TURNS_MAX, failing, failing_in_runs, interrupted, last_events};

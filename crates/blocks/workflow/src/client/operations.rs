@@ -73,7 +73,7 @@ impl Workflows {
             engine = definer;
         }
         for other in self.engines_in_use() {
-            if other.app() != engine.app() && Box::pin(other.has(&start.id)).await? {
+            if other.name() != engine.name() && Box::pin(other.has(&start.id)).await? {
                 return Err(WorkflowError::Exists(start.id.clone()));
             }
         }
@@ -107,7 +107,7 @@ impl Workflows {
             tags: start.tags,
             ..pb::ExecutionStartedEvent::default()
         };
-        let router = TaskRouter { source_app_id: hub.app.clone(), ..TaskRouter::default() };
+        let router = TaskRouter { source_app_id: hub.engine.to_text(), ..TaskRouter::default() };
         let event = unnumbered_event(hub.now_us(), EventType::ExecutionStarted(started));
         let event = HistoryEvent { router: Some(router), ..event };
         // If a worker has just connected, the slot assignment is imminent: wait for it, to know who runs the first
@@ -258,7 +258,7 @@ impl Workflows {
         action: Action,
     ) -> Result<Instance, WorkflowError> {
         check_id(id)?;
-        let instance = record(&self.hub().space, &self.hub().app, id).await?;
+        let instance = record(&self.hub().space, &self.hub().engine, id).await?;
         self.hub().access.authorize_for(action, instance.as_ref()).await?;
         instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))
     }
@@ -273,7 +273,7 @@ impl Workflows {
             if instance.has_ended() {
                 return Ok(());
             }
-            self.stored_as(&keys.app).control(&keys.instance, &instance, event.clone()).await
+            self.stored_as(&keys.engine).control(&keys.instance, &instance, event.clone()).await
         };
         visit_descendants(self.hub(), root, action, control).await.map(drop)
     }
@@ -293,7 +293,7 @@ impl Workflows {
     /// Waits until the control event at the inbox key `row` has been applied, and sees to that.
     pub(crate) async fn until_applied(&self, id: &str, row: Bytes) -> Result<(), WorkflowError> {
         // Only a runtime with the key can apply it, and none may be running.
-        if self.hub().vault.keys.lacks_key(&self.hub().app).await? {
+        if self.hub().vault.keys.lacks_key(self.name().app()).await? {
             return Ok(());
         }
         let mut changes = self.hub().space.watch(KeyRange::prefix(row.clone()));
@@ -312,13 +312,13 @@ impl Workflows {
         event: EventType,
     ) -> Result<Bytes, StoreFault> {
         let hub = self.hub();
-        let keys = Keys::new(&self.hub().app, id);
+        let keys = Keys::new(&self.hub().engine, id);
         let message = Message::for_instance(&unnumbered_event(hub.now_us(), event), instance);
         let writes = keys
             .enqueue_writes_in(instance.lane(), &message)
             .into_iter()
             .chain([keys.notice_write()]);
         let committed = hub.space.write(writes.collect()).await?;
-        Ok(INBOX.key(&(keys.app, keys.instance, committed.stamp(0))))
+        Ok(INBOX.key(&(keys.engine, keys.instance, committed.stamp(0))))
     }
 }

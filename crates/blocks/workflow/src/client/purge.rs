@@ -5,6 +5,7 @@ use crate::{
     descendants::visit_descendants,
     error::WorkflowError,
     family,
+    findings::Findings,
     hub::{Action, Hub, Subject},
     read::record,
     record::Instance,
@@ -41,6 +42,15 @@ pub struct Purge {
     pub states: Vec<OrchestrationStatus>,
 }
 
+/// How one instance is purged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PurgeMode {
+    /// Whether its descendants are purged too.
+    pub recurse: bool,
+    /// Whether instances that have not ended are terminated first. Otherwise one of them is an error, and nothing is purged.
+    pub force: bool,
+}
+
 impl Purge {
     fn matches(&self, instance: &Instance) -> bool {
         instance.has_ended()
@@ -51,14 +61,13 @@ impl Purge {
 }
 
 impl Workflows {
-    /// Purges an instance that has ended, and with `recurse` its descendants. With `force`, instances that have not
-    /// ended are terminated first; otherwise one of them is an error, and nothing is purged. Returns the number of purged instances.
+    /// Purges an instance, and returns the number of purged instances.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`], [`WorkflowError::NotEnded`]; when the store cannot be read or written.
-    pub async fn purge(&self, id: &str, recurse: bool, force: bool) -> Result<u32, WorkflowError> {
+    pub async fn purge(&self, id: &str, mode: PurgeMode) -> Result<u32, WorkflowError> {
         let instance = self.existing(id, Action::Purge).await?;
-        self.purge_found(id, instance, recurse, force).await
+        self.purge_found(id, instance, mode).await
     }
 
     /// Purges this instance, and none that has its id later.
@@ -66,14 +75,13 @@ impl Workflows {
         &self,
         id: &str,
         mut instance: Instance,
-        recurse: bool,
-        force: bool,
+        PurgeMode { recurse, force }: PurgeMode,
     ) -> Result<u32, WorkflowError> {
         if force {
             self.hub().access.authorize_for(Action::Terminate, Some(&instance)).await?;
             self.terminate_found((id, &instance), None, recurse).await?;
             // Once it has ended, it may be purged or replaced at any time.
-            let found = record(&self.hub().space, &self.hub().app, id).await?;
+            let found = record(&self.hub().space, &self.hub().engine, id).await?;
             let Some(found) = found.filter(|current| current.first_run == instance.first_run)
             else {
                 return Ok(0);
@@ -82,26 +90,25 @@ impl Workflows {
         }
         let ended = |keys: Keys, instance: Instance| {
             std::future::ready(match instance.has_ended() {
-                true => Ok(Ended::of(keys, &instance)),
+                true => Ok(EndedInstance::of(keys, &instance)),
                 false => Err(WorkflowError::NotEnded(keys.instance)),
             })
         };
-        let mut all = vec![ended(Keys::new(&self.hub().app, id), instance.clone()).await?];
+        let mut family = vec![ended(Keys::new(&self.hub().engine, id), instance.clone()).await?];
         if !recurse {
             return remove_alone(self.hub(), id, &instance).await;
         }
-        all.extend(visit_descendants(self.hub(), (id, &instance), Action::Purge, ended).await?);
+        family.extend(visit_descendants(self.hub(), (id, &instance), Action::Purge, ended).await?);
         // Children first, so that a purge that fails half way can be repeated.
-        all.reverse();
-        remove(self.hub(), &all).await
+        family.reverse();
+        remove(self.hub(), &family).await
     }
 
-    /// Purges the instances that match `purge`. Returns the number purged so far and whether the purge is complete: a
-    /// large purge continues in the background.
+    /// Purges the instances that match `purge`. Returns the number purged so far: a large purge continues in the background.
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub async fn purge_all(&self, purge: Purge) -> Result<(u32, bool), WorkflowError> {
+    pub async fn purge_all(&self, purge: Purge) -> Result<Findings<u32>, WorkflowError> {
         self.hub().access.authorize(Action::Purge, Subject::All).await?;
         let workflows = self.clone();
         let count = Arc::new(AtomicU32::new(0));
@@ -110,7 +117,7 @@ impl Workflows {
         let removing = async move {
             let removed = workflows.remove_all(&purge, &counted).await;
             if let Err(Err(error)) = response.send(removed) {
-                tracing::warn!(app = workflows.app(), %error, "not all workflows were purged");
+                tracing::warn!(app = workflows.name().as_str(), %error, "not all workflows were purged");
             }
         };
         let world = self.hub().world();
@@ -123,7 +130,7 @@ impl Workflows {
             }
             Err(_) => false,
         };
-        Ok((count.load(Relaxed), is_complete))
+        Ok(Findings { items: count.load(Relaxed), is_complete })
     }
 
     async fn remove_all(&self, purge: &Purge, count: &AtomicU32) -> Result<(), WorkflowError> {
@@ -138,9 +145,9 @@ impl Workflows {
             };
             let (links, others): (Vec<_>, Vec<_>) = matching.partition(is_link);
             let ended = |(id, instance): &(String, Instance)| {
-                Ended::of(Keys::new(&self.hub().app, id), instance)
+                EndedInstance::of(Keys::new(&self.hub().engine, id), instance)
             };
-            let others: Vec<Ended> = others.iter().map(ended).collect();
+            let others: Vec<EndedInstance> = others.iter().map(ended).collect();
             count.fetch_add(remove(self.hub(), &others).await?, Relaxed);
             for (id, instance) in &links {
                 count.fetch_add(remove_alone(self.hub(), id, instance).await?, Relaxed);
@@ -153,7 +160,7 @@ impl Workflows {
 }
 
 /// An instance that was found to have ended.
-struct Ended {
+struct EndedInstance {
     keys: Keys,
     /// Tells it from a later instance with its id.
     created_us: u64,
@@ -161,7 +168,7 @@ struct Ended {
     adoption: Vec<Write>,
 }
 
-impl Ended {
+impl EndedInstance {
     fn of(keys: Keys, instance: &Instance) -> Self {
         Self { keys, created_us: instance.created_us, adoption: Vec::new() }
     }
@@ -169,15 +176,15 @@ impl Ended {
 
 /// Purges an instance without its descendants, which remain those of its parent.
 async fn remove_alone(hub: &Hub, id: &str, instance: &Instance) -> Result<u32, WorkflowError> {
-    let keys = Keys::new(&hub.app, id);
+    let keys = Keys::new(&hub.engine, id);
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let adoption = family::adoption(&*snapshot, &keys, instance).await?;
     drop(snapshot);
-    remove(hub, &[Ended { adoption, ..Ended::of(keys, instance) }]).await
+    remove(hub, &[EndedInstance { adoption, ..EndedInstance::of(keys, instance) }]).await
 }
 
 /// Purges these instances, in order. Returns the number of those that still existed.
-async fn remove(hub: &Hub, instances: &[Ended]) -> Result<u32, WorkflowError> {
+async fn remove(hub: &Hub, instances: &[EndedInstance]) -> Result<u32, WorkflowError> {
     let mut removed = 0;
     for batch in instances.chunks(BATCH_SIZE) {
         let body = async |tx: Tx| {
@@ -192,7 +199,10 @@ async fn remove(hub: &Hub, instances: &[Ended]) -> Result<u32, WorkflowError> {
     Ok(removed)
 }
 
-async fn delete_instance(tx: &Tx, ended: &Ended) -> Result<bool, TransactError<WorkflowError>> {
+async fn delete_instance(
+    tx: &Tx,
+    ended: &EndedInstance,
+) -> Result<bool, TransactError<WorkflowError>> {
     let keys = &ended.keys;
     let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
     let Some(instance) =

@@ -6,7 +6,7 @@ use crate::{
     events::{call_hash, child_action, step_of, target_of},
     history,
     hub::{Action, Signal},
-    names::check_id,
+    names::{EngineName, check_id},
     record::{Instance, PendingTimer, Replacement},
     tables::{Batch, INSTANCES, Keys, Timer, put},
     time::{due, timestamp},
@@ -50,20 +50,20 @@ impl Workflows {
         check_id(&id)?;
         rerun.child.as_deref().filter(|child| !child.is_empty()).map_or(Ok(()), check_id)?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let source = snapshot.get(&Keys::new(&hub.app, &rerun.of).record).await?;
+        let source = snapshot.get(&Keys::new(&hub.engine, &rerun.of).record).await?;
         let source = source.map(|value| INSTANCES.decode(value.bytes)).transpose()?;
         hub.access.authorize_for(Action::Rerun, source.as_ref()).await?;
         let mut source = source.ok_or_else(|| WorkflowError::NotFound(rerun.of.clone()))?;
         if !source.has_ended() {
             return Err(WorkflowError::NotEnded(rerun.of));
         }
-        let events = history::encoded(&*snapshot, &Keys::new(&hub.app, &rerun.of)).await?;
+        let events = history::encoded(&*snapshot, &Keys::new(&hub.engine, &rerun.of)).await?;
         let events = events.into_iter().map(HistoryEvent::decode).collect::<Result<Vec<_>, _>>();
         let events = events.map_err(|_| StoreFault::from(Corrupt("not an event of a workflow")))?;
-        hub.derive_key(&hub.app, &mut source, &events).await?;
+        hub.derive_key(&hub.engine, &mut source, &events).await?;
         let run = hub.new_id();
         let context = TurnContext {
-            app: &hub.app,
+            engine: &hub.engine,
             instance: &id,
             now_us: hub.now_us(),
             new_id: &|| hub.new_id(),
@@ -72,7 +72,7 @@ impl Workflows {
         let mut turn = copy(&context, &source, &events[..=rerun.position(&events)?], &rerun, &run);
         hub.documents.derive_tags(&mut turn.record, &turn.events);
         turn.record.summarize(&turn.events);
-        let keys = Keys::new(&hub.app, &id);
+        let keys = Keys::new(&hub.engine, &id);
         let body = async |tx: Tx| {
             if tx.get_raw(&keys.record).await?.is_some() {
                 return Err(TransactError::Refused(WorkflowError::Exists(id.clone())));
@@ -82,8 +82,8 @@ impl Workflows {
             tx.write(put(keys.record.clone(), &turn.record));
             let listed = keys.index_writes(None, Some(turn.record.indexed()));
             listed.into_iter().for_each(|write| tx.write(write));
-            for Outgoing { app, instance, message } in &turn.outgoing {
-                let to = Keys::new(app, instance);
+            for Outgoing { engine, instance, message } in &turn.outgoing {
+                let to = Keys::new(engine, instance);
                 to.enqueue_writes(message).into_iter().for_each(|write| tx.write(write));
                 tx.write(to.notice_write());
             }
@@ -172,9 +172,9 @@ fn copy(
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
     for scheduled in turn.events.iter().filter(waits) {
         if let Some(EventType::TaskScheduled(_)) = scheduled.event_type
-            && let Some(app) = target_of(scheduled).cloned()
+            && let Some(engine) = target_of(scheduled).map(EngineName::from_text)
         {
-            let request = remote(context, &turn, app, scheduled);
+            let request = remote(context, &turn, engine, scheduled);
             turn.outgoing.push(request);
         }
     }
@@ -247,9 +247,9 @@ fn restart_child(
         input: input.unwrap_or_else(|| child.input.clone()),
         ..child_action(child.clone())
     };
-    let app = target_of(event).map_or(context.app, String::as_str).to_owned();
+    let engine = context.target_of(event);
     let router = event.router.clone().unwrap_or_default();
-    turn.start_child(context, app, event.event_id, router, action);
+    turn.start_child(context, engine, event.event_id, router, action);
 }
 
 impl Turn {

@@ -75,7 +75,7 @@ impl Workflows {
         receipt: Option<&Receipt>,
     ) -> Result<bool, WorkflowError> {
         let hub = &**self.hub();
-        let keys = &Keys::new(&hub.app, &start.id);
+        let keys = &Keys::new(&hub.engine, &start.id);
         let taken = || TransactError::Refused(WorkflowError::Exists(start.id.clone()));
         let body = |tx: Tx| async move {
             let Some((mut record, _)) = tx.get(&INSTANCES, &keys.pair()).await? else {

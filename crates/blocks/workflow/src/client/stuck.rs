@@ -3,7 +3,9 @@
 use super::waits::{Awaited, Wait};
 use crate::{
     error::WorkflowError,
+    findings::Findings,
     hub::{Action, Subject},
+    names::EngineName,
     read::current_record,
     record::{FailingActivity, Instance, PURGE_TIMER, listed},
     tables::{BY_STATUS, Batch, Keys, MARKS, SLOTS, TIMERS},
@@ -90,21 +92,21 @@ impl fmt::Display for Obstacle {
 }
 
 impl Workflows {
-    /// Returns the stuck instances, and whether all instances were inspected: if many are active, only some are.
+    /// Returns the stuck instances. If many are active, only some are inspected.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn stuck(&self) -> Result<(Vec<Stuck>, bool), WorkflowError> {
+    pub async fn stuck(&self) -> Result<Findings<Vec<Stuck>>, WorkflowError> {
         self.hub().access.authorize(Action::Get, Subject::All).await?;
-        let has_workers =
-            self.workers() > 0 || !self.hub().ownership.members(&self.hub().app).await?.is_empty();
+        let has_workers = self.workers() > 0
+            || !self.hub().ownership.members(&self.hub().engine).await?.is_empty();
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        let (active, is_complete) =
-            active_instances(&*snapshot, &self.hub().app, self.hub().now_us()).await?;
+        let Findings { items: active, is_complete } =
+            active_instances(&*snapshot, &self.hub().engine, self.hub().now_us()).await?;
         let mut stuck = Vec::new();
         let blocked_by = self.hub().workers.blocked_by();
         for (id, has_work) in active {
-            let keys = Keys::new(&self.hub().app, &id);
+            let keys = Keys::new(&self.hub().engine, &id);
             // An activity that another app requested has no record.
             let instance = current_record(&*snapshot, &keys).await?.unwrap_or_default();
             if instance.has_ended() || instance.is_suspended {
@@ -121,8 +123,8 @@ impl Workflows {
                 && let Some(count) = blocked_by
             {
                 Some(Obstacle::Blocked(count))
-            } else if let Some(app) = self.absent_app(&id, &instance).await? {
-                Some(Obstacle::NoWorkerOf(app))
+            } else if let Some(engine) = self.absent_app(&id, &instance).await? {
+                Some(Obstacle::NoWorkerOf(engine.into()))
             } else {
                 let events = last_events(&*snapshot, &keys, TURNS_MAX).await?;
                 failing(&events)
@@ -131,7 +133,7 @@ impl Workflows {
             };
             stuck.extend(why.map(|why| Stuck { id, name: instance.name, why }));
         }
-        Ok((stuck, is_complete))
+        Ok(Findings { items: stuck, is_complete })
     }
 
     /// Another app that has no worker, and whose activity or child workflow the instance waits for.
@@ -139,7 +141,7 @@ impl Workflows {
         &self,
         id: &str,
         instance: &Instance,
-    ) -> Result<Option<String>, WorkflowError> {
+    ) -> Result<Option<EngineName>, WorkflowError> {
         if !has_unclaimed(instance) && instance.children.is_empty() {
             return Ok(None);
         }
@@ -147,9 +149,9 @@ impl Workflows {
             Awaited::Activity { app, .. } | Awaited::Child { app, .. } => app,
             _ => None,
         });
-        for app in apps.collect::<BTreeSet<_>>() {
-            if self.hub().ownership.members(&app).await?.is_empty() {
-                return Ok(Some(app));
+        for engine in apps.collect::<BTreeSet<_>>() {
+            if self.hub().ownership.members(&engine).await?.is_empty() {
+                return Ok(Some(engine));
             }
         }
         Ok(None)
@@ -162,16 +164,16 @@ fn has_unclaimed(instance: &Instance) -> bool {
     claimed < instance.activities.len()
 }
 
-/// The instances that wait for a worker (`true`) or for something else (`false`), and whether the list is complete.
+/// The instances that wait for a worker (`true`) or for something else (`false`).
 async fn active_instances(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     now_us: u64,
-) -> Result<(BTreeMap<String, bool>, bool), StoreFault> {
-    let mut found = BTreeMap::new();
+) -> Result<Findings<BTreeMap<String, bool>>, StoreFault> {
+    let mut active = BTreeMap::new();
     let mut is_complete = true;
     for slot in 0..SLOTS {
-        let prefix = (app.to_owned(), slot);
+        let prefix = (engine.clone(), slot);
         let marks = MARKS.range(&prefix);
         let timers = TIMERS.range(&prefix);
         let marks = snapshot.scan(&marks, INSPECTED_MAX, Direction::Forward).await?;
@@ -179,23 +181,23 @@ async fn active_instances(
         is_complete &= !marks.more && !timers.more;
         for entry in marks.entries {
             let (_, _, instance) = MARKS.decode_key(&entry.key)?;
-            found.insert(instance, true);
+            active.insert(instance, true);
         }
         for entry in timers.entries {
             let (_, _, due_us, instance, number) = TIMERS.decode_key(&entry.key)?;
             if number != PURGE_TIMER {
-                *found.entry(instance).or_default() |= due_us <= now_us;
+                *active.entry(instance).or_default() |= due_us <= now_us;
             }
         }
     }
     let running = listed(OrchestrationStatus::Running).unwrap_or_default();
-    let running = BY_STATUS.range(&(app.to_owned(), running));
+    let running = BY_STATUS.range(&(engine.clone(), running));
     let max = INSPECTED_MAX * SLOTS as usize;
     let running = snapshot.scan(&running, max, Direction::Forward).await?;
     for entry in running.entries {
-        found.entry(BY_STATUS.decode_key(&entry.key)?.2).or_default();
+        active.entry(BY_STATUS.decode_key(&entry.key)?.2).or_default();
     }
-    Ok((found, is_complete && !running.more))
+    Ok(Findings { items: active, is_complete: is_complete && !running.more })
 }
 
 /// The events of the last `turns` turns.
@@ -308,8 +310,8 @@ impl FailingActivity {
     /// What it is for its instance, unless it has succeeded in the `events` of the present run.
     fn obstacle(&self, events: &[HistoryEvent]) -> Option<Obstacle> {
         let Self { name, times, error, .. } = self.clone();
-        let has_succeeded =
-            outcomes(events.iter()).any(|outcome| outcome.0 == name && outcome.1.is_none());
+        let has_succeeded = outcomes(events.iter())
+            .any(|(activity, failure)| activity == name && failure.is_none());
         (!has_succeeded).then_some(Obstacle::Failing { activity: name, times, error })
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     events::{activity_of, call_hash, decoded, time_of},
     history,
     hub::Action,
+    names::EngineName,
     read::current_record,
     record::{Instance, START_TIMER},
     tables::{Caller, INBOX, Keys},
@@ -58,7 +59,7 @@ pub enum Awaited {
         /// Its name.
         name: String,
         /// The app that runs it, if that is another one.
-        app: Option<String>,
+        app: Option<EngineName>,
         /// 1, plus the number of failures in a row with the same input, and of the times it has lost its worker.
         attempt: u32,
         /// Whether it has been handed to a worker; otherwise it is queued.
@@ -71,20 +72,20 @@ pub enum Awaited {
         /// Its id.
         id: String,
         /// The app that runs it, if that is another one.
-        app: Option<String>,
+        app: Option<EngineName>,
     },
 }
 
 /// What a history leaves open, by event number.
 #[derive(Default)]
-struct Open {
+struct OpenWaits {
     waits: BTreeMap<i32, Wait>,
     /// For each open activity, a hash of its name and input; and by that hash, its failures in a row.
     calls: HashMap<i32, u64>,
     failures: HashMap<u64, u32>,
 }
 
-impl Open {
+impl OpenWaits {
     fn move_timers(&mut self, by_us: i64) {
         for wait in self.waits.values_mut() {
             if let Awaited::Timer(at)
@@ -102,9 +103,11 @@ impl Open {
         if let Some(call) = activity_of(&event).and_then(|number| self.calls.remove(&number)) {
             let has_failed = matches!(event.event_type, Some(EventType::TaskFailed(_)));
             let failures = self.failures.remove(&call).unwrap_or_default() + 1;
-            self.failures.extend(has_failed.then_some((call, failures)));
+            if has_failed {
+                self.failures.insert(call, failures);
+            }
         }
-        let app = event.router.and_then(|router| router.target_app_id);
+        let app = event.router.and_then(|router| router.target_app_id).map(EngineName::from_text);
         let what = match event.event_type {
             Some(EventType::TaskScheduled(task)) => {
                 let call = call_hash(&task.name, task.input.as_deref());
@@ -159,14 +162,14 @@ impl Workflows {
     /// # Errors
     /// When the store cannot be read.
     pub async fn waits(&self, id: &str) -> Result<Vec<Wait>, WorkflowError> {
-        let keys = Keys::new(&self.hub().app, id);
+        let keys = Keys::new(&self.hub().engine, id);
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
         let record = current_record(&*snapshot, &keys).await?;
         self.hub().access.authorize_for(Action::Get, record.as_ref()).await?;
         let Some(record) = record.filter(|record| !record.has_ended()) else {
             return Ok(Vec::new());
         };
-        let mut open = Open::default();
+        let mut open = OpenWaits::default();
         let now_us = self.hub().now_us();
         history::for_each(&*snapshot, &keys, |event| open.apply(event)).await?;
         let is_fresh = record.is_new || record.needs_turn || record.is_stalled;
@@ -200,7 +203,7 @@ impl Workflows {
             }
             if let Awaited::Activity { app, is_running, .. } = &mut wait.what
                 && let Some(since_us) =
-                    claimed(&*snapshot, &keys, &record, number, app.as_deref()).await?
+                    claimed(&*snapshot, &keys, &record, number, app.as_ref()).await?
             {
                 *is_running = true;
                 wait.since_us = since_us;
@@ -211,21 +214,20 @@ impl Workflows {
     }
 }
 
-/// When the activity `number` was handed to a worker of its `app`; `None` while it is queued.
+/// When the activity `number` was handed to a worker, which is one of `remote` if that is given; `None` while it is queued.
 async fn claimed(
     snapshot: &dyn Snapshot,
     keys: &Keys,
     record: &Instance,
     number: i32,
-    app: Option<&str>,
+    remote: Option<&EngineName>,
 ) -> Result<Option<u64>, StoreFault> {
-    let Some(app) = app else {
+    let Some(remote) = remote else {
         let claim = record.claims.iter().find(|claim| claim.activities.contains(&number));
         return Ok(claim.map(|claim| claim.since_us));
     };
-    let (caller_app, instance) = keys.pair();
-    let caller = Caller { app: caller_app, instance, run: record.run.clone() };
-    let inbox = Keys::new(app, &caller.request_id(number)).inbox();
+    let caller = Caller::of(keys, &record.run);
+    let inbox = Keys::new(remote, &caller.request_id(number)).inbox();
     let request = Scan::new(snapshot, &INBOX, inbox).next().await?;
     Ok(request.and_then(|request| Some(request.value.claim?.since_us)))
 }

@@ -33,7 +33,7 @@ impl Entry {
         }
         let standing = record.flow.as_ref()?;
         let group = record.group()?;
-        let (app, id) = keys.pair();
+        let (engine, id) = keys.pair();
         match standing.stage() {
             Stage::Outside | Stage::Nested => None,
             // Others pass it, and it gets its position back when it is resumed.
@@ -41,14 +41,14 @@ impl Entry {
             Stage::Queued => {
                 // Ascending keys are descending priorities.
                 let rank = i32::MAX.abs_diff(standing.lane.priority);
-                let key = QUEUED.key(&(app, group, rank, standing.since_us, id));
+                let key = QUEUED.key(&(engine, group, rank, standing.since_us, id));
                 Some(Self::Queued { key, is_stopped: record.is_stopped() })
             }
             Stage::Admitted | Stage::Free => {
                 let is_pending =
                     record.started_us == 0 && !record.is_suspended && !record.is_stalled;
                 let place = Place { since_us: standing.since_us, is_pending };
-                Some(Self::Placed { key: PLACES.key(&(app, group, id)), place })
+                Some(Self::Placed { key: PLACES.key(&(engine, group, id)), place })
             }
         }
     }
@@ -97,7 +97,7 @@ impl Flows {
             }
         };
         if concerns_gate && let Some(group) = group {
-            writes.push(group.gate_write(&keys.app, AT_ONCE));
+            writes.push(group.gate_write(&keys.engine, AT_ONCE));
         }
         writes
     }

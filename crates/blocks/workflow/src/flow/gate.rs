@@ -10,6 +10,7 @@ use super::{
     window::Window,
 };
 use crate::{
+    names::EngineName,
     record::{Instance, Stage},
     tables::{INSTANCES, Keys, Mark, put},
     time::moved,
@@ -36,8 +37,8 @@ const PENDING_KEPT: Duration = Duration::from_hours(24);
 /// Under a rate, how many admitted instances of a group may wait for a worker.
 const PENDING_MAX: u32 = 256;
 
-type Timer = Row<(String, u32, u64, String, u64), Mark>;
-type Queued = Row<(String, Group, u32, u64, String), Mark>;
+type Timer = Row<(EngineName, u32, u64, String, u64), Mark>;
+type Queued = Row<(EngineName, Group, u32, u64, String), Mark>;
 pub(super) type Attempt<T> = Result<T, TransactError<StoreFault>>;
 
 /// The places of a group.
@@ -53,12 +54,12 @@ pub(super) struct Occupancy {
 /// Reads up to `max` places of a group.
 pub(super) async fn occupancy(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     group: &Group,
     max: u32,
 ) -> Result<Occupancy, StoreFault> {
     let limit = Limit { rows: max as usize, ..Limit::NONE };
-    let mut places = Scan::new(snapshot, &PLACES, PLACES.range(&group.of(app))).limit(limit);
+    let mut places = Scan::new(snapshot, &PLACES, PLACES.range(&group.of(engine))).limit(limit);
     let mut found = Occupancy::default();
     while let Some(Row { key: (.., id), value: place, .. }) = places.next().await? {
         found.count += 1;
@@ -72,7 +73,7 @@ pub(super) async fn occupancy(
 
 /// What has become of the first instances of a queue.
 #[derive(Default)]
-struct Passed {
+struct Admissions {
     admitted: Vec<String>,
     /// The rows that have left the queue, including outdated ones.
     removed: usize,
@@ -83,13 +84,13 @@ struct Passed {
 /// The gates of one engine.
 pub(crate) struct Gates {
     pub(super) space: Space,
-    pub(super) app: String,
+    pub(super) engine: EngineName,
     pub(super) flows: Arc<Flows>,
 }
 
 impl Gates {
-    pub(crate) fn new(space: &Space, app: &str, flows: &Arc<Flows>) -> Self {
-        Self { space: space.clone(), app: app.to_owned(), flows: Arc::clone(flows) }
+    pub(crate) fn new(space: &Space, engine: &EngineName, flows: &Arc<Flows>) -> Self {
+        Self { space: space.clone(), engine: engine.clone(), flows: Arc::clone(flows) }
     }
 
     pub(super) fn world(&self) -> &Arc<dyn World> {
@@ -97,7 +98,7 @@ impl Gates {
     }
 
     pub(super) async fn follow_gates(&self, slot: &Slot) {
-        let prefix = (self.app.clone(), slot.number);
+        let prefix = (self.engine.clone(), slot.number);
         let mut timers = Timers::new(&self.space, &GATES, &prefix, TimeUnit::Micros);
         loop {
             let due = timers.due(PAGE, |_| false).await;
@@ -105,7 +106,7 @@ impl Gates {
             let served = Box::pin(self.serve_gates(slot, due)).await;
             drop(in_flight);
             if let Err(error) = served {
-                tracing::warn!(app = self.app, %error, "the store failed for queued workflows; retrying");
+                tracing::warn!(app = self.engine.as_str(), %error, "the store failed for queued workflows; retrying");
                 self.world().sleep(RETRY_DELAY).await;
             }
         }
@@ -166,14 +167,14 @@ impl Gates {
     }
 
     async fn admit_in(&self, tx: &Tx, group: &Group, flow: &Flow) -> Attempt<()> {
-        let prefix = group.of(&self.app);
+        let prefix = group.of(&self.engine);
         let stored = tx.get::<_, _, StoreFault>(&WINDOWS, &prefix).await?;
         let stored: Window = stored.map(|(window, _)| window).unwrap_or_default();
         // It is taken after the window was read, so it has the places of every gate that this commit does not conflict with.
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut free = u32::MAX;
         if let Some(limit) = flow.concurrency {
-            let places = occupancy(&*snapshot, &self.app, group, limit).await;
+            let places = occupancy(&*snapshot, &self.engine, group, limit).await;
             free = limit - places.map_err(TransactError::Refused)?.count;
         }
         let now_us = self.world().wall_us();
@@ -195,11 +196,11 @@ impl Gates {
         if queued.is_empty() && stored.pending.is_empty() {
             return Ok(());
         }
-        let passed = self.pass(tx, &queued[..queued.len().min(room as usize)], now_us).await?;
-        let has_free_place = passed.admitted.len() < free as usize;
+        let admissions = self.pass(tx, &queued[..queued.len().min(room as usize)], now_us).await?;
+        let has_free_place = admissions.admitted.len() < free as usize;
         let mut next_us = Some(AT_ONCE);
         if let Some(rate) = flow.rate {
-            window.pending.extend(passed.admitted);
+            window.pending.extend(admissions.admitted);
             if room_beside_pending(&window, rate) == 0 {
                 // Unless the starts alone fill the window, the next instance that begins sets the timer.
                 next_us = window.full_until(rate);
@@ -211,9 +212,10 @@ impl Gates {
             // This counts as a change of the key too.
             tx.delete(&WINDOWS, &prefix);
         }
-        let has_more = passed.removed < queued.len() && has_free_place && !passed.is_held_up;
+        let has_more =
+            admissions.removed < queued.len() && has_free_place && !admissions.is_held_up;
         if has_more && let Some(next_us) = next_us {
-            tx.write(group.gate_write(&self.app, next_us));
+            tx.write(group.gate_write(&self.engine, next_us));
         }
         Ok(())
     }
@@ -229,7 +231,7 @@ impl Gates {
         (rate, now_us): (Rate, u64),
     ) -> Result<(), StoreFault> {
         let ids = std::mem::take(&mut window.pending);
-        let key_of = |id: &String| PLACES.key(&(self.app.clone(), group.clone(), id.clone()));
+        let key_of = |id: &String| PLACES.key(&(self.engine.clone(), group.clone(), id.clone()));
         let keys: Vec<_> = ids.iter().map(key_of).collect();
         for (id, found) in ids.into_iter().zip(snapshot.get_many(&keys).await?) {
             let place = found.map(|value| PLACES.decode(value.bytes)).transpose()?;
@@ -243,31 +245,31 @@ impl Gates {
     }
 
     /// Gives these instances places, in their order.
-    async fn pass(&self, tx: &Tx, queued: &[Queued], now_us: u64) -> Attempt<Passed> {
+    async fn pass(&self, tx: &Tx, queued: &[Queued], now_us: u64) -> Attempt<Admissions> {
         let all_keys: Vec<Keys> =
-            queued.iter().map(|row| Keys::new(&self.app, &row.key.4)).collect();
+            queued.iter().map(|row| Keys::new(&self.engine, &row.key.4)).collect();
         let pairs: Vec<_> = all_keys.iter().map(Keys::pair).collect();
         let reads = pairs.iter().map(|pair| tx.get::<_, _, StoreFault>(&INSTANCES, pair));
         let records = try_join_all(reads).await?;
-        let mut passed = Passed::default();
+        let mut admissions = Admissions::default();
         for ((row, keys), found) in queued.iter().zip(&all_keys).zip(records) {
             let before = found.map(|(record, _)| record).unwrap_or_default();
             match Entry::of(keys, &before).filter(|entry| *entry.key() == row.stored_key) {
                 Some(Entry::Queued { is_stopped: true, .. }) => {
-                    passed.is_held_up = true;
+                    admissions.is_held_up = true;
                     break;
                 }
                 Some(_) => {
                     let writes = self.admission_writes(keys, &before, now_us);
                     writes.into_iter().for_each(|write| tx.write(write));
-                    passed.admitted.push(keys.instance.clone());
+                    admissions.admitted.push(keys.instance.clone());
                 }
                 // A runtime of release 0.4 has changed the record.
                 None => tx.write(Write::Delete { key: row.stored_key.clone() }),
             }
-            passed.removed += 1;
+            admissions.removed += 1;
         }
-        Ok(passed)
+        Ok(admissions)
     }
 
     /// The writes that give a queued instance a place, and wake it.

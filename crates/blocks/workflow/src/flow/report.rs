@@ -5,10 +5,10 @@ use super::{
     standing::hash_of,
     tables::{GATES, Group, PLACES, Place, QUEUED, WINDOWS},
 };
-use crate::{names::owner_of, tables::SLOTS};
+use crate::{names::EngineName, read::stored_engines, tables::SLOTS};
 use outrigger_keyspace::{KeyRange, KeyTuple, Record, Snapshot, StoreFault, Table};
 use outrigger_resources::saga::Flow;
-use outrigger_server::problems::{Apps, stored_apps};
+use outrigger_server::problems::Apps;
 use outrigger_work::{Limit, Row, Scan};
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ impl Effort {
 /// The groups of one app that are asked for.
 #[derive(Clone, Copy)]
 pub(crate) struct Selection<'a> {
-    pub(crate) app: &'a str,
+    pub(crate) engine: &'a EngineName,
     pub(crate) workflow: Option<&'a str>,
     pub(crate) key: Option<&'a str>,
 }
@@ -70,7 +70,7 @@ impl Census {
         effort: Effort,
     ) -> Result<Self, StoreFault> {
         let mut census = Self::default();
-        let count = |tally: &mut Tally, row: Row<(String, Group, u32, u64, String), _>| {
+        let count = |tally: &mut Tally, row: Row<(EngineName, Group, u32, u64, String), _>| {
             tally.queued += 1;
             tally.has_waited_since(row.key.3);
             tally.example = row.key.4;
@@ -85,7 +85,7 @@ impl Census {
         selection: Selection<'_>,
         effort: Effort,
     ) -> Result<(), StoreFault> {
-        let count = |tally: &mut Tally, row: Row<(String, Group, String), Place>| {
+        let count = |tally: &mut Tally, row: Row<(EngineName, Group, String), Place>| {
             if row.value.is_pending {
                 tally.pending += 1;
                 tally.has_waited_since(row.value.since_us);
@@ -106,15 +106,15 @@ impl Census {
         group_of: fn(&K) -> &Group,
         count: impl Fn(&mut Tally, Row<K, V>),
     ) -> Result<(), StoreFault> {
-        let Selection { app, workflow, key } = selection;
+        let Selection { engine, workflow, key } = selection;
         let key_hash = key.map(hash_of);
         let is_selected = |group: &Group| {
             workflow.is_none_or(|name| name == group.workflow)
                 && key_hash.is_none_or(|hash| hash == group.key_hash)
         };
         let mut left = match workflow.zip(key_hash) {
-            Some((name, hash)) => table.range(&Group::new(name, hash).of(app)),
-            None => table.range(&(app.to_owned(),)),
+            Some((name, hash)) => table.range(&Group::new(name, hash).of(engine)),
+            None => table.range(&(engine.clone(),)),
         };
         let page = Limit { rows: PAGE_ROWS.min(effort.rows_of_group), ..Limit::NONE };
         // The group of the last row, and how many of its rows have been read.
@@ -140,7 +140,7 @@ impl Census {
             }
             if !is_selected(&current) || of_current >= effort.rows_of_group {
                 self.is_cut_short |= is_selected(&current);
-                let Some(next) = table.range(&current.of(app)).end else { return Ok(()) };
+                let Some(next) = table.range(&current.of(engine)).end else { return Ok(()) };
                 left = KeyRange { start: next, end: left.end };
             }
         }
@@ -167,12 +167,12 @@ pub(crate) enum Hindrance {
 impl Hindrance {
     pub(crate) async fn of(
         snapshot: &dyn Snapshot,
-        (app, group): (&str, &Group),
+        (engine, group): (&EngineName, &Group),
         flow: Option<&Flow>,
         now_us: u64,
     ) -> Result<Self, StoreFault> {
         if let Some(limit) = flow.and_then(|flow| flow.concurrency) {
-            let places = occupancy(snapshot, app, group, limit).await?;
+            let places = occupancy(snapshot, engine, group, limit).await?;
             if places.count >= limit
                 && let Some((_, holder)) = places.oldest
             {
@@ -180,7 +180,7 @@ impl Hindrance {
             }
         }
         if let Some(rate) = flow.and_then(|flow| flow.rate)
-            && let Some(value) = snapshot.get(&WINDOWS.key(&group.of(app))).await?
+            && let Some(value) = snapshot.get(&WINDOWS.key(&group.of(engine))).await?
         {
             let mut window = WINDOWS.decode(value.bytes)?;
             window.advance(rate, now_us);
@@ -190,13 +190,13 @@ impl Hindrance {
     }
 }
 
-/// The stored names of those of `apps` that have queued instances.
+/// The engines of `apps` that have queued instances.
 pub(crate) async fn with_queues(
     snapshot: &dyn Snapshot,
     apps: &Apps,
-) -> Result<Vec<String>, StoreFault> {
-    let names = stored_apps(snapshot, &QUEUED, |key| key.0).await?;
-    Ok(names.into_iter().filter(|name| apps.contains(owner_of(name))).collect())
+) -> Result<Vec<EngineName>, StoreFault> {
+    let names = stored_engines(snapshot, &QUEUED, |key| key.0.into()).await?;
+    Ok(names.into_iter().filter(|name| apps.contains(name.app())).collect())
 }
 
 /// By app and workflow, how many instances of `apps` wait for a limit.
@@ -206,29 +206,28 @@ pub(crate) async fn queued_counts(
 ) -> Result<BTreeMap<[String; 2], u64>, StoreFault> {
     let mut counts = BTreeMap::new();
     for name in with_queues(snapshot, apps).await? {
-        let all = Selection { app: &name, workflow: None, key: None };
+        let all = Selection { engine: &name, workflow: None, key: None };
         for (group, tally) in Census::of_queued(snapshot, all, Effort::GAUGE).await?.groups {
-            *counts.entry([owner_of(&name).to_owned(), group.workflow]).or_default() +=
-                tally.queued;
+            *counts.entry([name.app().to_string(), group.workflow]).or_default() += tally.queued;
         }
     }
     Ok(counts)
 }
 
-/// How many gates of `app` are due. They need a worker, so an app that is scaled to zero has to start for them.
+/// How many gates of `engine` are due. They need a worker, so an app that is scaled to zero has to start for them.
 pub(crate) async fn due_gates(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     now_us: u64,
 ) -> Result<u64, StoreFault> {
     let one = Limit { rows: 1, ..Limit::NONE };
-    let all = GATES.range(&(app.to_owned(),));
+    let all = GATES.range(&(engine.clone(),));
     if Scan::new(snapshot, &GATES, all).limit(one).next().await?.is_none() {
         return Ok(0);
     }
     let mut count = 0;
     for slot in 0..SLOTS {
-        let at = |time_us: u64| GATES.start_with(&(app.to_owned(), slot, time_us));
+        let at = |time_us: u64| GATES.start_with(&(engine.clone(), slot, time_us));
         let due = KeyRange::new(at(0), at(now_us + 1));
         let page = Limit { rows: PAGE_ROWS, ..Limit::NONE };
         count += Scan::new(snapshot, &GATES, due).limit(page).rows().await?.len() as u64;

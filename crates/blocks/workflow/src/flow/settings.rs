@@ -2,7 +2,7 @@
 //! need it to queue the instances that they start in the order of their arrival.
 
 use super::tables::{NAME_BYTES_MAX, SETTINGS, Settings};
-use crate::tables::put;
+use crate::{names::EngineName, tables::put};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, Write};
 use outrigger_resources::saga::Flow;
@@ -29,7 +29,7 @@ pub(crate) struct Rule {
 }
 
 #[derive(Clone, PartialEq)]
-pub(super) struct Known {
+pub(super) struct Rules {
     by_name: BTreeMap<String, Rule>,
     /// Whether the former names of the workflows are among them. Until then, the limits of those would seem to be removed.
     is_settled: bool,
@@ -39,35 +39,35 @@ pub(super) struct Known {
 #[derive(Default)]
 pub(crate) struct Flows {
     /// `None` until the documents are loaded. Nothing is admitted before that, since every limit would seem to be removed.
-    known: watch::Sender<Option<Known>>,
+    rules: watch::Sender<Option<Rules>>,
     last_arrival_us: AtomicU64,
 }
 
 impl Flows {
-    /// See [`Known`].
+    /// See [`Rules`].
     pub(crate) fn set(&self, by_name: BTreeMap<String, Rule>, is_settled: bool) {
-        let known = Some(Known { by_name, is_settled });
-        if *self.known.borrow() != known {
-            self.known.send_replace(known);
+        let rules = Some(Rules { by_name, is_settled });
+        if *self.rules.borrow() != rules {
+            self.rules.send_replace(rules);
         }
     }
 
     /// Whether no workflow is known to have a flow.
     pub(crate) fn is_empty(&self) -> bool {
-        self.known.borrow().as_ref().is_none_or(|known| known.by_name.is_empty())
+        self.rules.borrow().as_ref().is_none_or(|rules| rules.by_name.is_empty())
     }
 
     /// Whether it is known that `workflow` has no flow for which `has_limit` holds.
     pub(super) fn lacks(&self, workflow: &str, has_limit: fn(&Flow) -> bool) -> bool {
-        self.known.borrow().as_ref().is_some_and(|known| {
-            known.is_settled
-                && known.by_name.get(workflow).is_none_or(|rule| !has_limit(&rule.flow))
+        self.rules.borrow().as_ref().is_some_and(|rules| {
+            rules.is_settled
+                && rules.by_name.get(workflow).is_none_or(|rule| !has_limit(&rule.flow))
         })
     }
 
     /// Waits until the documents are loaded. The result changes when a flow does.
-    pub(super) async fn loaded(&self) -> watch::Receiver<Option<Known>> {
-        let mut changes = self.known.subscribe();
+    pub(super) async fn loaded(&self) -> watch::Receiver<Option<Rules>> {
+        let mut changes = self.rules.subscribe();
         // It cannot fail, since `self` is the sender.
         drop(changes.wait_for(Option::is_some).await);
         changes
@@ -92,15 +92,15 @@ impl Flows {
         workflow: &str,
     ) -> Result<Option<Rule>, StoreFault> {
         let is_settled =
-            |known: &Option<Known>| known.as_ref().is_none_or(|known| known.is_settled);
-        let rule = |known: &Option<Known>| known.as_ref()?.by_name.get(workflow).cloned();
+            |rules: &Option<Rules>| rules.as_ref().is_none_or(|rules| rules.is_settled);
+        let rule = |rules: &Option<Rules>| rules.as_ref()?.by_name.get(workflow).cloned();
         {
-            let known = self.known.borrow();
-            if is_settled(&known) {
-                return Ok(rule(&known));
+            let rules = self.rules.borrow();
+            if is_settled(&rules) {
+                return Ok(rule(&rules));
             }
         }
-        let mut changes = self.known.subscribe();
+        let mut changes = self.rules.subscribe();
         let settled = async { rule(&*changes.wait_for(is_settled).await.ok()?) };
 
         let found = Box::pin(within(world, Deadline::after(world, SETTLED_WITHIN), settled)).await;
@@ -110,15 +110,15 @@ impl Flows {
     }
 
     /// Makes the stored copy equal to the flows of this process.
-    pub(super) async fn store(&self, space: &Space, app: &str) -> Result<(), StoreFault> {
-        let known = self.known.borrow().clone();
-        let Some(Known { by_name: mut unstored, is_settled: true }) = known else { return Ok(()) };
+    pub(super) async fn store(&self, space: &Space, engine: &EngineName) -> Result<(), StoreFault> {
+        let rules = self.rules.borrow().clone();
+        let Some(Rules { by_name: mut unstored, is_settled: true }) = rules else { return Ok(()) };
         let settings = |rule: &Rule| Settings {
             json: serde_json::to_string(&*rule.flow).unwrap_or_default(),
             first_name: rule.first_name.clone(),
         };
         let snapshot = space.snapshot(Level::Linearizable).await?;
-        let range = SETTINGS.range(&(app.to_owned(),));
+        let range = SETTINGS.range(&(engine.clone(),));
         let mut writes = Vec::new();
         for row in Scan::new(&*snapshot, &SETTINGS, range).rows().await? {
             match unstored.get(&row.key.1).map(settings) {
@@ -128,7 +128,7 @@ impl Flows {
             }
         }
         for (workflow, rule) in unstored {
-            writes.push(put(SETTINGS.key(&(app.to_owned(), workflow)), &settings(&rule)));
+            writes.push(put(SETTINGS.key(&(engine.clone(), workflow)), &settings(&rule)));
         }
         if !writes.is_empty() {
             space.write(writes).await?;
@@ -137,16 +137,16 @@ impl Flows {
     }
 }
 
-/// The stored copy of the flow of a workflow of `app`.
+/// The stored copy of the flow of a workflow of `engine`.
 pub(crate) async fn stored_rule(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     workflow: &str,
 ) -> Result<Option<Rule>, StoreFault> {
     if workflow.len() > NAME_BYTES_MAX {
         return Ok(None);
     }
-    let key = SETTINGS.key(&(app.to_owned(), workflow.to_owned()));
+    let key = SETTINGS.key(&(engine.clone(), workflow.to_owned()));
     let Some(value) = snapshot.get(&key).await? else { return Ok(None) };
     let Settings { json, first_name } = SETTINGS.decode(value.bytes)?;
     // What a later release has written may be unreadable. The app's own processes then queue the instance.

@@ -1,7 +1,10 @@
 //! What the record of an instance says about its flow, and how that changes. Pure.
 
 use super::{settings::Rule, tables::Group};
-use crate::record::{Instance, Stage, Standing};
+use crate::{
+    names::EngineName,
+    record::{Instance, Stage, Standing},
+};
 use outrigger_resources::{
     json::Json,
     saga::{Flow, Template},
@@ -59,11 +62,11 @@ impl Instance {
         }
     }
 
-    /// Its standing under `rule`, as an instance of `app`. `arrival_us` is `None` while its start is not due.
+    /// Its standing under `rule`, as an instance of `engine`. `arrival_us` is `None` while its start is not due.
     pub(crate) fn standing_under(
         &self,
         rule: &Rule,
-        app: &str,
+        engine: &EngineName,
         input: Option<&str>,
         arrival_us: Option<u64>,
     ) -> Standing {
@@ -76,7 +79,7 @@ impl Instance {
         let Some(arrival_us) = arrival_us else { return standing };
         let group = standing.group(&self.name);
         // A rerun has the standing of its source, but no parent.
-        let is_nested = self.parent.is_some() && standing.ancestors.contains(&group.id(app));
+        let is_nested = self.parent.is_some() && standing.ancestors.contains(&group.id(engine));
         let stage = match (flow.concurrency, flow.rate) {
             (Some(_), _) if is_nested => Stage::Nested,
             (None, None) => Stage::Free,
@@ -94,16 +97,17 @@ impl Instance {
         }
     }
 
-    /// What the instances that it starts, and the activities that it asks other apps for, inherit. It is an instance of `app`.
-    pub(crate) fn heritage(&self, app: &str) -> Option<Box<Standing>> {
-        let own = self.flow.as_ref()?;
+    /// What the instances that it starts, and the activities that it asks other apps for, inherit. It is an instance of `engine`.
+    pub(crate) fn heritage(&self, engine: &EngineName) -> Option<Box<Standing>> {
+        let standing = self.flow.as_ref()?;
         // Without a parent, no instance that it descends from waits for it.
-        let mut ancestors = if self.parent.is_some() { own.ancestors.clone() } else { Vec::new() };
+        let mut ancestors =
+            if self.parent.is_some() { standing.ancestors.clone() } else { Vec::new() };
         // Also if it has no place yet, as when a retry starts a child again: it may get one before the child does.
-        if self.has_key() && own.stage() != Stage::Nested {
-            ancestors.extend(self.group().map(|group| group.id(app)));
+        if self.has_key() && standing.stage() != Stage::Nested {
+            ancestors.extend(self.group().map(|group| group.id(engine)));
         }
         ancestors.drain(..ancestors.len().saturating_sub(ANCESTORS_MAX));
-        Some(Box::new(Standing { lane: own.lane, ancestors, ..Standing::default() }))
+        Some(Box::new(Standing { lane: standing.lane, ancestors, ..Standing::default() }))
     }
 }

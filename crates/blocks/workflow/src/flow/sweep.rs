@@ -6,7 +6,10 @@ use super::{
     gate::{Attempt, Gates},
     tables::{AT_ONCE, Group, PLACES, Place, QUEUED},
 };
-use crate::tables::{INSTANCES, Keys};
+use crate::{
+    names::EngineName,
+    tables::{INSTANCES, Keys},
+};
 use futures_util::future::try_join_all;
 use outrigger_keyspace::{KeyRange, Level, StoreFault, Tx, Write};
 use outrigger_work::{Limit, Row, Scan, Slot, until_done};
@@ -19,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The time between two rounds, unless a flow changes.
 const REST: Duration = Duration::from_secs(300);
 
-type Placed = Row<(String, Group, String), Place>;
+type Placed = Row<(EngineName, Group, String), Place>;
 
 impl Gates {
     /// Makes a round at once, whenever `changes` says so, and now and then. It never ends.
@@ -28,10 +31,11 @@ impl Gates {
         loop {
             let round = async {
                 if slot.number == 0 {
-                    until_done(world, &self.app, || self.flows.store(&self.space, &self.app)).await;
+                    until_done(world, &self.engine, || self.flows.store(&self.space, &self.engine))
+                        .await;
                 }
-                until_done(world, &self.app, || self.sweep_queues(slot)).await;
-                until_done(world, &self.app, || self.sweep_places(slot)).await;
+                until_done(world, &self.engine, || self.sweep_queues(slot)).await;
+                until_done(world, &self.engine, || self.sweep_places(slot)).await;
                 world.sleep(REST).await;
             };
             tokio::select! {
@@ -43,7 +47,7 @@ impl Gates {
     }
 
     async fn sweep_queues(&self, slot: &Slot) -> Result<(), StoreFault> {
-        let mut left = QUEUED.range(&(self.app.clone(), slot.number));
+        let mut left = QUEUED.range(&(self.engine.clone(), slot.number));
         for count in 1_usize.. {
             let snapshot = self.space.snapshot(Level::Linearizable).await?;
             let one = Limit { rows: 1, ..Limit::NONE };
@@ -51,7 +55,7 @@ impl Gates {
             drop(snapshot);
             let Some(Row { key: (_, group, ..), .. }) = first else { break };
             self.admit(slot, &group).await?;
-            let Some(next) = QUEUED.range(&group.of(&self.app)).end else { break };
+            let Some(next) = QUEUED.range(&group.of(&self.engine)).end else { break };
             left = KeyRange { start: next, end: left.end };
             if count.is_multiple_of(STEP) {
                 self.world().sleep(PAUSE).await;
@@ -61,7 +65,7 @@ impl Gates {
     }
 
     async fn sweep_places(&self, slot: &Slot) -> Result<(), StoreFault> {
-        let mut left = PLACES.range(&(self.app.clone(), slot.number));
+        let mut left = PLACES.range(&(self.engine.clone(), slot.number));
         loop {
             let snapshot = self.space.snapshot(Level::Linearizable).await?;
             let step = Limit { rows: STEP, ..Limit::NONE };
@@ -80,8 +84,8 @@ impl Gates {
 }
 
 async fn free_if_abandoned(tx: &Tx, place: &Placed) -> Attempt<()> {
-    let (app, group, id) = &place.key;
-    let keys = Keys::new(app, id);
+    let (engine, group, id) = &place.key;
+    let keys = Keys::new(engine, id);
     let found = tx.peek::<_, _, StoreFault>(&INSTANCES, &keys.pair()).await?;
     let entry = found.and_then(|record| Entry::of(&keys, &record));
     if entry.is_some_and(|entry| *entry.key() == place.stored_key) {
@@ -90,7 +94,7 @@ async fn free_if_abandoned(tx: &Tx, place: &Placed) -> Attempt<()> {
     // Usually the instance has ended since the place was read.
     if tx.get_raw(&place.stored_key).await?.is_some() {
         tx.write(Write::Delete { key: place.stored_key.clone() });
-        tx.write(group.gate_write(app, AT_ONCE));
+        tx.write(group.gate_write(engine, AT_ONCE));
     }
     Ok(())
 }

@@ -2,24 +2,27 @@
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0650` | app, group, rank, arrival, instance | [`Mark`]: the instance is queued |
-//! | `0x0651` | app, group, instance | [`Place`]: the instance counts against the concurrency |
-//! | `0x0652` | app, slot, time, workflow, hash of the key | [`Mark`]: the gate of the group is to look at it then |
-//! | `0x0653` | app, group | [`Window`]: the recent starts, for a rate; it expires |
-//! | `0x0654` | app, workflow | [`Settings`]: the flow, for other apps |
+//! | `0x0650` | engine, group, rank, arrival, instance | [`Mark`]: the instance is queued |
+//! | `0x0651` | engine, group, instance | [`Place`]: the instance counts against the concurrency |
+//! | `0x0652` | engine, slot, time, workflow, hash of the key | [`Mark`]: the gate of the group is to look at it then |
+//! | `0x0653` | engine, group | [`Window`]: the recent starts, for a rate; it expires |
+//! | `0x0654` | engine, workflow | [`Settings`]: the flow, for other apps |
 //!
 //! A key is users' data, so the rows have only its hash. Its text is in the records of its instances, and is purged with them.
 
 use super::window::Window;
-use crate::tables::{Mark, SLOTS, put};
+use crate::{
+    names::EngineName,
+    tables::{Mark, SLOTS, put},
+};
 use outrigger_keyspace::{Corrupt, KeyPart, KeyReader, Table, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(crate) const QUEUED: Table<(String, Group, u32, u64, String), Mark> = Table::new(0x0650);
-pub(crate) const PLACES: Table<(String, Group, String), Place> = Table::new(0x0651);
-pub(crate) const GATES: Table<(String, u32, u64, String, u64), Mark> = Table::new(0x0652);
-pub(super) const WINDOWS: Table<(String, Group), Window> = Table::new(0x0653);
-pub(super) const SETTINGS: Table<(String, String), Settings> = Table::new(0x0654);
+pub(crate) const QUEUED: Table<(EngineName, Group, u32, u64, String), Mark> = Table::new(0x0650);
+pub(crate) const PLACES: Table<(EngineName, Group, String), Place> = Table::new(0x0651);
+pub(crate) const GATES: Table<(EngineName, u32, u64, String, u64), Mark> = Table::new(0x0652);
+pub(super) const WINDOWS: Table<(EngineName, Group), Window> = Table::new(0x0653);
+pub(super) const SETTINGS: Table<(EngineName, String), Settings> = Table::new(0x0654);
 
 /// No document has a longer name, and a key could not hold every name that a client sends.
 pub(crate) const NAME_BYTES_MAX: usize = 1_024;
@@ -47,19 +50,19 @@ impl Group {
         (self.digest() % u64::from(SLOTS)) as u32
     }
 
-    /// Tells this group of `app` from the groups of all apps.
-    pub(super) fn id(&self, app: &str) -> u64 {
-        xxh3_64_with_seed(app.as_bytes(), self.digest())
+    /// Tells this group of `engine` from the groups of all apps.
+    pub(super) fn id(&self, engine: &EngineName) -> u64 {
+        xxh3_64_with_seed(engine.as_bytes(), self.digest())
     }
 
     /// The prefix of the group's rows.
-    pub(super) fn of(&self, app: &str) -> (String, Self) {
-        (app.to_owned(), self.clone())
+    pub(super) fn of(&self, engine: &EngineName) -> (EngineName, Self) {
+        (engine.clone(), self.clone())
     }
 
     /// The write that has the gate look at the group at `due_us`.
-    pub(super) fn gate_write(&self, app: &str, due_us: u64) -> Write {
-        let key = (app.to_owned(), self.slot(), due_us, self.workflow.clone(), self.key_hash);
+    pub(super) fn gate_write(&self, engine: &EngineName, due_us: u64) -> Write {
+        let key = (engine.clone(), self.slot(), due_us, self.workflow.clone(), self.key_hash);
         put(GATES.key(&key), &Mark {})
     }
 }

@@ -14,12 +14,12 @@ use super::{
 };
 use crate::{
     error::WorkflowError,
-    names::{new_id, owner_of},
+    names::{EngineName, new_id},
     record::Instance,
     sync::until_stopped,
     tables::{Grant, POLICIES, Policy, put},
 };
-use outrigger_kernel::{AppName, Deadline, within};
+use outrigger_kernel::{AppName, Deadline, StorageName, within};
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_resources::{WorkflowAccessPolicy, spellings::Glob};
@@ -50,7 +50,9 @@ impl Policy {
                 operations: operations.iter().map(ToString::to_string).collect(),
                 is_activity,
             };
-            grants.extend(rule.workflows.iter().map(|(name, all)| grant(name, all, false)));
+            grants.extend(
+                rule.workflows.iter().map(|(name, operations)| grant(name, operations, false)),
+            );
             let schedule = [Action::Activity.operation()];
             grants.extend(rule.activities.iter().map(|name| grant(name, &schedule, true)));
         }
@@ -60,8 +62,8 @@ impl Policy {
     fn allows(&self, caller: &str, action: Action, subject: Subject<'_>) -> bool {
         self.grants.iter().any(|grant| {
             grant.is_activity == (action == Action::Activity)
-                && grant.callers.iter().any(|one| one == caller)
-                && grant.operations.iter().any(|one| one == action.operation())
+                && grant.callers.iter().any(|granted| granted == caller)
+                && grant.operations.iter().any(|operation| operation == action.operation())
                 && match subject {
                     Subject::Named(name) => Glob::parse(&grant.name).is_ok_and(|g| g.matches(name)),
                     Subject::All => grant.name == "*",
@@ -73,11 +75,11 @@ impl Policy {
 /// The policy of one engine, as this process has it.
 pub(crate) struct Access {
     space: Space,
-    app: String,
+    engine: EngineName,
     /// The app whose requests are checked.
-    client: String,
+    client: StorageName,
     /// `None` until it is set, which it never is for the workflows of another app.
-    own: watch::Sender<Option<Own>>,
+    local: watch::Sender<Option<LocalPolicy>>,
     /// Keeps the writes of this process in order, and holds whether the last one has been made.
     is_retired: Mutex<bool>,
     /// Whether the actions of an owner are denied if the app has no policy.
@@ -85,7 +87,7 @@ pub(crate) struct Access {
 }
 
 #[derive(Clone)]
-struct Own {
+struct LocalPolicy {
     /// The id of this process's copy in the store.
     id: String,
     policy: Option<Arc<Policy>>,
@@ -93,15 +95,15 @@ struct Own {
 
 /// Renews this process's copy of the policy and removes stale ones, until the process ends.
 async fn keep_published(access: Arc<Access>, stop: CancellationToken) {
-    let mut own = access.own.subscribe();
-    let mut stored = access.space.watch(POLICIES.range(&(access.app.clone(),)));
+    let mut local = access.local.subscribe();
+    let mut stored = access.space.watch(POLICIES.range(&(access.engine.app().clone(),)));
     let keeping = async {
         loop {
             // An app without policies costs nothing until one appears.
             let is_idle = access.publish(false).await == Ok(false);
             tokio::select! {
                 biased;
-                _ = own.changed() => {}
+                _ = local.changed() => {}
                 _ = stored.changed(), if is_idle => {}
                 () = access.space.world().sleep(RENEW_EVERY), if !is_idle => {}
             }
@@ -111,12 +113,17 @@ async fn keep_published(access: Arc<Access>, stop: CancellationToken) {
 }
 
 impl Access {
-    pub(super) fn new(space: Space, app: &str, client: &str, needs_grant: bool) -> Self {
+    pub(super) fn new(
+        space: Space,
+        engine: &EngineName,
+        client: &StorageName,
+        needs_grant: bool,
+    ) -> Self {
         Self {
             space,
-            app: app.to_owned(),
-            client: client.to_owned(),
-            own: watch::Sender::default(),
+            engine: engine.clone(),
+            client: client.clone(),
+            local: watch::Sender::default(),
             is_retired: Mutex::default(),
             needs_grant,
         }
@@ -130,12 +137,12 @@ impl Access {
     ) {
         let world = self.space.world();
         let policy = Policy::of(policies).map(Arc::new);
-        let before = self.own.borrow().clone();
-        let id = before.as_ref().map_or_else(|| new_id(&**world), |own| own.id.clone());
+        let before = self.local.borrow().clone();
+        let id = before.as_ref().map_or_else(|| new_id(&**world), |local| local.id.clone());
         let is_first = before.is_none();
-        let is_changed = before.and_then(|own| own.policy) != policy;
+        let is_changed = before.and_then(|local| local.policy) != policy;
         if is_first || is_changed {
-            self.own.send_replace(Some(Own { id, policy }));
+            self.local.send_replace(Some(LocalPolicy { id, policy }));
         }
         if is_first {
             let keeping = keep_published(Arc::clone(self), stop.clone());
@@ -148,7 +155,7 @@ impl Access {
 
     /// Marks the stored policy as that of a process that has ended. It holds until another process of the app runs.
     pub(crate) async fn retire_policy(&self) {
-        if self.own.borrow().as_ref().is_some_and(|own| own.policy.is_some()) {
+        if self.local.borrow().as_ref().is_some_and(|local| local.policy.is_some()) {
             self.publish_soon(true).await;
         }
     }
@@ -157,7 +164,7 @@ impl Access {
         let deadline = Deadline::after(&**self.space.world(), PUBLISH_WITHIN);
         let published = within(&**self.space.world(), deadline, self.publish(retires)).await;
         if let Err(fault) = published.unwrap_or(Err(StoreFault::Elapsed)) {
-            tracing::warn!(app = self.app, %fault, "the workflow access policy is not stored yet");
+            tracing::warn!(app = self.engine.as_str(), %fault, "the workflow access policy is not stored yet");
         }
     }
 
@@ -167,13 +174,13 @@ impl Access {
         if *is_retired {
             return Ok(false);
         }
-        let own = self.own.borrow().clone();
-        let Some(Own { id, policy }) = own else { return Ok(false) };
+        let local = self.local.borrow().clone();
+        let Some(LocalPolicy { id, policy }) = local else { return Ok(false) };
         *is_retired = retires;
         let now_ms = self.space.now().0;
-        let key = POLICIES.key(&(self.app.clone(), id));
+        let key = POLICIES.key(&(self.engine.app().clone(), id));
         let (stale, live): (Vec<_>, Vec<_>) =
-            self.stored_policies(&self.app).await?.into_iter().partition(|row| {
+            self.stored_policies(self.engine.app()).await?.into_iter().partition(|row| {
                 row.stored_key == key
                     || now_ms.saturating_sub(row.value.renewed_ms) > STALE_AFTER_MS
             });
@@ -192,23 +199,24 @@ impl Access {
 
     async fn stored_policies(
         &self,
-        app: &str,
-    ) -> Result<Vec<Row<(String, String), Policy>>, StoreFault> {
+        app: &StorageName,
+    ) -> Result<Vec<Row<(StorageName, String), Policy>>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        Scan::new(&*snapshot, &POLICIES, POLICIES.range(&(app.to_owned(),))).rows().await
+        Scan::new(&*snapshot, &POLICIES, POLICIES.range(&(app.clone(),))).rows().await
     }
 
     /// Whether the policy of `app` lets the app `caller` do this; `None` if there is no policy.
     async fn decide(
         &self,
-        (caller, app): (&str, &str),
+        caller: &str,
+        app: &StorageName,
         action: Action,
         subject: Subject<'_>,
     ) -> Result<Option<bool>, StoreFault> {
-        let own = if app == self.app { self.own.borrow().clone() } else { None };
+        let local = if self.engine.is_code_of(app) { self.local.borrow().clone() } else { None };
         let allows = |policy: &Policy| policy.allows(id_of(caller), action, subject);
-        if let Some(own) = own {
-            return Ok(own.policy.as_deref().map(allows));
+        if let Some(local) = local {
+            return Ok(local.policy.as_deref().map(allows));
         }
         let stored = self.stored_policies(app).await?;
         Ok((!stored.is_empty()).then(|| stored.iter().all(|row| allows(&row.value))))
@@ -217,28 +225,28 @@ impl Access {
     /// Checks a request for the workflows of `app` against that app's policy.
     pub(crate) async fn authorize_in(
         &self,
-        app: &str,
+        app: &StorageName,
         action: Action,
         subject: Subject<'_>,
     ) -> Result<(), WorkflowError> {
         let caller = &self.client;
-        let app = owner_of(app);
+
         if caller == app {
             return Ok(());
         }
-        let lacks = match self.decide((caller, app), action, subject).await? {
+        let lacks = match self.decide(caller, app, action, subject).await? {
             Some(false) => "",
             None if self.needs_grant && action.is_of_owner() => {
                 " without the admin token or a WorkflowAccessPolicy that grants it"
             }
             Some(true) | None => return Ok(()),
         };
-        let caller = id_of(caller);
-        let app = id_of(app);
+        let caller_id = caller.name().id();
+        let app_id = app.name().id();
         let operation = action.operation();
         // The workflow's name is left out: the caller may not be allowed to know it.
         let what = if matches!(subject, Subject::All) { "all workflows" } else { "this workflow" };
-        let denied = format!("{app} does not allow {caller} to {operation} {what}{lacks}");
+        let denied = format!("{app_id} does not allow {caller_id} to {operation} {what}{lacks}");
         Err(WorkflowError::Denied(denied))
     }
 
@@ -248,7 +256,7 @@ impl Access {
         action: Action,
         subject: Subject<'_>,
     ) -> Result<(), WorkflowError> {
-        self.authorize_in(&self.app, action, subject).await
+        self.authorize_in(self.engine.app(), action, subject).await
     }
 
     /// Checks a request for an instance. One that does not exist has an empty name, so that a caller learns nothing
@@ -270,8 +278,8 @@ impl Access {
         name: &str,
         observer: Option<&dyn Observer>,
     ) -> Result<bool, StoreFault> {
-        let is_foreign = !caller.is_empty() && caller != self.app;
-        if !is_foreign {
+        let app = self.engine.app();
+        if caller.is_empty() || caller == app.as_str() || self.engine.is_extension() {
             return Ok(true);
         }
         let Some(event) = &event.event_type else { return Ok(true) };
@@ -281,13 +289,13 @@ impl Access {
             EventType::ExecutionStarted(start) => &start.name,
             _ => name,
         };
-        let decided = self.decide((caller, &self.app), action, Subject::Named(name)).await?;
+        let decided = self.decide(caller, app, action, Subject::Named(name)).await?;
         let Some(is_allowed) = decided else { return Ok(true) };
         if let Some(observer) = observer {
             observer.access_decided(id_of(caller), action, is_allowed);
         }
         if !is_allowed {
-            let app = &self.app;
+            let app = self.engine.as_str();
             let operation = action.operation();
             let kind = action.kind();
             tracing::warn!(
@@ -303,7 +311,7 @@ impl Access {
     }
 }
 
-/// The id of an app without its namespace.
-fn id_of(app: &str) -> &str {
-    AppName::from_storage_name(app).id()
+/// The sender of a message without its namespace, as a policy names it.
+fn id_of(sender: &str) -> &str {
+    AppName::from_storage_name(sender).id()
 }

@@ -33,7 +33,7 @@ use crate::{
     events::start_among,
     extension::Extension,
     flow::{Rule, stored_rule},
-    names::{new_id, owner_of},
+    names::{EngineName, new_id},
     record::{Instance, Offer},
     sync::until_stopped,
     vault::Vault,
@@ -42,7 +42,7 @@ use crate::{
 use access::Access;
 use activities::Activities;
 use mailboxes::Mailboxes;
-use outrigger_kernel::{Wall, World};
+use outrigger_kernel::{StorageName, Wall, World};
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus};
 use outrigger_resources::saga::Flow;
@@ -67,9 +67,9 @@ pub(crate) type StartRunner = fn(&Arc<Hub>, &str, Mailbox);
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     /// The name under which the instances are stored.
-    pub(crate) app: &'a str,
+    pub(crate) engine: &'a EngineName,
     /// The app whose requests it serves.
-    pub(crate) client: &'a str,
+    pub(crate) client: &'a StorageName,
     /// Whether the client is denied the actions of an owner if the app has no policy.
     pub(crate) needs_grant: bool,
     pub(crate) extension: Option<Extension>,
@@ -81,9 +81,9 @@ pub(crate) struct Hub {
     /// The view of `vault`, in which nothing is encrypted or archived.
     pub(crate) space: Space,
     pub(crate) vault: Arc<Vault>,
-    pub(crate) app: String,
-    /// The app whose requests this serves: `app`, unless it was reached from the workflows of another.
-    pub(crate) client: String,
+    pub(crate) engine: EngineName,
+    /// The app whose requests this serves: that of `engine`, unless it was reached from the workflows of another.
+    pub(crate) client: StorageName,
     extension: Option<Extension>,
 
     pub(crate) access: Arc<Access>,
@@ -126,26 +126,26 @@ impl Hub {
         documents: Arc<Documents>,
         start_runner: StartRunner,
     ) -> Self {
-        let Scope { app, client, needs_grant, extension, lease } = scope;
+        let Scope { engine, client, needs_grant, extension, lease } = scope;
         let space = vault.space();
         let world = space.world();
         let stop = CancellationToken::new();
         let workers = Arc::new(Workers::new(&**world));
-        let ownership = Ownership::new(&space, app, lease);
+        let ownership = Ownership::new(&space, engine, lease);
         let permits = PermitSource::new(
             ownership.locks.clone(),
             Arc::clone(world),
-            app,
+            engine,
             ownership.member(),
             lease,
             stop.clone(),
         );
         Self {
             vault,
-            app: app.to_owned(),
-            client: client.to_owned(),
+            engine: engine.clone(),
+            client: client.clone(),
             extension,
-            access: Arc::new(Access::new(space.clone(), app, client, needs_grant)),
+            access: Arc::new(Access::new(space.clone(), engine, client, needs_grant)),
             documents,
             retention: Mutex::default(),
             observer: OnceLock::new(),
@@ -213,37 +213,37 @@ impl Hub {
         new_id(&**self.world())
     }
 
-    /// The flow of a workflow of `app`, also if this process belongs to another app.
+    /// The flow of a workflow of `engine`, also if this process belongs to another app.
     pub(crate) async fn rule_of(
         &self,
-        app: &str,
+        engine: &EngineName,
         workflow: &str,
     ) -> Result<Option<Rule>, StoreFault> {
-        if self.client == owner_of(app) && self.client == owner_of(&self.app) {
+        if self.client == *engine.app() && self.client == *self.engine.app() {
             return self.documents.flows.rule(&**self.world(), workflow).await;
         }
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        stored_rule(&*snapshot, app, workflow).await
+        stored_rule(&*snapshot, engine, workflow).await
     }
 
     /// The same for a workflow of this engine.
     pub(crate) async fn flow_of(&self, workflow: &str) -> Result<Option<Arc<Flow>>, StoreFault> {
-        Ok(self.rule_of(&self.app, workflow).await?.map(|rule| rule.flow))
+        Ok(self.rule_of(&self.engine, workflow).await?.map(|rule| rule.flow))
     }
 
-    /// Derives the key of an instance of `app` that is about to be revived, if its workflow has got a flow since it began.
+    /// Derives the key of an instance of `engine` that is about to be revived, if its workflow has got a flow since it began.
     /// It then joins the queue like any other.
     pub(crate) async fn derive_key(
         &self,
-        app: &str,
+        engine: &EngineName,
         record: &mut Instance,
         history: &[HistoryEvent],
     ) -> Result<(), StoreFault> {
         if !record.has_key()
             && let Some(start) = start_among(history)
-            && let Some(rule) = self.rule_of(app, &record.name).await?
+            && let Some(rule) = self.rule_of(engine, &record.name).await?
         {
-            let standing = record.standing_under(&rule, app, start.input.as_deref(), None);
+            let standing = record.standing_under(&rule, engine, start.input.as_deref(), None);
             record.flow = Some(Box::new(standing));
         }
         Ok(())
@@ -256,7 +256,7 @@ impl Hub {
 
     /// Whether no client may start another instance with the id of `record`, since its workflow has `reuseIds: false`.
     pub(crate) fn keeps_id(&self, record: &Instance) -> bool {
-        if self.client != self.app {
+        if !self.engine.is_code_of(&self.client) {
             // This process has none of the app's documents, so the record tells.
             return record.keeps_id;
         }
@@ -279,9 +279,14 @@ impl Hub {
         self.ownership.offered.lock().contains_key(instance) && self.takes_offers()
     }
 
-    /// Wakes an instance once few enough others are being woken. With `retries`, a stalled one is tried again.
-    pub(crate) async fn wake_in_turn(self: &Arc<Self>, instance: &str, retries: bool) {
-        self.signal(instance, Signal::Woken { pace: self.ownership.pace().await, retries });
+    /// Wakes an instance once few enough others are being woken.
+    pub(crate) async fn wake_in_turn(self: &Arc<Self>, instance: &str) {
+        self.signal(instance, Signal::Woken { pace: self.ownership.pace().await, retries: false });
+    }
+
+    /// The same, and work that the workers could not run is sent to them again.
+    pub(crate) async fn retry_in_turn(self: &Arc<Self>, instance: &str) {
+        self.signal(instance, Signal::Woken { pace: self.ownership.pace().await, retries: true });
     }
 
     /// See [`Access::admits`]. The observer is told the decision.

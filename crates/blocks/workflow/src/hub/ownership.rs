@@ -2,7 +2,7 @@
 //!
 //! The tasks of the [owner](crate::owner) keep it up to date.
 
-use crate::{record::Offer, tables::SLOTS};
+use crate::{names::EngineName, record::Offer, tables::SLOTS};
 use outrigger_coordination::{GroupError, Locks};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Space, StoreFault};
@@ -25,7 +25,7 @@ const WAKING_MAX: usize = 256;
 
 /// The slots of one app, as one process has them.
 pub(crate) struct Ownership {
-    app: String,
+    engine: EngineName,
     world: Arc<dyn World>,
     /// The lock store that has the groups of workflows.
     pub(super) locks: Locks,
@@ -53,11 +53,11 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    pub(crate) fn new(space: &Space, app: &str, lease: Duration) -> Self {
+    pub(crate) fn new(space: &Space, engine: &EngineName, lease: Duration) -> Self {
         Self {
-            app: app.to_owned(),
+            engine: engine.clone(),
             world: Arc::clone(space.world()),
-            slots: Slots::new(space, STORE, app, SLOTS).with_lease(lease),
+            slots: Slots::new(space, STORE, engine, SLOTS).with_lease(lease),
             locks: Locks::new(space.clone(), STORE),
             lease,
             session: Mutex::default(),
@@ -90,7 +90,7 @@ impl Ownership {
     /// Adds this process to those that have declined `offer`. Returns whether all that have workers have.
     pub(crate) async fn decline(&self, offer: &mut Offer) -> Result<bool, StoreFault> {
         let mut members = self.slots.members_on_standby().await?;
-        members.extend(self.members(&self.app).await?);
+        members.extend(self.members(&self.engine).await?);
         offer.declined_by.retain(|member| members.contains(member));
         if !self.has_declined(offer) {
             offer.declined_by.push(self.member().to_owned());
@@ -119,9 +119,13 @@ impl Ownership {
         Arc::clone(&self.waking).acquire_owned().await.ok()
     }
 
-    /// The members of the group of `app`: the processes that have had a worker in the last seconds.
-    pub(crate) async fn members(&self, app: &str) -> Result<Vec<String>, StoreFault> {
-        match self.locks.groups().status(app, Deadline::after(&*self.world, REQUEST_TIMEOUT)).await
+    /// The members of the group of `engine`: the processes that have had a worker in the last seconds.
+    pub(crate) async fn members(&self, engine: &EngineName) -> Result<Vec<String>, StoreFault> {
+        match self
+            .locks
+            .groups()
+            .status(engine, Deadline::after(&*self.world, REQUEST_TIMEOUT))
+            .await
         {
             Ok(status) => Ok(status.members.into_iter().map(|member| member.name).collect()),
             Err(GroupError::Store(fault)) => Err(fault),

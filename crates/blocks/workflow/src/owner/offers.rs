@@ -18,7 +18,7 @@ const PAUSE_PER_OFFER: Duration = Duration::from_micros(100);
 /// Wakes the instances whose offers have changed, and all that have offers when the workers have changed.
 pub(super) async fn follow_offers(hub: &Arc<Hub>) {
     let world = &**hub.world();
-    let range = OFFERS.range(&(hub.app.clone(),));
+    let range = OFFERS.range(&(hub.engine.clone(),));
     let mut changes = hub.space.watch(range.clone());
     let mut workers = hub.ownership.worker_changes();
     let mut has_new_workers = true;
@@ -28,14 +28,17 @@ pub(super) async fn follow_offers(hub: &Arc<Hub>) {
             let snapshot = hub.space.snapshot(Level::Linearizable).await?;
             Scan::new(&*snapshot, &OFFERS, range.clone()).rows().await
         };
-        let rows = until_done(world, &hub.app, read).await;
+        let rows = until_done(world, &hub.engine, read).await;
         let offered = rows.iter().map(|row| (row.key.1.clone(), row.revision)).collect();
-        let known = std::mem::replace(&mut *hub.ownership.offered.lock(), offered);
+        let previous = std::mem::replace(&mut *hub.ownership.offered.lock(), offered);
         let is_due = retry.expired(world.mono());
         for row in &rows {
+            let (_, instance) = &row.key;
             let retries = has_new_workers || is_due && !row.value.is_stalled;
-            if retries || known.get(&row.key.1) != Some(&row.revision) {
-                hub.wake_in_turn(&row.key.1, retries).await;
+            if retries {
+                hub.retry_in_turn(instance).await;
+            } else if previous.get(instance) != Some(&row.revision) {
+                hub.wake_in_turn(instance).await;
             }
         }
         if is_due {

@@ -21,12 +21,12 @@ const ORDERED_MAX: usize = 100_000;
 pub(super) async fn own(hub: Arc<Hub>, slot: Arc<Slot>) {
     hub.ownership.add_slot(Arc::clone(&slot));
     hub.ownership.is_assigned.send_replace(true);
-    let _owned = Owned(&hub, slot.number);
+    let _guard = SlotGuard { hub: &hub, number: slot.number };
     let watching = async {
         if !hub.documents.flows.is_empty() {
-            until_done(&**hub.world(), &hub.app, || drop_notices(&hub, &slot)).await;
+            until_done(&**hub.world(), &hub.engine, || drop_notices(&hub, &slot)).await;
         }
-        let gates = Gates::new(&hub.space, &hub.app, &hub.documents.flows);
+        let gates = Gates::new(&hub.space, &hub.engine, &hub.documents.flows);
         tokio::join!(
             biased;
             follow_notices(&hub, &slot),
@@ -46,27 +46,27 @@ pub(super) async fn own(hub: Arc<Hub>, slot: Arc<Slot>) {
 async fn follow_marks(hub: &Arc<Hub>, slot: &Slot) {
     let mut workers = hub.ownership.worker_changes();
     loop {
-        let mut left = Some(MARKS.range(&(hub.app.clone(), slot.number)));
-        let mut found = FairQueue::default();
+        let mut left = Some(MARKS.range(&(hub.engine.clone(), slot.number)));
+        let mut marked = FairQueue::default();
         while let Some(range) = left {
             let read = || async {
                 let snapshot = hub.space.snapshot(Level::Linearizable).await?;
                 let mut scan = Scan::new(&*snapshot, &MARKS, range.clone()).limit(PAGE);
                 Ok::<_, StoreFault>((scan.rows().await?, scan.has_more()))
             };
-            let (marks, has_more) = until_done(&**hub.world(), &hub.app, read).await;
+            let (marks, has_more) = until_done(&**hub.world(), &hub.engine, read).await;
             left = if has_more {
                 marks.last().map(|last| range.after(&last.stored_key))
             } else {
                 None
             };
-            marks.into_iter().for_each(|mark| found.push(mark.value, mark.key.2));
+            marks.into_iter().for_each(|mark| marked.push(mark.value, mark.key.2));
             // Reading marks is much faster than waking, so the backlog of one key hardly delays the instances of another.
-            if left.is_some() && !hub.documents.flows.is_empty() && found.len() < ORDERED_MAX {
+            if left.is_some() && !hub.documents.flows.is_empty() && marked.len() < ORDERED_MAX {
                 continue;
             }
-            while let Some(instance) = found.pop() {
-                hub.wake_in_turn(&instance, true).await;
+            while let Some(instance) = marked.pop() {
+                hub.retry_in_turn(&instance).await;
             }
         }
         drop(workers.changed().await);
@@ -74,21 +74,22 @@ async fn follow_marks(hub: &Arc<Hub>, slot: &Slot) {
 }
 
 async fn follow_timers(hub: &Arc<Hub>, slot: &Slot) {
-    let prefix = (hub.app.clone(), slot.number);
+    let prefix = (hub.engine.clone(), slot.number);
     let mut timers = Timers::new(&hub.space, &TIMERS, &prefix, TimeUnit::Micros);
     loop {
         for timer in timers.newly_due(PAGE).await {
-            hub.wake_in_turn(&timer.key.3, false).await;
+            let (_, _, _, instance, _) = &timer.key;
+            hub.wake_in_turn(instance).await;
         }
     }
 }
 
 async fn follow_notices(hub: &Arc<Hub>, slot: &Slot) {
-    let range = NOTICES.range(&(hub.app.clone(), slot.number));
+    let range = NOTICES.range(&(hub.engine.clone(), slot.number));
     let mut changes = hub.space.watch(range.clone());
     loop {
         let take = || take_notices(hub, slot, &range);
-        if !until_done(&**hub.world(), &hub.app, take).await {
+        if !until_done(&**hub.world(), &hub.engine, take).await {
             changes.changed().await;
         }
     }
@@ -97,7 +98,7 @@ async fn follow_notices(hub: &Arc<Hub>, slot: &Slot) {
 /// Deletes the notices that have piled up while the slot had no owner, so that those of other keys do not wait behind them. The
 /// marks and timers, which are read afterwards, stand for the same instances.
 async fn drop_notices(hub: &Hub, slot: &Slot) -> Result<(), StoreFault> {
-    let all = NOTICES.range(&(hub.app.clone(), slot.number));
+    let all = NOTICES.range(&(hub.engine.clone(), slot.number));
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let page = snapshot.scan(&all, 1, Direction::Backward).await?;
     drop(snapshot);
@@ -116,7 +117,7 @@ async fn take_notices(hub: &Arc<Hub>, slot: &Slot, all: &KeyRange) -> Result<boo
     drop(snapshot);
     let Some(last) = notices.last() else { return Ok(false) };
     for notice in &notices {
-        hub.wake_in_turn(&notice.value.instance, false).await;
+        hub.wake_in_turn(&notice.value.instance).await;
     }
     Ok(delete_notices(hub, slot, all, &last.stored_key).await? && has_more)
 }
@@ -145,10 +146,13 @@ async fn delete_notices(
 }
 
 /// Tells the runners of a slot when its task has ended, so that they abandon their turns.
-struct Owned<'a>(&'a Hub, u32);
+struct SlotGuard<'a> {
+    hub: &'a Hub,
+    number: u32,
+}
 
-impl Drop for Owned<'_> {
+impl Drop for SlotGuard<'_> {
     fn drop(&mut self) {
-        self.0.mailboxes.wake(|slot| slot == self.1);
+        self.hub.mailboxes.wake(|slot| slot == self.number);
     }
 }

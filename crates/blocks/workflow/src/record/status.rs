@@ -1,7 +1,7 @@
 //! What the record says about its instance.
 
 use super::{
-    instance::{Claim, Instance, Offer, START_TIMER},
+    instance::{Instance, Offer, START_TIMER},
     standing::{Lane, Stage},
 };
 use outrigger_proto::workflows::{OrchestrationStatus, TaskFailureDetails};
@@ -50,9 +50,12 @@ impl Instance {
         self.offers.iter().find(|offer| offer.number == number)
     }
 
-    /// All that decides who may take the offers, if there are any. The other processes are woken when it changes.
-    pub(crate) fn offer_state(&self) -> Option<(&[Offer], &[Claim], bool)> {
-        (!self.offers.is_empty()).then_some((&self.offers, &self.claims, self.is_stalled))
+    /// Whether `other` is the same in all that decides who may take its offers. Otherwise the other processes are woken.
+    pub(crate) fn has_same_offers(&self, other: &Self) -> bool {
+        if self.offers != other.offers {
+            return false;
+        }
+        self.offers.is_empty() || self.claims == other.claims && self.is_stalled == other.is_stalled
     }
 
     /// Removes and returns an offer.

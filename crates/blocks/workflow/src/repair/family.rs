@@ -5,7 +5,7 @@
 
 use super::{
     plan::Plan,
-    reopen::{Condition, Reopened, Stored},
+    reopen::{Condition, Reopening, StoredInstance},
 };
 use crate::{
     error::WorkflowError,
@@ -31,47 +31,49 @@ pub(super) async fn retry(
     retry: &Retry,
 ) -> Result<Option<Retried>, RetryError> {
     let hub = &**workflows.hub();
-    let own = read(hub, Keys::new(&hub.app, id)).await?;
-    let own = own.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
-    if !own.record.needs_repair() {
-        return Err(RetryError::NotFailed(own.record.status_name()));
+    let target = read(hub, Keys::new(&hub.engine, id)).await?;
+    let target = target.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
+    if !target.record.needs_repair() {
+        return Err(RetryError::NotFailed(target.record.status_name()));
     }
-    if retry.if_failed_by_us.is_some_and(|by_us| own.record.failed_or_retried_us() > by_us) {
+    if retry.if_failed_by_us.is_some_and(|by_us| target.record.failed_or_retried_us() > by_us) {
         return Err(RetryError::Outdated);
     }
-    let plan = plan_for(&own, retry.from)?;
+    let plan = plan_for(&target, retry.from)?;
     if retry.result.is_some() && retry.from.is_none() {
         // A result is meant for the step that the instance's error shows, and by which a filter has selected it.
-        let recipient = own.past.name_of(own.past.recipient(&plan)?);
-        if own.record.error().is_some_and(|error| error.blames_other_than(recipient)) {
+        let recipient = target.past.name_of(target.past.recipient(&plan)?);
+        if target.record.error().is_some_and(|error| error.blames_other_than(recipient)) {
             return Err(RetryError::ResultWithoutStep);
         }
     }
-    let mut all = vec![own.reopen(hub, &plan, retry, retry.result.as_ref()).await?];
+    let mut family = vec![target.reopen(hub, &plan, retry, retry.result.as_ref()).await?];
     if !retry.is_alone {
-        add_ancestors(hub, own, retry, &mut all).await?;
+        add_ancestors(hub, target, retry, &mut family).await?;
     }
-    if !add_descendants(hub, retry, &mut all).await? || !store(hub, &all).await? {
+    if !add_descendants(hub, retry, &mut family).await? || !store(hub, &family).await? {
         return Ok(None);
     }
     let dropped_events =
-        all.iter().map(|reopened| reopened.dropped_events).fold(0, u32::saturating_add);
-    let mut all = all.into_iter();
-    let steps = all.next().map(|own| own.steps).unwrap_or_default();
-    let relatives = all.map(|relative| relative.keys.instance).collect();
+        family.iter().map(|reopened| reopened.dropped_events).fold(0, u32::saturating_add);
+    let mut family = family.into_iter();
+    let steps = family.next().map(|target| target.steps).unwrap_or_default();
+    let relatives = family.map(|relative| relative.keys.instance).collect();
     Ok(Some(Retried { steps, relatives, dropped_events }))
 }
 
 /// Reads an instance that the client is about to change.
-async fn read(hub: &Hub, keys: Keys) -> Result<Option<Stored>, RetryError> {
-    let stored = Stored::read(hub, keys).await?;
-    if let Some(Stored { keys, record, .. }) = &stored {
-        hub.access.authorize_in(&keys.app, Action::Rerun, Subject::Named(&record.name)).await?;
+async fn read(hub: &Hub, keys: Keys) -> Result<Option<StoredInstance>, RetryError> {
+    let stored = StoredInstance::read(hub, keys).await?;
+    if let Some(StoredInstance { keys, record, .. }) = &stored {
+        hub.access
+            .authorize_in(keys.engine.app(), Action::Rerun, Subject::Named(&record.name))
+            .await?;
     }
     Ok(stored)
 }
 
-fn plan_for(stored: &Stored, from: Option<u32>) -> Result<Plan, RetryError> {
+fn plan_for(stored: &StoredInstance, from: Option<u32>) -> Result<Plan, RetryError> {
     if stored.past.stored == 0 && !stored.record.is_new {
         return Err(RetryError::Refused("its history is no longer in the store"));
     }
@@ -84,15 +86,15 @@ fn plan_for(stored: &Stored, from: Option<u32>) -> Result<Plan, RetryError> {
 /// Has the parents wait for `child` again, as far as they have been told of its failure.
 async fn add_ancestors(
     hub: &Hub,
-    mut child: Stored,
+    mut child: StoredInstance,
     retry: &Retry,
-    all: &mut Vec<Reopened>,
+    family: &mut Vec<Reopening>,
 ) -> Result<(), RetryError> {
     while child.record.has_ended()
-        && let Some(origin) = child.record.origin(&child.keys.app)
+        && let Some(origin) = child.record.origin(&child.keys.engine)
     {
         let moved_on = || RetryError::ParentMovedOn(origin.instance.clone());
-        let parent = read(hub, Keys::new(&origin.app, &origin.instance)).await?;
+        let parent = read(hub, origin.keys()).await?;
         let parent = parent.filter(|parent| has_started(parent, &origin, &child.keys));
         let parent = parent.ok_or_else(moved_on)?;
         let was_told = parent.past.steps.by_number[&origin.number].outcome.is_some();
@@ -106,31 +108,33 @@ async fn add_ancestors(
         };
         let plan = plan.filter(|plan| !was_told || plan.again.contains(&origin.number));
         let reopened = parent.reopen(hub, &plan.ok_or_else(moved_on)?, retry, None).await;
-        add(all, reopened.map_err(of_parent)?)?;
+        add(family, reopened.map_err(of_parent)?)?;
         child = parent;
     }
     Ok(())
 }
 
 /// Whether the history of `parent` still has the step at `origin`, with which it has started `child`.
-fn has_started(parent: &Stored, origin: &Origin, child: &Keys) -> bool {
+fn has_started(parent: &StoredInstance, origin: &Origin, child: &Keys) -> bool {
     let step = parent.past.steps.by_number.get(&origin.number);
     let event = step.map(|step| &parent.past.events[step.position]);
     let started = event.and_then(|event| requested_by(&parent.keys, &parent.record.run, event));
     started.is_some_and(|(at, started)| {
-        at == *origin && (started.app, started.instance) == child.pair()
+        at == *origin
+            && started.engine == child.engine.as_str()
+            && started.instance == child.instance
     })
 }
 
-/// Adds the failed children that the instances in `all` wait for again, and theirs. Returns `false` if one has changed meanwhile.
+/// Adds the failed children that the instances in `family` wait for again, and theirs. Returns `false` if one has changed meanwhile.
 async fn add_descendants(
     hub: &Hub,
     retry: &Retry,
-    all: &mut Vec<Reopened>,
+    family: &mut Vec<Reopening>,
 ) -> Result<bool, RetryError> {
-    let mut seen: HashSet<_> = all.iter().map(|reopened| reopened.keys.pair()).collect();
+    let mut seen: HashSet<_> = family.iter().map(|reopened| reopened.keys.pair()).collect();
     let mut next = 0;
-    while let Some(parent) = all.get_mut(next) {
+    while let Some(parent) = family.get_mut(next) {
         next += 1;
         for keys in std::mem::take(&mut parent.children) {
             if !seen.insert(keys.pair()) {
@@ -140,29 +144,32 @@ async fn add_descendants(
             let Some(child) = child else { return Ok(false) };
             let of_child = |error: RetryError| error.of_relative(&child.keys.instance);
             let plan = plan_for(&child, None).map_err(of_child)?;
-            add(all, child.reopen(hub, &plan, retry, None).await.map_err(of_child)?)?;
+            add(family, child.reopen(hub, &plan, retry, None).await.map_err(of_child)?)?;
         }
     }
     Ok(true)
 }
 
-fn add(all: &mut Vec<Reopened>, one: Reopened) -> Result<(), RetryError> {
-    if all.len() >= INSTANCES_MAX {
+fn add(family: &mut Vec<Reopening>, member: Reopening) -> Result<(), RetryError> {
+    if family.len() >= INSTANCES_MAX {
         return Err(RetryError::TooMany(INSTANCES_MAX));
     }
-    all.push(one);
+    family.push(member);
     Ok(())
 }
 
 /// Commits the retries, unless one of the instances has changed since it was read.
-async fn store(hub: &Hub, all: &[Reopened]) -> Result<bool, WorkflowError> {
+async fn store(hub: &Hub, family: &[Reopening]) -> Result<bool, WorkflowError> {
     let body = |tx: Tx| async move {
         let checks =
-            all.iter().map(|reopened| is_unchanged(&tx, &reopened.keys, reopened.condition));
+            family.iter().map(|reopened| is_unchanged(&tx, &reopened.keys, reopened.condition));
         if try_join_all(checks).await?.contains(&false) {
             return Ok(false);
         }
-        all.iter().flat_map(|reopened| &reopened.writes).for_each(|write| tx.write(write.clone()));
+        family
+            .iter()
+            .flat_map(|reopened| &reopened.writes)
+            .for_each(|write| tx.write(write.clone()));
         Ok(true)
     };
     commit(&hub.space, body).await

@@ -22,6 +22,7 @@ use crate::{
     descendants::visit_descendants,
     error::WorkflowError,
     hub::Action,
+    names::EngineName,
     record::Instance,
     retry::{Retried, Retry, RetryError},
     tables::Keys,
@@ -63,11 +64,11 @@ impl Workflows {
         })
     }
 
-    /// The app and the id of each descendant of the instance `id` that an error has paused, if the instance waits for a child.
+    /// The engine and the id of each descendant of the instance `id` that an error has paused, if the instance waits for a child.
     pub(crate) async fn paused_descendants(
         &self,
         id: &str,
-    ) -> Result<Vec<(String, String)>, WorkflowError> {
+    ) -> Result<Vec<(EngineName, String)>, WorkflowError> {
         let engine = self.clone().holding(id).await?;
         let instance = engine.existing(id, Action::Get).await?;
         if instance.has_ended() || instance.children.is_empty() {

@@ -28,7 +28,7 @@ use prost::Message as _;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// An instance as one snapshot has it.
-pub(super) struct Stored {
+pub(super) struct StoredInstance {
     pub(super) keys: Keys,
     pub(super) record: Instance,
     pub(super) past: Past,
@@ -48,7 +48,7 @@ pub(super) struct Condition {
 }
 
 /// The retry of one instance, ready to be committed.
-pub(super) struct Reopened {
+pub(super) struct Reopening {
     pub(super) keys: Keys,
     pub(super) condition: Condition,
     pub(super) writes: Vec<Write>,
@@ -60,7 +60,7 @@ pub(super) struct Reopened {
     pub(super) dropped_events: u32,
 }
 
-impl Stored {
+impl StoredInstance {
     pub(super) async fn read(hub: &Hub, keys: Keys) -> Result<Option<Self>, StoreFault> {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let Some(value) = snapshot.get(&keys.record).await? else { return Ok(None) };
@@ -69,7 +69,7 @@ impl Stored {
         let history = history::encoded(&*snapshot, &keys).await?;
         let mut events = history.iter().map(decoded).collect::<Result<Vec<_>, _>>()?;
         if record.has_ended() {
-            hub.derive_key(&keys.app, &mut record, &events).await?;
+            hub.derive_key(&keys.engine, &mut record, &events).await?;
         }
         let mut condition = Condition { revision: value.revision, seen: Stamp::default() };
         let mut inbox = Vec::new();
@@ -97,7 +97,7 @@ impl Stored {
         plan: &Plan,
         retry: &Retry,
         result: Option<&String>,
-    ) -> Result<Reopened, RetryError> {
+    ) -> Result<Reopening, RetryError> {
         if self.record.has_failed_in_backup() && !retry.is_after_restore {
             return Err(RetryError::Restored);
         }
@@ -150,10 +150,9 @@ impl Stored {
             Kind::Child => Ok(self.child(step).await?.is_some_and(|(_, child)| !child.has_ended())),
             // The end of the run has turned it into a request.
             Kind::Activity => {
-                let (app, instance) = self.keys.pair();
-                let caller = Caller { app, instance, run: self.record.run.clone() };
-                let app = target_of(&self.past.events[step.position]).unwrap_or(&caller.app);
-                let inbox = Keys::new(app, &caller.request_id(number)).inbox();
+                let caller = Caller::of(&self.keys, &self.record.run);
+                let engine = target_of(&self.past.events[step.position]).unwrap_or(&caller.engine);
+                let inbox = Keys::from_text(engine, &caller.request_id(number)).inbox();
                 Ok(!self.snapshot.scan(&inbox, 1, Direction::Forward).await?.entries.is_empty())
             }
         }
@@ -167,13 +166,13 @@ impl Stored {
             return Ok(None);
         };
         let record = family::find(&*self.snapshot, &origin, &child).await?;
-        Ok(record.map(|record| (Keys::new(&child.app, &child.instance), record)))
+        Ok(record.map(|record| (child.keys(), record)))
     }
 }
 
 /// The retry of one instance while it is worked out.
 struct Edit<'a> {
-    stored: &'a Stored,
+    stored: &'a StoredInstance,
     plan: &'a Plan,
     hub: &'a Hub,
     now_us: u64,
@@ -194,7 +193,7 @@ struct Edit<'a> {
 }
 
 impl<'a> Edit<'a> {
-    fn new(stored: &'a Stored, plan: &'a Plan, hub: &'a Hub) -> Self {
+    fn new(stored: &'a StoredInstance, plan: &'a Plan, hub: &'a Hub) -> Self {
         let mut record = stored.record.clone();
         record.activities.clear();
         record.remote_activities.clear();
@@ -236,9 +235,9 @@ impl<'a> Edit<'a> {
             return;
         }
         record.activities.push(number);
-        record
-            .remote_activities
-            .extend(target_of(&self.turn.events[step.position]).map(|_| number));
+        if target_of(&self.turn.events[step.position]).is_some() {
+            record.remote_activities.push(number);
+        }
     }
 
     fn give_result(&mut self, number: i32, step: &Step, result: Option<String>) {
@@ -255,7 +254,7 @@ impl<'a> Edit<'a> {
                     pb::ChildWorkflowInstanceCompletedEvent { task_scheduled_id: number, result },
                 ),
             };
-        let router = from_app(&self.stored.keys.app);
+        let router = from_app(&self.stored.keys.engine);
         self.results.push(HistoryEvent { router, ..unnumbered_event(self.now_us, event_type) });
     }
 
@@ -267,7 +266,7 @@ impl<'a> Edit<'a> {
             && target_of(event).is_none()
         {
             let router = event.router.get_or_insert_default();
-            router.target_app_id = Some(self.stored.keys.app.clone());
+            router.target_app_id = Some(self.stored.keys.engine.to_text());
             self.turn.record.remote_activities.push(number);
         }
     }
@@ -277,7 +276,9 @@ impl<'a> Edit<'a> {
         let has_succeeded = step.outcome.is_some() && !step.has_failed;
         if step.kind == Kind::Activity {
             // A release before 0.5 has dropped the results that came after the failure.
-            self.unknown.extend(step.outcome.is_none().then_some(number));
+            if step.outcome.is_none() {
+                self.unknown.push(number);
+            }
             self.restart_activity(number, step, has_succeeded);
             return Ok(());
         }
@@ -303,7 +304,9 @@ impl<'a> Edit<'a> {
             Some((keys, child)) if child.has_failed() => self.children.push(keys),
             // It starts from its beginning, under its old id.
             _ => {
-                self.unknown.extend((!has_succeeded).then_some(number));
+                if !has_succeeded {
+                    self.unknown.push(number);
+                }
                 self.unsent.push(number);
             }
         }
@@ -318,7 +321,9 @@ impl<'a> Edit<'a> {
             let used = std::mem::replace(&mut task.task_execution_id, self.hub.new_id());
             record.replace_execution_id(used, &task.task_execution_id);
         }
-        self.unsent.extend(target_of(event).map(|_| number));
+        if target_of(event).is_some() {
+            self.unsent.push(number);
+        }
         record.withdraw(number);
         record.interruptions.remove(&number);
         record
@@ -387,7 +392,9 @@ impl<'a> Edit<'a> {
                 (Some(_), _, Some(EventType::TimerFired(_))) => {}
                 (Some(note), Some((number, _)), _) => {
                     // Code that awaits one step after the other reaches the later attempts of other steps only past this outcome.
-                    gaps.extend((position < last_action).then_some(number));
+                    if position < last_action {
+                        gaps.push(number);
+                    }
                     history.push(note);
                 }
                 _ => history.push(event),
@@ -399,7 +406,7 @@ impl<'a> Edit<'a> {
 
     /// Sorts the events after the cut. Returns the messages that deliver some of them again, in their order.
     fn sort_rest(&mut self) -> Vec<Message> {
-        let Stored { past, record, inbox, keys, .. } = self.stored;
+        let StoredInstance { past, record, inbox, keys, .. } = self.stored;
         let mut messages = Vec::new();
         for (position, event) in past.events.iter().enumerate().skip(self.plan.cut) {
             let step = outcome_of(event).and_then(|(number, _)| past.steps.by_number.get(&number));
@@ -483,8 +490,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    fn finish(mut self, retry: &Retry, recipient: Option<i32>) -> Reopened {
-        let Stored { keys, record: before, past, inbox, condition, .. } = self.stored;
+    fn finish(mut self, retry: &Retry, recipient: Option<i32>) -> Reopening {
+        let StoredInstance { keys, record: before, past, inbox, condition, .. } = self.stored;
         let gaps = self.edit_history();
         let mut messages = self.sort_rest();
         self.revive(retry, gaps);
@@ -520,7 +527,7 @@ impl<'a> Edit<'a> {
         writes.extend(inbox.iter().map(|(key, _)| Write::Delete { key: key.clone() }));
         writes.extend(messages.iter().flat_map(|message| keys.enqueue_writes(message)));
         writes.extend(record_writes(keys, before, record));
-        Reopened {
+        Reopening {
             keys: keys.clone(),
             condition: *condition,
             writes,
@@ -540,7 +547,7 @@ fn record_writes(keys: &Keys, before: &Instance, mut record: Instance) -> Vec<Wr
     writes.extend(record.timers.iter().map(|timer| keys.timer_write(*timer)));
     writes.extend(keys.index_writes(Some(before.indexed()), Some(record.indexed())));
     if !before.offers.is_empty() {
-        writes.push(keys.offers_write(record.offers.len(), false));
+        writes.push(keys.offers_write(&record));
     }
     writes.push(put(keys.record.clone(), &record));
     writes.extend([keys.mark_write_in(record.lane()), keys.notice_write()]);

@@ -89,7 +89,9 @@ impl Steps {
                     first.is_some()
                 }
             };
-            steps.advances.extend((!is_retry).then_some(position));
+            if !is_retry {
+                steps.advances.push(position);
+            }
             if let Some(kind) = kind_of(event) {
                 let step = Step {
                     kind,

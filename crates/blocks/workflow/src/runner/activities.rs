@@ -187,8 +187,8 @@ impl Runner {
     /// Writes the results that no turn can take now to the inbox, where they outlast this process.
     pub(super) async fn store_results(&mut self) -> Result<Next, StoreFault> {
         let outgoing = self.results.iter().map(|result| {
-            let (app, instance) = self.keys.pair();
-            Outgoing { app, instance, message: Message::new(&result.event, &result.run) }
+            let (engine, instance) = self.keys.pair();
+            Outgoing { engine, instance, message: Message::new(&result.event, &result.run) }
         });
         // They are valid whatever has happened to the record, so a busy owner cannot make this commit fail.
         let commit = Commit { outgoing: outgoing.collect(), is_blind: true, ..Commit::default() };

@@ -3,7 +3,6 @@
 
 use crate::{
     hub::Hub,
-    names::owner_of,
     record::Instance,
     tables::{ANNOUNCEMENTS, Announcement},
 };
@@ -40,7 +39,7 @@ pub(super) fn announce(hub: &Hub, id: &str, record: &mut Instance, is_first: boo
         ..started.clone()
     });
     let write = |instance| Write::PutStamped {
-        prefix: ANNOUNCEMENTS.start_with(&(owner_of(&hub.app).to_owned(),)),
+        prefix: ANNOUNCEMENTS.start_with(&(hub.engine.app().clone(),)),
         suffix: Bytes::new(),
         value: Announcement { id: id.to_owned(), instance }.encode_record(),
         expires_at: None,

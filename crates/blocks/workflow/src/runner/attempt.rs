@@ -112,7 +112,7 @@ impl Attempt {
         } else {
             None
         };
-        let instance = read::record(&hub.space, &hub.app, &self.runner).await.ok().flatten();
+        let instance = read::record(&hub.space, &hub.engine, &self.runner).await.ok().flatten();
         if instance.is_some_and(|instance| instance.state() == pb::OrchestrationStatus::Terminated)
         {
             return self.give_back();
@@ -319,5 +319,5 @@ pub(super) fn outcome(
             task_execution_id,
         }),
     };
-    HistoryEvent { router: from_app(&hub.app), ..unnumbered_event(hub.now_us(), event_type) }
+    HistoryEvent { router: from_app(&hub.engine), ..unnumbered_event(hub.now_us(), event_type) }
 }

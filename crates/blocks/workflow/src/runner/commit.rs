@@ -51,7 +51,7 @@ pub(super) struct Commit {
 }
 
 /// Why a commit has not happened.
-enum Outdated {
+enum Failure {
     /// The store is not as the runner has read it.
     Changed,
     /// The slot has another owner.
@@ -59,7 +59,7 @@ enum Outdated {
     Store(StoreFault),
 }
 
-impl From<StoreFault> for Outdated {
+impl From<StoreFault> for Failure {
     fn from(fault: StoreFault) -> Self {
         Self::Store(fault)
     }
@@ -82,7 +82,7 @@ impl Runner {
         let to_itself = commit
             .outgoing
             .iter()
-            .any(|out| out.instance == self.keys.instance && out.app == self.keys.app);
+            .any(|out| out.instance == self.keys.instance && out.engine == self.keys.engine);
         let keeps_mark = is_needed || commit.keeps_mark || to_itself || !self.inbox.is_empty();
         let (slots, woken) = self.complete(&mut commit, keeps_mark);
         if commit.is_fenced && !slots.contains_key(&self.keys.slot) {
@@ -98,14 +98,14 @@ impl Runner {
         };
         let (has_unread, committed) = match committed.map_err(TransactError::into_error) {
             Ok(committed) => committed,
-            Err(Outdated::Store(fault)) => {
+            Err(Failure::Store(fault)) => {
                 if fault.is_uncertain() {
                     self.wake_when_decided(woken);
                 }
                 return Err(fault);
             }
-            Err(outdated) => {
-                if let Outdated::Fenced(slot) = outdated {
+            Err(failure) => {
+                if let Failure::Fenced(slot) = failure {
                     slot.draining.cancel();
                 }
                 self.invalidate();
@@ -119,7 +119,9 @@ impl Runner {
             loaded.is_needed = is_needed;
             loaded.record = record;
             self.revision = committed.revision;
-            self.creating.iter_mut().for_each(|creating| creating.unstored = None);
+            if let Some(creating) = &mut self.creating {
+                creating.unstored = None;
+            }
         }
         woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
         self.dispatch(commit.started)?;
@@ -137,7 +139,7 @@ impl Runner {
         let mut writes = Vec::new();
         if let (Some(record), Some(loaded)) = (&commit.record, &self.loaded) {
             if let Some(Unstored { cleanup, row }) =
-                self.creating.iter().flat_map(|creating| creating.unstored.clone()).next()
+                self.creating.as_ref().and_then(|creating| creating.unstored.clone())
             {
                 writes = cleanup;
                 if record.is_new && record.run == loaded.record.run {
@@ -147,8 +149,8 @@ impl Runner {
                 commit.required = row.map(|row| (row, None));
             }
             writes.push(put(keys.record.clone(), record));
-            if record.offer_state() != loaded.record.offer_state() {
-                writes.push(keys.offers_write(record.offers.len(), record.is_stalled));
+            if !record.has_same_offers(&loaded.record) {
+                writes.push(keys.offers_write(record));
             }
             writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
             let before = (!self.is_unstored()).then_some(&loaded.record);
@@ -160,19 +162,22 @@ impl Runner {
         }
         writes.append(&mut commit.writes);
         writes.extend(commit.rows.iter().map(|row| Write::Delete { key: row.clone() }));
-        let own = self.hub.ownership.slot(keys.slot);
+        let owned_slot = self.hub.ownership.slot(keys.slot);
         let has_timers = commit.record.as_ref().is_some_and(|record| !record.timers.is_empty());
-        writes.extend((own.is_none() && (keeps_mark || has_timers)).then(|| keys.notice_write()));
-        let mut slots: BTreeMap<_, _> = own.into_iter().map(|slot| (slot.number, slot)).collect();
+        if owned_slot.is_none() && (keeps_mark || has_timers) {
+            writes.push(keys.notice_write());
+        }
+        let mut slots: BTreeMap<_, _> =
+            owned_slot.into_iter().map(|slot| (slot.number, slot)).collect();
         let mut woken = Vec::new();
-        for Outgoing { app, instance, mut message } in commit.outgoing.drain(..) {
-            if app != keys.app {
-                message.sender.clone_from(&keys.app);
+        for Outgoing { engine, instance, mut message } in commit.outgoing.drain(..) {
+            if engine != keys.engine {
+                message.sender = keys.engine.to_text();
             }
-            let to = Keys::new(&app, &instance);
+            let to = Keys::new(&engine, &instance);
             // The sender's lane is the best guess: most messages stay within a family of instances.
             writes.extend(to.enqueue_writes_in(self.lane(), &message));
-            if app == keys.app
+            if engine == keys.engine
                 && let Some(slot) = self.hub.ownership.slot(to.slot)
             {
                 slots.insert(to.slot, slot);
@@ -201,8 +206,8 @@ impl Runner {
         commit: &Commit,
         slots: &BTreeMap<u32, Arc<Slot>>,
         keeps_mark: bool,
-    ) -> Result<bool, TransactError<Outdated>> {
-        let changed = || Err(TransactError::Refused(Outdated::Changed));
+    ) -> Result<bool, TransactError<Failure>> {
+        let changed = || Err(TransactError::Refused(Failure::Changed));
         let revision =
             async |key| Ok::<_, TransactError<_>>(tx.get_raw(key).await?.map(|row| row.revision));
         if !commit.is_blind && revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
@@ -223,7 +228,7 @@ impl Runner {
         }
         for slot in slots.values() {
             if !slot.fence.holds(&tx).await? {
-                return Err(TransactError::Refused(Outdated::Fenced(Arc::clone(slot))));
+                return Err(TransactError::Refused(Failure::Fenced(Arc::clone(slot))));
             }
         }
         let unmarks = self.inbox.is_marked && !keeps_mark;
@@ -263,7 +268,7 @@ impl Runner {
     /// Hands claimed activities to workers. Each is given by the index of its event in the history.
     fn dispatch(&self, started: Vec<(usize, Ticket)>) -> Result<(), StoreFault> {
         let Some(loaded) = &self.loaded else { return Ok(()) };
-        let app = &self.keys.app;
+        let engine = &self.keys.engine;
         let id = &self.keys.instance;
         let record = &loaded.record;
         let past = loaded.events.as_ref().map_or(&[][..], |events| &events.past);
@@ -271,7 +276,7 @@ impl Runner {
             let Some(event) = past.get(at).map(decoded).transpose()? else { continue };
             let Some(EventType::TaskScheduled(task)) = event.event_type else { continue };
             let history =
-                propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
+                propagated_history(engine, id, record, task.history_propagation_scope, past, &[]);
             let mut request = attempt::request((id, &record.run), event.event_id, task, history);
             let mut interruptions = record.interruptions.get(&event.event_id).copied().unwrap_or(0);
             // An extension decides by itself what follows an interruption.

@@ -10,6 +10,7 @@ use crate::{
     error::WorkflowError,
     family,
     hub::Action,
+    names::EngineName,
     record::{Instance, PURGE_TIMER, PendingTimer},
     tables::Message,
     turn::{self, Outgoing},
@@ -41,7 +42,7 @@ impl Runner {
         let mut commit =
             Commit { rows: control.row.iter().cloned().collect(), ..Commit::default() };
         let was_stopped = record.is_stopped();
-        if control.is_for(&self.keys.app, &record) && record.apply_event(&control.event) {
+        if control.is_for(&self.keys.engine, &record) && record.apply_event(&control.event) {
             match control.event.event_type {
                 Some(EventType::ExecutionResumed(_)) if was_stopped => {
                     Box::pin(withheld::release(&self.hub.space, &self.keys)).await?;
@@ -52,7 +53,7 @@ impl Runner {
                 _ => {}
             }
             commit.outgoing = self.terminations(&control.event).await?;
-            let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
+            let events = self.events();
             let start = events.map_or(&[][..], |events| &events.start);
             let turn =
                 self.with_context(|context| turn::control(context, record, start, control.event));
@@ -73,7 +74,7 @@ impl Runner {
         let children = family::requested(&*snapshot, &self.keys, record).await?;
         let message = Message::new(event, "");
         let terminate = children.into_iter().map(|(origin, child)| Outgoing {
-            app: child.app,
+            engine: EngineName::from_text(child.engine),
             instance: child.instance,
             message: Message { origin: Some(origin), ..message.clone() },
         });
@@ -93,7 +94,7 @@ impl Runner {
         let controls: Vec<NewEvent> = self.inbox.controls.drain(..).collect();
         for control in controls {
             // With that bug, strangers can be each other's children, and would pass a termination around forever.
-            if self.record().is_some_and(|record| control.is_for(&self.keys.app, record))
+            if self.record().is_some_and(|record| control.is_for(&self.keys.engine, record))
                 && !Bug::ChildrenById.is_planted()
             {
                 commit.outgoing.extend(self.terminations(&control.event).await?);

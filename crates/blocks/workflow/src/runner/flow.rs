@@ -21,7 +21,7 @@ impl Runner {
             return Ok(None);
         };
         let rule = if self.is_unstored() {
-            self.hub.rule_of(&self.keys.app, &record.name).await?
+            self.hub.rule_of(&self.keys.engine, &record.name).await?
         } else {
             self.hub.documents.flows.rule(&**self.hub.world(), &record.name).await?
         };
@@ -36,8 +36,12 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         let Some(stored) = self.record() else { return Ok(None) };
-        let standing =
-            stored.standing_under(rule, &self.keys.app, self.start_input(), self.arrival(stored));
+        let standing = stored.standing_under(
+            rule,
+            &self.keys.engine,
+            self.start_input(),
+            self.arrival(stored),
+        );
         if stored.flow.as_deref() == Some(&standing) {
             return Ok(None);
         }

@@ -21,9 +21,8 @@ const INBOX_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 impl Runner {
     /// The size of the events in memory.
     pub(super) fn bytes(&self) -> usize {
-        let events = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
         let results: usize = self.results.iter().map(|result| result.bytes).sum();
-        events.map_or(0, |events| events.bytes) + self.inbox.bytes() + results
+        self.events().map_or(0, |events| events.bytes) + self.inbox.bytes() + results
     }
 
     /// Discards all that was read from the store, so that the next step reads it again.

@@ -3,6 +3,7 @@
 use crate::{
     events::{decoded, is_control},
     index::Indexed,
+    names::EngineName,
     record::{Instance, Sealed, Standing},
     tables::{Message, Origin},
 };
@@ -32,13 +33,13 @@ pub(super) struct Events {
     /// The history, encoded.
     pub(super) past: Vec<Bytes>,
     /// The activities of this app that have no result yet, by number.
-    pub(super) scheduled: BTreeMap<i32, Scheduled>,
+    pub(super) scheduled: BTreeMap<i32, ScheduledActivity>,
     /// The size of `start` and `past`.
     pub(super) bytes: usize,
 }
 
 /// An activity in the history.
-pub(super) struct Scheduled {
+pub(super) struct ScheduledActivity {
     pub(super) name: String,
     /// The index of its event in the history.
     pub(super) at: usize,
@@ -59,7 +60,8 @@ impl Events {
         if let (Some(EventType::TaskScheduled(task)), false) = (&event.event_type, is_remote) {
             let propagates = task.history_propagation_scope.unwrap_or_default() > 0;
             let bytes = if propagates { self.bytes } else { encoded.len() };
-            let scheduled = Scheduled { name: task.name.clone(), at: self.past.len(), bytes };
+            let scheduled =
+                ScheduledActivity { name: task.name.clone(), at: self.past.len(), bytes };
             self.scheduled.insert(event.event_id, scheduled);
         }
         self.past.push(encoded);
@@ -94,12 +96,12 @@ impl NewEvent {
         Self { bytes: event.encoded_len(), event, run, is_unknown, ..Self::default() }
     }
 
-    /// Whether the event is allowed, and meant for this instance of `app`, and not for another that has had its id.
-    pub(super) fn is_for(&self, app: &str, record: &Instance) -> bool {
+    /// Whether the event is allowed, and meant for this instance of `engine`, and not for another that has had its id.
+    pub(super) fn is_for(&self, engine: &EngineName, record: &Instance) -> bool {
         !self.is_denied
             && (self.run.is_empty() || self.run == record.run)
             && (self.first_run.is_empty() || self.first_run == record.first_run)
-            && self.origin.as_ref().is_none_or(|origin| origin.has_started(app, record))
+            && self.origin.as_ref().is_none_or(|origin| origin.has_started(engine, record))
     }
 }
 
@@ -146,7 +148,7 @@ impl Inbox {
     /// Takes a message, unless it has been taken before. An event for a turn is passed over unless it `is_next`.
     pub(super) fn add(
         &mut self,
-        row: Row<(String, String, Stamp), Message>,
+        row: Row<(EngineName, String, Stamp), Message>,
         is_next: bool,
     ) -> Result<(), StoreFault> {
         let Row { key: (.., stamp), value: message, stored_key, revision, bytes } = row;
@@ -174,9 +176,13 @@ impl Inbox {
             ..rest
         };
         if is_control(&new.event) {
-            self.controls.extend((!is_seen).then_some(new));
+            if !is_seen {
+                self.controls.push_back(new);
+            }
         } else if matches!(new.event.event_type, Some(EventType::ExecutionStarted(_))) {
-            self.starts.extend((!is_seen).then_some(new));
+            if !is_seen {
+                self.starts.push_back(new);
+            }
         } else if is_next {
             self.events.push(new);
         }

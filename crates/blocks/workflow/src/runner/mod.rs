@@ -182,7 +182,7 @@ impl Runner {
         self.tickets.clear();
         self.invalidate();
         self.refuse_starts(&fault.clone().into());
-        self.hub.vault.keys.add_waiting(&self.keys.app, &self.keys.instance, fault);
+        self.hub.vault.keys.add_waiting(&self.keys.engine, &self.keys.instance, fault);
         self.hub.mailboxes.retire(&self.keys.instance, &self.signals)
     }
 

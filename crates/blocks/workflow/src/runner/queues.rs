@@ -61,13 +61,15 @@ async fn offer_while_full(hub: &Arc<Hub>, class: &Class) {
     loop {
         hub.world().sleep(hub.ownership.lease / 8).await;
         let is_full = hub.workers.try_reserve(class).is_none();
-        if !is_full || !hub.ownership.members(&hub.app).await.is_ok_and(|all| all.len() > 1) {
+        if !is_full
+            || !hub.ownership.members(&hub.engine).await.is_ok_and(|members| members.len() > 1)
+        {
             continue;
         }
         let (taken, asked) = hub.admission.next_to_offer(class, |id| hub.is_offered(id));
         for instance in taken {
             // It queues again if it has more activities.
-            hub.wake_in_turn(&instance, false).await;
+            hub.wake_in_turn(&instance).await;
         }
         asked.iter().for_each(|instance| hub.signal(instance, Signal::Offer(class.clone())));
     }

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     events::propagated,
     hub::{DENIED_MESSAGE, DENIED_TYPE},
+    names::EngineName,
     record::{Claim, Offer},
     tables::{Caller, Message, put, unawaited_mark},
     turn::Outgoing,
@@ -70,7 +71,7 @@ impl Runner {
             let class = Class::new(Kind::Activity, &task.name, bytes);
             overflows = offer.is_none() && self.overflows(&class);
             ticket = self.ticket(class, bytes, false);
-            if ticket.is_some() && !hub.admits(&caller.app, &event, "").await? {
+            if ticket.is_some() && !hub.admits(&caller.engine, &event, "").await? {
                 self.deny(caller, number, task.clone());
                 return Ok(Next::Again);
             }
@@ -89,13 +90,13 @@ impl Runner {
         message.claim = claim;
         if message.claim.is_none() && overflows {
             message.offer = Some(Offer::default());
-            commit.writes.push(self.keys.offers_write(1, false));
+            commit.writes.push(self.keys.request_offer_write());
         } else if message
             .offer
             .take_if(|offer| message.claim.is_some() && offer.is_overflow())
             .is_some()
         {
-            commit.writes.push(self.keys.offers_write(0, false));
+            commit.writes.push(self.keys.no_offers_write());
         }
         commit.writes.push(put(row, &message));
         commit.keeps_mark = true;
@@ -144,7 +145,7 @@ impl Runner {
             request.message.claim.take_if(|claim| Some(&claim.session) == session.as_ref());
             request.message.offer = Some(offer);
             let writes =
-                vec![put(request.row.clone(), &request.message), self.keys.offers_write(1, false)];
+                vec![put(request.row.clone(), &request.message), self.keys.request_offer_write()];
             if self.commit(Commit { writes, keeps_mark: true, ..request.commit() }).await? {
                 self.results.remove(0);
                 self.retries = false;
@@ -152,18 +153,21 @@ impl Runner {
             return Ok(Next::Again);
         }
         let mut commit = self.deletion(&request);
-        let Caller { app, instance, run } = request.message.requested_by.unwrap_or_default();
+        let Caller { engine, instance, run } = request.message.requested_by.unwrap_or_default();
         let event = HistoryEvent { router: request.event.router, ..result.event.clone() };
-        commit.outgoing.push(Outgoing { app, instance, message: Message::new(&event, &run) });
+        let engine = EngineName::from_text(engine);
+        commit.outgoing.push(Outgoing { engine, instance, message: Message::new(&event, &run) });
         // The results are dropped once the request is gone.
         self.commit(commit).await.map(|_| Next::Again)
     }
 
     /// The commit that deletes the request.
     fn deletion(&self, request: &Request) -> Commit {
-        let offer = request.message.offer.iter();
-        let mark = Write::Delete { key: unawaited_mark(self.keys.instance.clone()) };
-        let writes = offer.map(|_| self.keys.offers_write(0, false)).chain([mark]).collect();
+        let mut writes = Vec::new();
+        if request.message.offer.is_some() {
+            writes.push(self.keys.no_offers_write());
+        }
+        writes.push(Write::Delete { key: unawaited_mark(self.keys.instance.clone()) });
         Commit { writes, rows: vec![request.row.clone()], ..request.commit() }
     }
 

@@ -26,9 +26,9 @@ impl Runner {
     pub(super) fn store_unseen_results(&self, run: &Instance, commit: &mut Commit) {
         for result in self.results.iter().filter(|result| result.run == run.run) {
             if activity_of(&result.event).is_some_and(|number| run.activities.contains(&number)) {
-                let (app, instance) = self.keys.pair();
+                let (engine, instance) = self.keys.pair();
                 let message = Message::new(&result.event, &result.run);
-                commit.outgoing.push(Outgoing { app, instance, message });
+                commit.outgoing.push(Outgoing { engine, instance, message });
             }
         }
     }
@@ -40,7 +40,7 @@ impl Runner {
         };
         let mut record = stored.clone();
         let mut events = Vec::new();
-        for new in late.iter().filter(|new| new.is_for(&self.keys.app, stored)) {
+        for new in late.iter().filter(|new| new.is_for(&self.keys.engine, stored)) {
             if matches!(new.event.event_type, Some(EventType::EventRaised(_))) {
                 let repair = record.repair.get_or_insert_default();
                 let bytes = repair.kept_bytes + new.event.encoded_len() as u64;
@@ -85,7 +85,7 @@ impl Runner {
         for new in self.inbox.events.iter().chain(&self.results) {
             if let Some((number, _)) = outcome_of(&new.event)
                 && record.gaps().contains(&number)
-                && new.is_for(&self.keys.app, &record)
+                && new.is_for(&self.keys.engine, &record)
                 && record.apply_event(&new.event)
             {
                 record.repair.get_or_insert_default().gaps.retain(|gap| *gap != number);

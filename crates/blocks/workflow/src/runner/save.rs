@@ -127,11 +127,16 @@ impl Runner {
         if loaded.record.is_new {
             let is_stored =
                 self.creating.as_ref().is_none_or(|creating| creating.unstored.is_none());
-            commit.writes.extend(is_stored.then(|| Write::Delete { key: self.keys.start() }));
+            if is_stored {
+                commit.writes.push(Write::Delete { key: self.keys.start() });
+            }
             loaded.events = Some(Events::default());
         }
-        if let Some(known) = &mut loaded.events {
-            events.iter().zip(batch.events).for_each(|(event, encoded)| known.push(event, encoded));
+        if let Some(history) = &mut loaded.events {
+            events
+                .iter()
+                .zip(batch.events)
+                .for_each(|(event, encoded)| history.push(event, encoded));
         }
     }
 
@@ -147,7 +152,9 @@ impl Runner {
         let run = &loaded.record.run;
         let new = last_events.iter().filter_map(|event| family::requested_by(keys, run, event));
         commit.writes.extend(new.map(|(origin, child)| put(origin.key(), &child)));
-        if let (true, Some(events)) = (loaded.record.has_children, &loaded.events) {
+        if loaded.record.has_children
+            && let Some(events) = &loaded.events
+        {
             let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
             for event in &events.past {
                 if let Some((origin, child)) = family::requested_by(keys, run, &decoded(event)?)

@@ -5,13 +5,14 @@
 use super::{
     commit::Commit,
     loaded::{Events, Loaded, NewEvent},
-    state::{Creating, Next, Runner, Unstored},
+    state::{Creation, Next, Runner, Unstored},
 };
 use crate::{
     error::WorkflowError,
     events::{failure, unnumbered_event},
     family,
     hub::{Action, DENIED_MESSAGE, DENIED_TYPE, StartRequest, Subject},
+    names::EngineName,
     read::beginning,
     record::Instance,
     tables::{Message, Origin},
@@ -41,13 +42,15 @@ impl Runner {
 
     /// Takes the next request to start the instance. Those in the inbox are first, since clients have seen them.
     pub(super) async fn begin(&mut self) -> Result<Next, StoreFault> {
-        let is_over = |known: &Instance| {
-            known.has_ended() && (known.claims.is_empty() || !Bug::RefuseIdAfterEnd.is_planted())
+        let is_over = |previous: &Instance| {
+            previous.has_ended()
+                && (previous.claims.is_empty() || !Bug::RefuseIdAfterEnd.is_planted())
         };
         let exists = self.loaded.is_some();
         let is_free = self.record().is_none_or(is_over);
         // Another app may replace only an instance that it could have started.
-        let replaced = if is_free { self.record().map(|known| known.name.clone()) } else { None };
+        let replaced =
+            if is_free { self.record().map(|previous| previous.name.clone()) } else { None };
         if let Some(start) = self.inbox.starts.pop_front() {
             let mut is_allowed = self.hub.admits(sender_of(&start), &start.event, "").await?;
             if is_allowed && let Some(name) = replaced {
@@ -105,11 +108,11 @@ impl Runner {
 
     /// The writes with which the children of the instance that is to be replaced remain descendants of its parent.
     async fn orphans(&self) -> Result<Vec<Write>, StoreFault> {
-        let Some(known) = self.record().filter(|known| known.has_children) else {
+        let Some(previous) = self.record().filter(|previous| previous.has_children) else {
             return Ok(Vec::new());
         };
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
-        family::adoption(&*snapshot, &self.keys, known).await
+        family::adoption(&*snapshot, &self.keys, previous).await
     }
 
     /// Puts a new instance into memory, in the place of the one that has had its id.
@@ -126,11 +129,13 @@ impl Runner {
         self.hub.documents.derive_tags(&mut record, std::slice::from_ref(&event));
         let raised = client.as_ref().and_then(|client| client.raised.as_deref().cloned());
         record.takes_signals = raised.is_some();
-        let known = self.loaded.take();
-        cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
+        let previous = self.loaded.take();
+        cleanup.extend(
+            previous.iter().flat_map(|previous| self.keys.cleanup_writes(&previous.record)),
+        );
         let unstored = Some(Unstored { cleanup, row });
-        self.creating = Some(Creating { client, unstored });
-        let indexed = known.and_then(|loaded| loaded.indexed);
+        self.creating = Some(Creation { client, unstored });
+        let indexed = previous.and_then(|loaded| loaded.indexed);
         let events = Events::beginning_with([event].into_iter().chain(raised).collect());
         self.loaded = Some(Loaded { record, indexed, is_needed: false, events: Some(events) });
     }
@@ -164,14 +169,15 @@ impl Runner {
         if let Some(EventType::ExecutionStarted(starts)) = start.event_type
             && let Some(parent) = starts.parent_instance
         {
-            let origin = Origin::of(&parent, &self.keys.app);
+            let origin = Origin::of(&parent, &self.keys.engine);
             let failed = EventType::ChildWorkflowInstanceFailed(ChildWorkflowInstanceFailedEvent {
                 task_scheduled_id: origin.number,
                 failure_details: Some(failure(error_type, why)),
             });
             let message = Message::new(&unnumbered_event(self.hub.now_us(), failed), &origin.run);
             commit.writes.push(Write::Delete { key: origin.key() });
-            commit.outgoing.push(Outgoing { app: origin.app, instance: origin.instance, message });
+            let engine = EngineName::from_text(origin.engine);
+            commit.outgoing.push(Outgoing { engine, instance: origin.instance, message });
         }
         self.commit(commit).await.map(|_| Next::Again)
     }

@@ -1,7 +1,7 @@
 //! [`Runner`]: the state of the task that drives an instance, and how signals change it.
 
 use super::{
-    loaded::{Inbox, Loaded, NewEvent},
+    loaded::{Events, Inbox, Loaded, NewEvent},
     queues::enqueue,
 };
 use crate::{
@@ -54,7 +54,7 @@ pub(super) struct Runner {
     pub(super) ended_sessions: Vec<String>,
     /// Clients' requests to start the instance.
     pub(super) start_requests: VecDeque<StartRequest>,
-    pub(super) creating: Option<Creating>,
+    pub(super) creating: Option<Creation>,
     pub(super) tickets: Vec<Ticket>,
     /// For an activity that another app has requested: the lane of its caller.
     pub(super) requested_lane: Lane,
@@ -73,7 +73,7 @@ pub(super) struct Runner {
 }
 
 /// The creation of an instance, until its first turn is stored or no longer waited for.
-pub(super) struct Creating {
+pub(super) struct Creation {
     /// The request of the client that waits for it.
     pub(super) client: Option<StartRequest>,
     /// `None` once the instance is stored.
@@ -92,7 +92,7 @@ pub(super) struct Unstored {
 impl Runner {
     pub(super) fn new(hub: Arc<Hub>, id: &str, signals: Mailbox) -> Self {
         Self {
-            keys: Keys::new(&hub.app, id),
+            keys: Keys::new(&hub.engine, id),
             hub,
             signals,
             is_stale: true,
@@ -135,7 +135,9 @@ impl Runner {
                 self.hub.activities.reported(&self.keys.instance, &report);
                 let Report { run, number, result, is_unknown, .. } = report;
                 self.given_back.remove(&number);
-                self.given_back.extend((is_unknown && result.is_none()).then_some(number));
+                if is_unknown && result.is_none() {
+                    self.given_back.insert(number);
+                }
                 match result {
                     Some(event) => self.results.push(NewEvent::result(event, run, is_unknown)),
                     None => self.losses.push((run, number)),
@@ -155,6 +157,11 @@ impl Runner {
 
     pub(super) fn record(&self) -> Option<&Instance> {
         self.loaded.as_ref().map(|loaded| &loaded.record)
+    }
+
+    /// The events of the run, if they are in memory.
+    pub(super) fn events(&self) -> Option<&Events> {
+        self.loaded.as_ref()?.events.as_ref()
     }
 
     pub(super) fn is_owner(&self) -> bool {
@@ -183,9 +190,9 @@ impl Runner {
 
     /// A ticket that was sent to this runner, or one that is free now. Without one, the instance is queued.
     pub(super) fn ticket(&mut self, class: Class, bytes: usize, is_served: bool) -> Option<Ticket> {
-        let own = self.tickets.iter().position(|ticket| ticket.class == class);
-        let own = own.map(|at| self.tickets.swap_remove(at));
-        let ticket = own.or_else(|| self.hub.admission.try_ticket(&class, bytes, is_served));
+        let sent = self.tickets.iter().position(|ticket| ticket.class == class);
+        let sent = sent.map(|at| self.tickets.swap_remove(at));
+        let ticket = sent.or_else(|| self.hub.admission.try_ticket(&class, bytes, is_served));
         if ticket.is_none() {
             let was_asked = self.overflowing.contains(&class);
             enqueue(&self.hub, class, self.lane(), (&self.keys.instance, bytes), was_asked);
@@ -232,7 +239,7 @@ impl Runner {
     /// Ends a creation whose view of the store is outdated. If the instance is not stored, its request is decided anew.
     pub(super) fn restart_creation(&mut self) {
         match self.creating.take_if(|creating| creating.unstored.is_some()) {
-            Some(Creating { client: Some(client), .. }) => self.start_requests.push_front(client),
+            Some(Creation { client: Some(client), .. }) => self.start_requests.push_front(client),
             _ => self.created(Ok(())),
         }
     }
@@ -246,13 +253,12 @@ impl Runner {
 
     /// Calls `f` with the instance and the time of a turn.
     pub(super) fn with_context<T>(&self, f: impl FnOnce(&TurnContext<'_>) -> T) -> T {
-        let events = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
         f(&TurnContext {
-            app: &self.keys.app,
+            engine: &self.keys.engine,
             instance: &self.keys.instance,
             now_us: self.hub.now_us(),
             new_id: &|| self.hub.new_id(),
-            past: events.map_or(&[], |events| &events.past),
+            past: self.events().map_or(&[], |events| &events.past),
         })
     }
 }

@@ -13,9 +13,9 @@ const NEEDS_OPERATOR: &str = "NeedsOperator";
 impl Runner {
     /// Updates `record` after a turn that has appended `events` to the history, and whose claims are made.
     pub(super) fn summarize(&self, record: &mut Instance, events: &[HistoryEvent]) {
-        let known = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
+        let in_memory = self.events();
         let history = || {
-            let past = known.iter().flat_map(|events| &events.past);
+            let past = in_memory.iter().flat_map(|events| &events.past);
             Vec::from_iter(past.filter_map(|event| decoded(event).ok()))
         };
         let rule = self.hub.extension().and_then(|extension| extension.operator_wait);
@@ -28,7 +28,7 @@ impl Runner {
             record.failure = Some(failure(NEEDS_OPERATOR, wait.message.clone()));
             record.repair.get_or_insert_default().paused_us = wait.since_us;
         }
-        if !record.summarize_turn(events) && known.is_some() {
+        if !record.summarize_turn(events) && in_memory.is_some() {
             record.summarize(&history());
         }
         let has_new_error = self.record().is_some_and(|stored| stored.failure != record.failure);
@@ -39,9 +39,9 @@ impl Runner {
         } else if has_new_error && record.failure.is_some() && !record.has_ended() {
             // A turn that pauses its instance is not stored, so the failure of the step is still among the new events.
             let mut seen = history();
-            seen.extend(known.iter().flat_map(|events| &events.start).cloned());
+            seen.extend(in_memory.iter().flat_map(|events| &events.start).cloned());
             let new = self.inbox.events.iter().chain(&self.results);
-            let new = new.filter(|new| new.is_for(&self.keys.app, record));
+            let new = new.filter(|new| new.is_for(&self.keys.engine, record));
             seen.extend(new.map(|new| new.event.clone()));
             record.diagnose(&seen, None);
         }

@@ -42,8 +42,10 @@ struct Input {
     record: Instance,
     events: Vec<HistoryEvent>,
     fired: Vec<PendingTimer>,
-    /// How many of the runner's inbox events and results the turn consumes.
-    consumed: (usize, usize),
+    /// How many of the events in the runner's inbox the turn consumes.
+    consumed_events: usize,
+    /// How many of the runner's results it consumes.
+    consumed_results: usize,
 }
 
 async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
@@ -65,10 +67,12 @@ impl Runner {
         let sent = self.tickets.iter().position(|ticket| ticket.class.kind == Kind::Turn);
         let sent = sent.map(|at| self.tickets.swap_remove(at));
         let is_served = sent.is_some();
-        let known = self.bytes();
+        let loaded_bytes = self.bytes();
         let class = |bytes| Class::new(Kind::Turn, &name, bytes);
         let ticket = sent.filter(|ticket| ticket.class.name == name);
-        let Some(mut ticket) = ticket.or_else(|| self.ticket(class(known), known, false)) else {
+        let Some(mut ticket) =
+            ticket.or_else(|| self.ticket(class(loaded_bytes), loaded_bytes, false))
+        else {
             return Ok(None);
         };
         if !self.load_events().await? {
@@ -136,7 +140,7 @@ impl Runner {
         let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
         let mut new = Vec::new();
         for event in self.inbox.events.iter().chain(results) {
-            if event.is_for(&self.keys.app, &record) && record.apply_event(&event.event) {
+            if event.is_for(&self.keys.engine, &record) && record.apply_event(&event.event) {
                 new.push(&event.event);
             }
         }
@@ -156,15 +160,21 @@ impl Runner {
             events.push(event.clone());
         }
         events.extend(timers.map(|timer| timer.fired(now_us)));
-        Some(Input { record, events, fired, consumed: (self.inbox.events.len(), results.len()) })
+        Some(Input {
+            record,
+            events,
+            fired,
+            consumed_events: self.inbox.events.len(),
+            consumed_results: results.len(),
+        })
     }
 
     async fn run_turn(&mut self, mut ticket: Ticket, input: Input) -> Result<(), StoreFault> {
-        let Input { mut record, events, fired, consumed } = input;
+        let Input { mut record, events, fired, consumed_events, consumed_results } = input;
         let is_empty = events.len() == 1 && !record.needs_turn && !record.is_stalled;
         if is_empty {
-            let commit = self.consume(consumed.0);
-            self.results.drain(..consumed.1);
+            let commit = self.consume(consumed_events);
+            self.results.drain(..consumed_results);
             return self.commit(commit).await.map(drop);
         }
         let encoded: Vec<Bytes> = events.iter().map(|event| event.encode_to_vec().into()).collect();
@@ -201,7 +211,7 @@ impl Runner {
                 return Ok(());
             }
         };
-        let mut commit = self.consume(consumed.0);
+        let mut commit = self.consume(consumed_events);
         let rows = commit.rows.clone();
         let mut turn =
             self.with_context(|context| conclude(context, record.clone(), events, response));
@@ -223,7 +233,7 @@ impl Runner {
             saved = self.save(turn, &encoded, Commit { rows, ..Commit::default() }).await;
         }
         if saved? {
-            self.results.drain(..consumed.1);
+            self.results.drain(..consumed_results);
         } else {
             self.retries = true;
         }
@@ -260,13 +270,15 @@ impl Runner {
             instance_id: self.keys.instance.clone(),
             execution_id: Some(record.run.clone()),
             new_events: new_events.to_vec(),
-            router: Some(TaskRouter { source_app_id: hub.app.clone(), ..TaskRouter::default() }),
+            router: Some(TaskRouter {
+                source_app_id: hub.engine.to_text(),
+                ..TaskRouter::default()
+            }),
             propagated_history: record.ancestry.clone(),
             ..TurnRequest::default()
         };
-        let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
-        let task =
-            Task { request, past: events.map(|events| events.past.clone()).unwrap_or_default() };
+        let past = self.events().map(|events| events.past.clone()).unwrap_or_default();
+        let task = Task { request, past };
         let mut outcome = pin!(ask_each(&hub, ticket, &task, record));
         let world = hub.world();
         let _listed = hub.turns.add((self.keys.instance.clone(), world.wall()));

@@ -41,11 +41,7 @@ impl Runner {
             since_us: self.hub.now_us(),
             activities: Vec::from_iter(running),
         }));
-        let caller = Caller {
-            app: self.keys.app.clone(),
-            instance: self.keys.instance.clone(),
-            run: run.run.clone(),
-        };
+        let caller = Caller::of(&self.keys, &run.run);
         let expires_at = Some(self.hub.space.now().plus(MARK_LIFETIME));
         let mark = |number: &i32| Write::Put {
             key: unawaited_mark(caller.request_id(*number)),
@@ -64,7 +60,8 @@ impl Runner {
                     && is_own
                     && unfinished.remove(&event.event_id)
                 {
-                    let mut request = turn::remote(context, &turn, caller.app.clone(), &event);
+                    let mut request =
+                        turn::remote(context, &turn, self.keys.engine.clone(), &event);
                     let claim = turn
                         .record
                         .claims
@@ -122,9 +119,7 @@ impl Runner {
         for report in reports {
             let run = report.run.clone();
             let number = Some(report.number);
-            let (app, instance) = self.keys.pair();
-            let request =
-                Caller { app, instance, run: report.run.clone() }.request_id(report.number);
+            let request = Caller::of(&self.keys, &report.run).request_id(report.number);
             if snapshot.get(&unawaited_mark(request.clone())).await?.is_some() {
                 self.hub.signal(&request, Signal::Activity(report));
                 self.results

@@ -9,6 +9,7 @@ use crate::{
     error::WorkflowError,
     hub::Hub,
     index::Terms,
+    names::EngineName,
     tables::{ALL_BY_TIME, INSTANCES, IndexPhase, IndexState, Keys, SEARCH_INDEX, TERMS, put},
     transaction::commit,
     workflows::Workflows,
@@ -34,13 +35,13 @@ enum Then {
 pub(crate) async fn keep_index(workflows: Workflows) {
     let hub = workflows.hub();
     let world = hub.world();
-    let app = (hub.app.clone(),);
+    let prefix = (hub.engine.clone(),);
     let keeping = async {
-        let ranges = [Registry::range(), ALL_BY_TIME.range(&app), SEARCH_INDEX.range(&app)];
+        let ranges = [Registry::range(), ALL_BY_TIME.range(&prefix), SEARCH_INDEX.range(&prefix)];
         let mut changes = ranges.map(|range| hub.space.watch(range));
         loop {
             let began = world.mono();
-            match until_done(&**world, &hub.app, || Box::pin(step(hub))).await {
+            match until_done(&**world, &hub.engine, || Box::pin(step(hub))).await {
                 // It leaves half of the time to the app's work.
                 Then::Continue => world.sleep(world.mono().since(began)).await,
                 Then::Poll => world.sleep(RETRY_DELAY).await,
@@ -53,26 +54,26 @@ pub(crate) async fn keep_index(workflows: Workflows) {
 }
 
 async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
-    let found =
-        StoredState::read(&*hub.space.snapshot(Level::Linearizable).await?, &hub.app).await?;
-    let phase = found.state.phase();
+    let stored =
+        StoredState::read(&*hub.space.snapshot(Level::Linearizable).await?, &hub.engine).await?;
+    let phase = stored.state.phase();
     if phase == IndexPhase::Outdated {
         index_all(hub).await?;
     }
     if has_earlier_release(hub).await? {
         if phase != IndexPhase::Outdated {
-            let key = SEARCH_INDEX.key(&(hub.app.clone(),));
+            let key = SEARCH_INDEX.key(&(hub.engine.clone(),));
             hub.space.write(vec![put(key, &IndexState::default())]).await?;
         }
         return Ok(Then::Watch);
     }
     match phase {
         IndexPhase::Complete => return Ok(Then::Watch),
-        IndexPhase::Outdated => begin(hub, found.revision).await?,
+        IndexPhase::Outdated => begin(hub, stored.revision).await?,
         IndexPhase::Building if hub.ownership.slot(BUILDING_SLOT).is_none() => {
             return Ok(Then::Poll);
         }
-        IndexPhase::Building => index_batch(hub, &found).await?,
+        IndexPhase::Building => index_batch(hub, &stored).await?,
     }
     Ok(Then::Continue)
 }
@@ -86,49 +87,49 @@ async fn has_earlier_release(hub: &Hub) -> Result<bool, StoreFault> {
     Ok(processes.iter().any(|process| shown(&process.instance.version) == earlier))
 }
 
-async fn is_unchanged(tx: &Tx, app: &str, revision: u64) -> Result<bool, ReadError> {
-    let row = tx.get_raw(&SEARCH_INDEX.key(&(app.to_owned(),))).await?;
+async fn is_unchanged(tx: &Tx, engine: &EngineName, revision: u64) -> Result<bool, ReadError> {
+    let row = tx.get_raw(&SEARCH_INDEX.key(&(engine.clone(),))).await?;
     Ok(row.map_or(0, |row| row.revision) == revision)
 }
 
 /// Empties the index, so that no row outlives an instance that an earlier release has purged.
 async fn begin(hub: &Hub, revision: u64) -> Result<(), WorkflowError> {
-    let app = &(hub.app.clone(),);
+    let prefix = &(hub.engine.clone(),);
     let body = async |tx: Tx| {
-        if !is_unchanged(&tx, &hub.app, revision).await? {
+        if !is_unchanged(&tx, &hub.engine, revision).await? {
             return Ok(());
         }
-        let first = tx.scan(&INSTANCES.range(app), 1, Direction::Forward).await?;
+        let first = tx.scan(&INSTANCES.range(prefix), 1, Direction::Forward).await?;
         let phase =
             if first.entries.is_empty() { IndexPhase::Complete } else { IndexPhase::Building };
-        tx.write(Write::DeleteRange { range: TERMS.range(app) });
-        tx.delete(&ALL_BY_TIME, app);
-        tx.put(&SEARCH_INDEX, app, &IndexState { phase: phase.into(), after: None }, None);
+        tx.write(Write::DeleteRange { range: TERMS.range(prefix) });
+        tx.delete(&ALL_BY_TIME, prefix);
+        tx.put(&SEARCH_INDEX, prefix, &IndexState { phase: phase.into(), after: None }, None);
         Ok(())
     };
     commit(&hub.space, body).await
 }
 
 /// Indexes the next instances, and stores how far that has come.
-async fn index_batch(hub: &Hub, found: &StoredState) -> Result<(), WorkflowError> {
+async fn index_batch(hub: &Hub, stored: &StoredState) -> Result<(), WorkflowError> {
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let (mut batch, has_more) =
-        by_id(&*snapshot, &hub.app, found.state.after.as_deref(), BATCH).await?;
+        by_id(&*snapshot, &hub.engine, stored.state.after.as_deref(), BATCH).await?;
     drop(snapshot);
     for (id, instance) in batch.iter_mut().filter(|(_, instance)| instance.lacks_summary()) {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        summarize(&*snapshot, &Keys::new(&hub.app, id), instance).await?;
+        summarize(&*snapshot, &Keys::new(&hub.engine, id), instance).await?;
     }
     let after = if has_more { batch.last().map(|(id, _)| id.clone()) } else { None };
     let phase = if after.is_some() { IndexPhase::Building } else { IndexPhase::Complete };
     let state = IndexState { phase: phase.into(), after };
     let body = async |tx: Tx| {
         tx.relaxed();
-        if !is_unchanged(&tx, &hub.app, found.revision).await? {
+        if !is_unchanged(&tx, &hub.engine, stored.revision).await? {
             return Ok(());
         }
         for (id, read) in &batch {
-            let keys = Keys::new(&hub.app, id);
+            let keys = Keys::new(&hub.engine, id);
             let Some((mut instance, _)) = tx.get(&INSTANCES, &keys.pair()).await? else { continue };
             if instance.lacks_summary() {
                 if (&instance.run, instance.events) != (&read.run, read.events) {
@@ -145,7 +146,7 @@ async fn index_batch(hub: &Hub, found: &StoredState) -> Result<(), WorkflowError
             let rows = Terms::default().writes_to(&Terms::of(&instance), &keys);
             rows.into_iter().for_each(|write| tx.write(write));
         }
-        tx.put(&SEARCH_INDEX, &(hub.app.clone(),), &state, None);
+        tx.put(&SEARCH_INDEX, &(hub.engine.clone(),), &state, None);
         Ok(())
     };
     commit(&hub.space, body).await

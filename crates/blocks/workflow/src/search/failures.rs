@@ -2,17 +2,17 @@
 
 use crate::{
     error::WorkflowError,
+    findings::Findings,
     hub::{Action, Subject},
     index::{CauseId, Filter, WITH_ERRORS},
-    names::owner_of,
-    read::current_record,
+    read::{current_record, stored_engines},
     record::Instance,
     tables::{FAILURES, Keys},
     workflows::Workflows,
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Snapshot, StoreFault};
-use outrigger_server::problems::{Apps, ListedProblem, Severity, command_line, stored_apps};
+use outrigger_server::problems::{Apps, ListedProblem, Severity, command_line};
 use outrigger_work::{Limit, Scan};
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -66,12 +66,11 @@ impl<Sample> Groups<Sample> {
 }
 
 impl Workflows {
-    /// The workflows and sagas that match `filter` and have an error, by cause, the largest group first. Also returns whether
-    /// these are all.
+    /// The workflows and sagas that match `filter` and have an error, by cause, the largest group first.
     pub(crate) async fn failures(
         &self,
         filter: &Filter,
-    ) -> Result<(Vec<FailureGroup>, bool), WorkflowError> {
+    ) -> Result<Findings<Vec<FailureGroup>>, WorkflowError> {
         let mut groups = Groups::new();
         for engine in self.engines_in_use() {
             engine.hub().access.authorize(Action::Get, Subject::All).await?;
@@ -93,7 +92,7 @@ impl Workflows {
             groups.is_complete &= has_seen_all;
         }
         let is_complete = groups.is_complete;
-        Ok((groups.largest_first(), is_complete))
+        Ok(Findings { items: groups.largest_first(), is_complete })
     }
 }
 
@@ -103,8 +102,8 @@ pub(crate) async fn recent_failures(
     apps: &Apps,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
     let mut problems = Vec::new();
-    for name in stored_apps(snapshot, &FAILURES, |key| key.0).await? {
-        let app = owner_of(&name);
+    for name in stored_engines(snapshot, &FAILURES, |key| key.0.into()).await? {
+        let app = name.app();
         if !apps.contains(app) {
             continue;
         }

@@ -5,6 +5,7 @@
 
 use crate::{
     index::Filter,
+    names::EngineName,
     tables::{BY_TIME, TERMS},
 };
 use bytes::Bytes;
@@ -28,21 +29,21 @@ pub(super) struct Candidates {
     pub(super) next: Option<Position>,
 }
 
-/// Up to `max` instances of `app` after `after` that meet the indexed conditions of `filter`.
+/// Up to `max` instances of `engine` after `after` that meet the indexed conditions of `filter`.
 pub(super) async fn candidates(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     filter: &Filter,
     direction: Direction,
     after: Option<&Position>,
     max: usize,
 ) -> Result<Candidates, StoreFault> {
-    let cursor = |term: u64| Cursor::new(TERMS.start_with(&(app.to_owned(), term)));
+    let cursor = |term: u64| Cursor::new(TERMS.start_with(&(engine.clone(), term)));
     let mut conditions = Vec::from_iter(
         filter.conditions().into_iter().map(|terms| Vec::from_iter(terms.into_iter().map(cursor))),
     );
     if conditions.is_empty() {
-        conditions.push(vec![Cursor::new(BY_TIME.start_with(&(app.to_owned(),)))]);
+        conditions.push(vec![Cursor::new(BY_TIME.start_with(&(engine.clone(),)))]);
     }
     let mut window = Window::new(filter, direction);
     if let Some(after) = after {

@@ -9,6 +9,7 @@ use crate::{
     error::WorkflowError,
     hub::{Action, Subject},
     index::Filter,
+    names::EngineName,
     record::{Instance, Sealed, listed},
     tables::Keys,
     workflows::Workflows,
@@ -141,7 +142,7 @@ impl Workflows {
 
     pub(super) async fn is_indexed(&self) -> Result<bool, StoreFault> {
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-        state::is_complete(&*snapshot, &self.hub().app).await
+        state::is_complete(&*snapshot, &self.hub().engine).await
     }
 
     /// Counts the matches in this engine without reading their records.
@@ -155,7 +156,7 @@ impl Workflows {
             let snapshot = hub.space.snapshot(Level::Linearizable).await?;
             let found = join::candidates(
                 &*snapshot,
-                &hub.app,
+                &hub.engine,
                 filter,
                 Direction::Forward,
                 after.as_ref(),
@@ -227,11 +228,11 @@ impl Workflows {
         after: Option<&Position>,
         rows: usize,
     ) -> Result<Part, WorkflowError> {
-        let app = &self.hub().app;
+        let engine = &self.hub().engine;
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
         let (mut instances, end) =
-            match proposed(&*snapshot, app, filter, order, after, rows).await? {
-                Some(candidates) => records_of(&*snapshot, app, order, candidates).await?,
+            match proposed(&*snapshot, engine, filter, order, after, rows).await? {
+                Some(candidates) => records_of(&*snapshot, engine, order, candidates).await?,
                 None => {
                     drop(snapshot);
                     self.in_order(filter, order, after, rows).await?
@@ -248,7 +249,7 @@ impl Workflows {
             let needs_summary = filter.concerns_waits() || instance.failure.is_some();
             if needs_summary && instance.lacks_summary() {
                 let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
-                summarize(&*snapshot, &Keys::new(app, id), instance).await?;
+                summarize(&*snapshot, &Keys::new(engine, id), instance).await?;
             }
         }
         instances.retain(|(_, instance)| filter.matches(instance));
@@ -283,12 +284,12 @@ impl Workflows {
 /// The records of `candidates`. If they are too large for one batch, the part ends with the last that is read.
 async fn records_of(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     order: Order,
     candidates: join::Candidates,
 ) -> Result<Part, StoreFault> {
     let ids = Vec::from_iter(candidates.positions.into_iter().map(|(_, id)| id));
-    let (instances, is_cut) = records(snapshot, app, &ids).await?;
+    let (instances, is_cut) = records(snapshot, engine, &ids).await?;
     let end =
         if is_cut { instances.last().map(|last| order.position_of(last)) } else { candidates.next };
     Ok((instances, end))
@@ -297,27 +298,27 @@ async fn records_of(
 /// The next instances that the index proposes; `None` if it cannot help.
 async fn proposed(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     filter: &Filter,
     order: Order,
     after: Option<&Position>,
     rows: usize,
 ) -> Result<Option<join::Candidates>, StoreFault> {
-    if !state::is_complete(snapshot, app).await? {
+    if !state::is_complete(snapshot, engine).await? {
         return Ok(None);
     }
     let direction = match order {
         Order::Oldest => Direction::Forward,
         Order::Newest => Direction::Backward,
-        Order::Id => return proposed_by_id(snapshot, app, filter, after, rows).await,
+        Order::Id => return proposed_by_id(snapshot, engine, filter, after, rows).await,
     };
-    join::candidates(snapshot, app, filter, direction, after, rows).await.map(Some)
+    join::candidates(snapshot, engine, filter, direction, after, rows).await.map(Some)
 }
 
 /// The same in the order by id, for which the matches in the index have to be sorted.
 async fn proposed_by_id(
     snapshot: &dyn Snapshot,
-    app: &str,
+    engine: &EngineName,
     filter: &Filter,
     after: Option<&Position>,
     rows: usize,
@@ -332,7 +333,8 @@ async fn proposed_by_id(
     if has_only_status && is_listed {
         return Ok(None);
     }
-    let all = join::candidates(snapshot, app, filter, Direction::Forward, None, SORTED_MAX).await?;
+    let all =
+        join::candidates(snapshot, engine, filter, Direction::Forward, None, SORTED_MAX).await?;
     if all.next.is_some() {
         // See `SORTED_MAX`.
         return Ok(None);

@@ -79,7 +79,7 @@ impl Workflows {
         name: &str,
         options: &Options,
     ) -> Result<Option<Retagged>, StoreFault> {
-        let key = RETAGGED.key(&(self.hub().app.clone(), name.to_owned()));
+        let key = RETAGGED.key(&(self.hub().engine.clone(), name.to_owned()));
         let stored = self.hub().space.snapshot(Level::Linearizable).await?.get(&key).await?;
         let stored = stored.map(|row| RETAGGED.decode(row.bytes)).transpose()?;
         Ok(stored.filter(|progress| progress.rules == rules_of(options)))
@@ -104,7 +104,7 @@ impl Workflows {
             if instance.is_archived() && has_all {
                 continue;
             }
-            let keys = Keys::new(&self.hub().app, &id);
+            let keys = Keys::new(&self.hub().engine, &id);
             let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
             let input = match read::input(&*snapshot, &keys).await {
                 // An object that is gone must not hold up all later instances.
@@ -133,7 +133,7 @@ impl Workflows {
             for (name, options) in &documents {
                 loop {
                     let began = world.mono();
-                    if !until_done(&**world, self.app(), || Box::pin(self.retag(name, options)))
+                    if !until_done(&**world, self.name(), || Box::pin(self.retag(name, options)))
                         .await
                     {
                         break;
@@ -154,7 +154,7 @@ impl Workflows {
         if !is_current || hub.ownership.slot(BUILDING_SLOT).is_none() || !self.is_indexed().await? {
             return Ok(false);
         }
-        let key = RETAGGED.key(&(hub.app.clone(), name.to_owned()));
+        let key = RETAGGED.key(&(hub.engine.clone(), name.to_owned()));
         let stored = self.stored_progress(name, options).await?;
         let mut progress = match stored.clone() {
             Some(progress) if progress.is_done => return Ok(false),

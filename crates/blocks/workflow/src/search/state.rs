@@ -2,6 +2,7 @@
 
 use crate::{
     history,
+    names::EngineName,
     record::Instance,
     tables::{ALL_BY_TIME, IndexPhase, IndexState, Keys, SEARCH_INDEX},
 };
@@ -17,9 +18,12 @@ pub(super) struct StoredState {
 }
 
 impl StoredState {
-    pub(super) async fn read(snapshot: &dyn Snapshot, app: &str) -> Result<Self, StoreFault> {
-        let app = (app.to_owned(),);
-        let rows = snapshot.get_many(&[SEARCH_INDEX.key(&app), ALL_BY_TIME.key(&app)]).await?;
+    pub(super) async fn read(
+        snapshot: &dyn Snapshot,
+        engine: &EngineName,
+    ) -> Result<Self, StoreFault> {
+        let key = (engine.clone(),);
+        let rows = snapshot.get_many(&[SEARCH_INDEX.key(&key), ALL_BY_TIME.key(&key)]).await?;
         let [row, of_earlier_release] = <[_; 2]>::try_from(rows).unwrap_or_default();
         let revision = row.as_ref().map_or(0, |row| row.revision);
         let state = match (row, of_earlier_release) {
@@ -30,9 +34,12 @@ impl StoredState {
     }
 }
 
-/// Whether the index has exactly the rows of the instances of `app`.
-pub(super) async fn is_complete(snapshot: &dyn Snapshot, app: &str) -> Result<bool, StoreFault> {
-    Ok(StoredState::read(snapshot, app).await?.state.phase() == IndexPhase::Complete)
+/// Whether the index has exactly the rows of the instances of `engine`.
+pub(super) async fn is_complete(
+    snapshot: &dyn Snapshot,
+    engine: &EngineName,
+) -> Result<bool, StoreFault> {
+    Ok(StoredState::read(snapshot, engine).await?.state.phase() == IndexPhase::Complete)
 }
 
 /// Gives `instance` the summary of its stored history.

@@ -46,7 +46,7 @@ pub(super) async fn archive_instance(
     archive: &Archive,
     id: &str,
 ) -> Result<bool, StoreFault> {
-    let keys = Keys::new(&hub.app, id);
+    let keys = Keys::new(&hub.engine, id);
     let name = hub.new_id();
     let Some(attempt) = prepare_attempt(hub, &keys, &name).await? else { return Ok(false) };
     let Attempt { record, revision, object, mut writes } = attempt;
@@ -109,8 +109,7 @@ async fn prepare_attempt(
     let mut writes = Vec::new();
     // Its children are remembered in the store, so that a purge needs no bucket.
     for (origin, child) in family::requested(&*snapshot, keys, &record).await? {
-        let is_own = origin.app == keys.app && origin.instance == keys.instance;
-        if is_own && family::find(&*snapshot, &origin, &child).await?.is_some() {
+        if origin.is_in(keys) && family::find(&*snapshot, &origin, &child).await?.is_some() {
             writes.push(put(origin.key(), &child));
         }
     }

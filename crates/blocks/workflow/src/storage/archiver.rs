@@ -98,7 +98,7 @@ struct Pass {
 impl Pass {
     async fn run(&mut self, workflows: &Workflows) -> Result<(), StoreFault> {
         for hub in workflows.engines().map(Workflows::hub) {
-            let mut rest = Some(INSTANCES.range(&(hub.app.clone(),)));
+            let mut rest = Some(INSTANCES.range(&(hub.engine.clone(),)));
             while let Some(range) = rest {
                 let began = hub.world().mono();
                 let (due, next) = self.due(hub, range).await?;

@@ -21,9 +21,9 @@ impl Workflows {
             let waiting = vault.keys.take_waiting();
             let pause = RETRY_PAUSE + RETRY_PAUSE_PER_INSTANCE * waiting.len() as u32;
             for (name, instance) in waiting {
-                let engine = self.engines().find(|engine| engine.app() == name);
+                let engine = self.engines().find(|engine| *engine.name() == name);
                 if let Some(engine) = engine {
-                    engine.hub().wake_in_turn(&instance, true).await;
+                    engine.hub().retry_in_turn(&instance).await;
                 }
             }
             let retry = async {

@@ -90,7 +90,7 @@ impl Workflows {
         let vault = &self.hub().vault;
         let mut ranges = Vec::new();
         for (table, form) in ENCRYPTED_TABLES {
-            for name in self.stored_names(&vault.app) {
+            for name in self.engine_names(&vault.app) {
                 let mut prefix = table.to_be_bytes().to_vec();
                 (name,).write(&mut prefix);
                 ranges.push((KeyRange::prefix(prefix), *form));

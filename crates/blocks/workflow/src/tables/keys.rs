@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     index::{Indexed, Terms},
-    names::owner_of,
+    names::EngineName,
     record::{Instance, Lane, PURGE_TIMER, PendingTimer, START_TIMER},
 };
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const KEPT_FOR_BACKUPS: Duration = Duration::from_hours(35 * 24);
 /// The keys of one instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
-    pub(crate) app: String,
+    pub(crate) engine: EngineName,
     pub(crate) instance: String,
     pub(crate) slot: u32,
     /// The key of the instance's record.
@@ -32,15 +32,22 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn new(app: &str, instance: &str) -> Self {
-        let app = app.to_owned();
-        let instance = instance.to_owned();
-        let record = INSTANCES.key(&(app.clone(), instance.clone()));
-        Self { slot: slot_of(&instance), record, app, instance }
+    pub(crate) fn new(engine: &EngineName, instance: &str) -> Self {
+        Self::owning(engine.clone(), instance.to_owned())
     }
 
-    pub(crate) fn pair(&self) -> (String, String) {
-        (self.app.clone(), self.instance.clone())
+    /// The same for the name of an engine from a record or an event.
+    pub(crate) fn from_text(engine: &str, instance: &str) -> Self {
+        Self::owning(EngineName::from_text(engine), instance.to_owned())
+    }
+
+    fn owning(engine: EngineName, instance: String) -> Self {
+        let record = INSTANCES.key(&(engine.clone(), instance.clone()));
+        Self { slot: slot_of(&instance), record, engine, instance }
+    }
+
+    pub(crate) fn pair(&self) -> (EngineName, String) {
+        (self.engine.clone(), self.instance.clone())
     }
 
     pub(crate) fn start(&self) -> Bytes {
@@ -52,7 +59,7 @@ impl Keys {
     }
 
     pub(crate) fn batch(&self, first: u32) -> Bytes {
-        HISTORY.key(&(self.app.clone(), self.instance.clone(), first))
+        HISTORY.key(&(self.engine.clone(), self.instance.clone(), first))
     }
 
     pub(crate) fn inbox(&self) -> KeyRange {
@@ -60,17 +67,17 @@ impl Keys {
     }
 
     pub(crate) fn mark(&self) -> Bytes {
-        MARKS.key(&(self.app.clone(), self.slot, self.instance.clone()))
+        MARKS.key(&(self.engine.clone(), self.slot, self.instance.clone()))
     }
 
     pub(crate) fn timer(&self, timer: PendingTimer) -> Bytes {
         let instance = self.instance.clone();
-        TIMERS.key(&(self.app.clone(), self.slot, timer.due_us, instance, timer.number))
+        TIMERS.key(&(self.engine.clone(), self.slot, timer.due_us, instance, timer.number))
     }
 
     /// The instance's key in the status index for this status.
     pub(crate) fn index_key(&self, status: u32) -> Bytes {
-        BY_STATUS.key(&(self.app.clone(), status, self.instance.clone()))
+        BY_STATUS.key(&(self.engine.clone(), status, self.instance.clone()))
     }
 
     /// The writes that add the instance to the indexes, move it there, or remove it.
@@ -104,20 +111,32 @@ impl Keys {
         }
         let [before, now] = [before, now].map(|indexed| Some(indexed?.created_us));
         if before != now {
-            let key = |us| BY_TIME.key(&(self.app.clone(), us, self.instance.clone()));
+            let key = |us| BY_TIME.key(&(self.engine.clone(), us, self.instance.clone()));
             writes.extend(before.map(|us| Write::Delete { key: key(us) }));
             writes.extend(now.map(|us| put(key(us), &Mark {})));
         }
         writes
     }
 
-    /// The write that tells the other processes that the instance has `count` offers.
-    pub(crate) fn offers_write(&self, count: usize, is_stalled: bool) -> Write {
-        let key = OFFERS.key(&self.pair());
-        match count {
-            0 => Write::Delete { key },
-            _ => put(key, &Offered { is_stalled: is_stalled && count == 1 }),
+    /// The write that tells the other processes about the offers of `record`.
+    pub(crate) fn offers_write(&self, record: &Instance) -> Write {
+        match record.offers.len() {
+            0 => self.no_offers_write(),
+            count => put(
+                OFFERS.key(&self.pair()),
+                &Offered { is_stalled: record.is_stalled && count == 1 },
+            ),
         }
+    }
+
+    /// The write that offers a requested activity, which has no record, to the other processes.
+    pub(crate) fn request_offer_write(&self) -> Write {
+        put(OFFERS.key(&self.pair()), &Offered { is_stalled: false })
+    }
+
+    /// The write that tells the other processes that nothing is offered any longer.
+    pub(crate) fn no_offers_write(&self) -> Write {
+        Write::Delete { key: OFFERS.key(&self.pair()) }
     }
 
     /// The write that sets a timer.
@@ -133,13 +152,21 @@ impl Keys {
     /// The writes that delete all that belongs to `record`, apart from the record itself, its index rows and its inbox.
     pub(crate) fn cleanup_writes(&self, record: &Instance) -> Vec<Write> {
         let timers = record.timers.iter().map(|timer| self.timer(*timer));
-        let as_child = record.origin(&self.app).map(|origin| origin.key());
-        let keys = timers.chain([self.start()]).chain(as_child).map(|key| Write::Delete { key });
-        let children = record.has_children.then(|| EARLIER_CHILDREN.range(&self.pair()));
-        let withheld = record.is_stopped().then(|| WITHHELD.range(&self.pair()));
-        let ranges = children.into_iter().chain(withheld).chain([self.history()]);
-        let keys = keys.chain(self.discard_write(record));
-        keys.chain(ranges.map(|range| Write::DeleteRange { range })).collect()
+        let mut writes = Vec::from_iter(timers.map(|key| Write::Delete { key }));
+        writes.push(Write::Delete { key: self.start() });
+        if let Some(origin) = record.origin(&self.engine) {
+            writes.push(Write::Delete { key: origin.key() });
+        }
+        writes.extend(self.discard_write(record));
+
+        if record.has_children {
+            writes.push(Write::DeleteRange { range: EARLIER_CHILDREN.range(&self.pair()) });
+        }
+        if record.is_stopped() {
+            writes.push(Write::DeleteRange { range: WITHHELD.range(&self.pair()) });
+        }
+        writes.push(Write::DeleteRange { range: self.history() });
+        writes
     }
 
     /// The write that marks the instance as needing an owner.
@@ -168,7 +195,7 @@ impl Keys {
     /// The write that tells the slot's owner to wake the instance.
     pub(crate) fn notice_write(&self) -> Write {
         let value = Notice { instance: self.instance.clone() }.encode_record();
-        let prefix = NOTICES.start_with(&(self.app.clone(), self.slot));
+        let prefix = NOTICES.start_with(&(self.engine.clone(), self.slot));
         Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None }
     }
 
@@ -184,20 +211,21 @@ impl Keys {
 
     fn discard_write_at(&self, record: &Instance, time: Wall) -> Option<Write> {
         let object = record.archived.as_ref()?.object.clone();
-        Some(put(DISCARDED.key(&(owner_of(&self.app).to_owned(), time.0, object)), &Mark {}))
+        Some(put(DISCARDED.key(&(self.engine.app().clone(), time.0, object)), &Mark {}))
     }
 }
 
 impl Terms {
     /// The writes that replace the rows `self` of an instance by the rows `new`.
     pub(crate) fn writes_to(&self, new: &Self, keys: &Keys) -> Vec<Write> {
-        let key = |term, at_us| TERMS.key(&(keys.app.clone(), term, at_us, keys.instance.clone()));
+        let key =
+            |term, at_us| TERMS.key(&(keys.engine.clone(), term, at_us, keys.instance.clone()));
         let deleted =
             self.without(new).map(|term| Write::Delete { key: key(term, self.created_us) });
         let added = new.without(self).map(|term| put(key(term, new.created_us), &Mark {}));
         let mut writes = Vec::from_iter(deleted.chain(added));
         if self.failure != new.failure {
-            let key = |at_us| FAILURES.key(&(keys.app.clone(), at_us, keys.instance.clone()));
+            let key = |at_us| FAILURES.key(&(keys.engine.clone(), at_us, keys.instance.clone()));
             writes.extend(self.failure.map(|(at_us, _)| Write::Delete { key: key(at_us) }));
             writes.extend(new.failure.map(|(at_us, cause)| Write::Put {
                 key: key(at_us),

@@ -3,28 +3,30 @@
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0600` | app, instance | [`Instance`]: the state that a turn is computed from |
-//! | `0x0601` | app, instance | [`Batch`]: the events that a run begins with, until its first turn |
-//! | `0x0602` | app, instance, number of the first event | [`Batch`]: the events of one turn |
-//! | `0x0603` | app, instance, stamp | [`Message`]: an event that no turn has processed yet |
-//! | `0x0604` | app, slot, instance | [`Lane`]: the mark, which says that the instance needs an owner, and how soon |
-//! | `0x0605` | app, slot, stamp | [`Notice`]: asks the owner of the slot to wake an instance |
-//! | `0x0606` | app, slot, time, instance, number | [`Timer`]: a timer that is due at that time |
-//! | `0x0607` | app, status, instance | [`Listed`]: the status index; completed instances are left out |
-//! | `0x0608` | app | [`Mark`]: the status index of the app is complete |
-//! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
-//! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times; `0x0622` replaces it |
-//! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
-//! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
+//! | `0x0600` | engine, instance | [`Instance`]: the state that a turn is computed from |
+//! | `0x0601` | engine, instance | [`Batch`]: the events that a run begins with, until its first turn |
+//! | `0x0602` | engine, instance, number of the first event | [`Batch`]: the events of one turn |
+//! | `0x0603` | engine, instance, stamp | [`Message`]: an event that no turn has processed yet |
+//! | `0x0604` | engine, slot, instance | [`Lane`]: the mark, which says that the instance needs an owner, and how soon |
+//! | `0x0605` | engine, slot, stamp | [`Notice`]: asks the owner of the slot to wake an instance |
+//! | `0x0606` | engine, slot, time, instance, number | [`Timer`]: a timer that is due at that time |
+//! | `0x0607` | engine, status, instance | [`Listed`]: the status index; completed instances are left out |
+//! | `0x0608` | engine | [`Mark`]: the status index of the app is complete |
+//! | `0x0609` | engine, time of creation, instance | [`Mark`]: the index by time |
+//! | `0x060a` | engine | [`Mark`]: the index by time is complete, and the status index has the times; `0x0622` replaces it |
+//! | `0x060b` | engine, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
+//! | `0x060c` | engine, instance | [`Offered`]: the instance has work that any process may do |
 //! | `0x060d` | app, stamp | [`Announcement`]: a start or an end that is not published yet |
-//! | `0x060e` | app, instance | [`Mark`]: the instance of an extension has a custom status |
-//! | `0x060f` | app, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
+//! | `0x060e` | engine, instance | [`Mark`]: the instance of an extension has a custom status |
+//! | `0x060f` | engine, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //! | `0x0611` | id of a request | [`Mark`]: the activity is to run although its run has ended |
-//! | `0x0620` | app, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
-//! | `0x0621` | app, time of the failure, instance | `Failed`: a recent failure; the row expires |
-//! | `0x0622` | app | [`IndexState`]: how far the search index is built |
-//! | `0x0623` | app, workflow name | [`Retagged`]: how far existing instances have the tags of the document |
+//! | `0x0620` | engine, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
+//! | `0x0621` | engine, time of the failure, instance | `Failed`: a recent failure; the row expires |
+//! | `0x0622` | engine | [`IndexState`]: how far the search index is built |
+//! | `0x0623` | engine, workflow name | [`Retagged`]: how far existing instances have the tags of the document |
+//!
+//! An engine is an [`EngineName`], and an app a [`StorageName`]. Inside a record, the name of an engine is text.
 //!
 //! The tables from `0x0650` to `0x065f` are those of [flow control](crate::flow::tables).
 //! Those from `0x0660` to `0x066f` are for [encryption and the archive](crate::vault).
@@ -40,40 +42,45 @@ pub(crate) use search::{
     FAILURES, IndexPhase, IndexState, RETAGGED, Retagged, SEARCH_INDEX, TERMS,
 };
 
-use crate::record::{Claim, Instance, Lane, Offer, Sealed, Standing};
+use crate::{
+    names::EngineName,
+    record::{Claim, Instance, Lane, Offer, Sealed, Standing},
+};
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Record, Stamp, Table, Write};
 use outrigger_proto::workflows::{HistoryEvent, ParentInstanceInfo};
 use outrigger_work::planted::Bug;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(crate) const INSTANCES: Table<(String, String), Instance> = Table::new(0x0600);
-pub(crate) const STARTS: Table<(String, String), Batch> = Table::new(0x0601);
-pub(crate) const HISTORY: Table<(String, String, u32), Batch> = Table::new(0x0602);
-pub(crate) const INBOX: Table<(String, String, Stamp), Message> = Table::new(0x0603);
-pub(crate) const MARKS: Table<(String, u32, String), Lane> = Table::new(0x0604);
-pub(crate) const NOTICES: Table<(String, u32, Stamp), Notice> = Table::new(0x0605);
-pub(crate) const TIMERS: Table<(String, u32, u64, String, u32), Timer> = Table::new(0x0606);
+pub(crate) const INSTANCES: Table<(EngineName, String), Instance> = Table::new(0x0600);
+pub(crate) const STARTS: Table<(EngineName, String), Batch> = Table::new(0x0601);
+pub(crate) const HISTORY: Table<(EngineName, String, u32), Batch> = Table::new(0x0602);
+pub(crate) const INBOX: Table<(EngineName, String, Stamp), Message> = Table::new(0x0603);
+pub(crate) const MARKS: Table<(EngineName, u32, String), Lane> = Table::new(0x0604);
+pub(crate) const NOTICES: Table<(EngineName, u32, Stamp), Notice> = Table::new(0x0605);
+pub(crate) const TIMERS: Table<(EngineName, u32, u64, String, u32), Timer> = Table::new(0x0606);
 
-pub(crate) const BY_STATUS: Table<(String, u32, String), Listed> = Table::new(0x0607);
-pub(crate) const ALL_BY_STATUS: Table<(String,), Mark> = Table::new(0x0608);
-pub(crate) const BY_TIME: Table<(String, u64, String), Mark> = Table::new(0x0609);
-pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
-pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
-pub(crate) const OFFERS: Table<(String, String), Offered> = Table::new(0x060c);
-pub(crate) const NOTED: Table<(String, String), Mark> = Table::new(0x060e);
-pub(crate) const WITHHELD: Table<(String, String, Stamp), Withheld> = Table::new(0x060f);
-pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
+pub(crate) const BY_STATUS: Table<(EngineName, u32, String), Listed> = Table::new(0x0607);
+pub(crate) const ALL_BY_STATUS: Table<(EngineName,), Mark> = Table::new(0x0608);
+pub(crate) const BY_TIME: Table<(EngineName, u64, String), Mark> = Table::new(0x0609);
+pub(crate) const ALL_BY_TIME: Table<(EngineName,), Mark> = Table::new(0x060a);
+pub(crate) const EARLIER_CHILDREN: Table<(EngineName, String, String, u32), Child> =
+    Table::new(0x060b);
+pub(crate) const OFFERS: Table<(EngineName, String), Offered> = Table::new(0x060c);
+pub(crate) const NOTED: Table<(EngineName, String), Mark> = Table::new(0x060e);
+pub(crate) const WITHHELD: Table<(EngineName, String, Stamp), Withheld> = Table::new(0x060f);
+pub(crate) const POLICIES: Table<(StorageName, String), Policy> = Table::new(0x0610);
 pub(crate) const UNAWAITED: Table<(String,), Mark> = Table::new(0x0611);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
 /// The announcements of each app that are not published yet, in their order.
-pub const ANNOUNCEMENTS: Table<(String, Stamp), Announcement> = Table::new(0x060d);
+pub const ANNOUNCEMENTS: Table<(StorageName, Stamp), Announcement> = Table::new(0x060d);
 /// The objects to delete: by app, the time in milliseconds from which that may happen, and the object's name.
-pub(crate) const DISCARDED: Table<(String, u64, String), Mark> = Table::new(0x0661);
+pub(crate) const DISCARDED: Table<(StorageName, u64, String), Mark> = Table::new(0x0661);
 /// The data of each [batch](crate::batch), apart from its plan so that it can be encrypted.
-pub(crate) const BATCH_DATA: Table<(String, String), String> = Table::new(0x0642);
+pub(crate) const BATCH_DATA: Table<(EngineName, String), String> = Table::new(0x0642);
 
 /// The slot of an instance.
 pub(crate) fn slot_of(instance: &str) -> u32 {
@@ -156,7 +163,7 @@ impl Message {
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Withheld {
     #[prost(string, tag = "1")]
-    pub(crate) app: String,
+    pub(crate) engine: String,
     #[prost(string, tag = "2")]
     pub(crate) instance: String,
     #[prost(message, required, tag = "3")]
@@ -167,7 +174,7 @@ pub(crate) struct Withheld {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Origin {
     #[prost(string, tag = "1")]
-    pub(crate) app: String,
+    pub(crate) engine: String,
     #[prost(string, tag = "2")]
     pub(crate) instance: String,
     #[prost(string, tag = "3")]
@@ -176,16 +183,22 @@ pub(crate) struct Origin {
     pub(crate) number: i32,
 }
 
-/// The app and the id of a child workflow.
+/// The engine and the id of a child workflow.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Child {
     #[prost(string, tag = "1")]
-    pub(crate) app: String,
+    pub(crate) engine: String,
     #[prost(string, tag = "2")]
     pub(crate) instance: String,
     /// Where it was started, if that was in a child that has been replaced since.
     #[prost(message, optional, tag = "3")]
     pub(crate) origin: Option<Origin>,
+}
+
+impl Child {
+    pub(crate) fn keys(&self) -> Keys {
+        Keys::from_text(&self.engine, &self.instance)
+    }
 }
 
 /// All that other apps may do with an app's workflows and activities.
@@ -230,7 +243,7 @@ pub(crate) struct Listed {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Caller {
     #[prost(string, tag = "1")]
-    pub(crate) app: String,
+    pub(crate) engine: String,
     #[prost(string, tag = "2")]
     pub(crate) instance: String,
     #[prost(string, tag = "3")]
@@ -238,6 +251,15 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// The run `run` of the instance `keys`.
+    pub(crate) fn of(keys: &Keys, run: &str) -> Self {
+        Self { engine: keys.engine.to_text(), instance: keys.instance.clone(), run: run.to_owned() }
+    }
+
+    pub(crate) fn keys(&self) -> Keys {
+        Keys::from_text(&self.engine, &self.instance)
+    }
+
     /// Whether the caller, whose record is `instance`, still waits for its activity `number`.
     pub(crate) fn waits(&self, instance: &Instance, number: i32) -> bool {
         instance.run == self.run && !instance.has_ended() && instance.activities.contains(&number)
@@ -245,7 +267,7 @@ impl Caller {
 
     /// The id under which the other app keeps the request for the activity `number`: an inbox without a record.
     pub(crate) fn request_id(&self, number: i32) -> String {
-        format!("{}/{}/{}/{number}", self.app, self.instance, self.run)
+        format!("{}/{}/{}/{number}", self.engine, self.instance, self.run)
     }
 }
 
@@ -292,33 +314,48 @@ pub struct Announcement {
 }
 
 impl Origin {
-    /// The origin that `parent` describes, for a child of `app`.
-    pub(crate) fn of(parent: &ParentInstanceInfo, app: &str) -> Self {
+    /// The origin that `parent` describes, for a child of `engine`.
+    pub(crate) fn of(parent: &ParentInstanceInfo, engine: &EngineName) -> Self {
         let waiting = parent.workflow_instance.clone().unwrap_or_default();
         Self {
-            app: parent.app_id.as_deref().unwrap_or(app).to_owned(),
+            engine: parent.app_id.as_deref().unwrap_or(engine.as_str()).to_owned(),
             instance: waiting.instance_id,
             run: waiting.execution_id.unwrap_or_default(),
             number: parent.task_scheduled_id,
         }
     }
 
-    /// The key under which the parent remembers the child after it has continued as new.
-    pub(crate) fn key(&self) -> Bytes {
-        let Self { app, instance, run, number } = self.clone();
-        EARLIER_CHILDREN.key(&(app, instance, run, number.cast_unsigned()))
+    /// The keys of the parent.
+    pub(crate) fn keys(&self) -> Keys {
+        Keys::from_text(&self.engine, &self.instance)
     }
 
-    /// Whether `record`, an instance of `app`, was started here.
-    pub(crate) fn has_started(&self, app: &str, record: &Instance) -> bool {
-        record.origin(app).as_ref() == Some(self) || Bug::ChildrenById.is_planted()
+    /// Whether the parent is the instance `keys`.
+    pub(crate) fn is_in(&self, keys: &Keys) -> bool {
+        self.engine == keys.engine.as_str() && self.instance == keys.instance
+    }
+
+    /// The key under which the parent remembers the child after it has continued as new.
+    pub(crate) fn key(&self) -> Bytes {
+        let Self { engine, instance, run, number } = self.clone();
+        EARLIER_CHILDREN.key(&(
+            EngineName::from_text(engine),
+            instance,
+            run,
+            number.cast_unsigned(),
+        ))
+    }
+
+    /// Whether `record`, an instance of `engine`, was started here.
+    pub(crate) fn has_started(&self, engine: &EngineName, record: &Instance) -> bool {
+        record.origin(engine).as_ref() == Some(self) || Bug::ChildrenById.is_planted()
     }
 }
 
 impl Instance {
-    /// Where this instance of `app` was started, if it is a child workflow.
-    pub(crate) fn origin(&self, app: &str) -> Option<Origin> {
-        self.parent.as_ref().map(|parent| Origin::of(parent, app))
+    /// Where this instance of `engine` was started, if it is a child workflow.
+    pub(crate) fn origin(&self, engine: &EngineName) -> Option<Origin> {
+        self.parent.as_ref().map(|parent| Origin::of(parent, engine))
     }
 }
 

@@ -1,12 +1,13 @@
 //! The tables of the [search](crate::search).
 
 use super::Mark;
+use crate::names::EngineName;
 use outrigger_keyspace::Table;
 
-pub(crate) const TERMS: Table<(String, u64, u64, String), Mark> = Table::new(0x0620);
-pub(crate) const FAILURES: Table<(String, u64, String), Failed> = Table::new(0x0621);
-pub(crate) const SEARCH_INDEX: Table<(String,), IndexState> = Table::new(0x0622);
-pub(crate) const RETAGGED: Table<(String, String), Retagged> = Table::new(0x0623);
+pub(crate) const TERMS: Table<(EngineName, u64, u64, String), Mark> = Table::new(0x0620);
+pub(crate) const FAILURES: Table<(EngineName, u64, String), Failed> = Table::new(0x0621);
+pub(crate) const SEARCH_INDEX: Table<(EngineName,), IndexState> = Table::new(0x0622);
+pub(crate) const RETAGGED: Table<(EngineName, String), Retagged> = Table::new(0x0623);
 
 /// A recent failure of an instance.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -1,7 +1,7 @@
 //! The access policy, between the apps `shop` and `pay`.
 
 use super::{Setup, end, start};
-use crate::{Order, Purge, Rerun, Until, WorkflowError, Workflows};
+use crate::{Order, Purge, Rerun, Until, WorkflowError, Workflows, client::PurgeMode};
 use outrigger_proto::workflows::OrchestrationStatus::{self, Running, Terminated};
 use outrigger_resources::{Head, WorkflowAccessPolicy, WorkflowAccessRule};
 
@@ -73,10 +73,16 @@ async fn each_request_needs_its_own_operation() {
                 ("pause", is_denied(theirs.set_suspended(id, true, true).await)),
                 ("resume", is_denied(theirs.resume(id, None).await)),
                 ("resume", is_denied(theirs.set_suspended(id, false, true).await)),
-                ("terminate and purge", is_denied(theirs.purge(id, true, true).await)),
+                (
+                    "terminate and purge",
+                    is_denied(theirs.purge(id, PurgeMode { recurse: true, force: true }).await),
+                ),
                 ("terminate", is_denied(theirs.terminate(id, None, true).await)),
                 ("rerun", is_denied(theirs.rerun(rerun).await)),
-                ("purge", is_denied(theirs.purge(id, true, false).await)),
+                (
+                    "purge",
+                    is_denied(theirs.purge(id, PurgeMode { recurse: true, force: false }).await),
+                ),
             ];
             for (operation, is_denied) in denied {
                 assert_eq!(is_denied, !(is_listed && operation == allowed), "{operation} of {id}");
@@ -110,13 +116,13 @@ async fn a_child_is_not_reached_through_its_parent_or_by_a_workflows_event() {
     setup.pass(5).await;
     assert!(is_denied(shop.set_suspended("a", true, true).await));
     shop.terminate("a", None, true).await.unwrap();
-    assert!(is_denied(shop.purge("a", true, true).await));
+    assert!(is_denied(shop.purge("a", PurgeMode { recurse: true, force: true }).await));
     setup.pass(60).await;
     assert_eq!(status(&shop, "a").await, Some(Terminated));
     assert_eq!([status(&pay, "a:0000").await, status(&pay, "c").await], [Some(Running); 2]);
 
     pay.set_access_policies(&policy("*", &OPERATIONS)).await;
-    assert_eq!(shop.purge("a", true, true).await, Ok(2));
+    assert_eq!(shop.purge("a", PurgeMode { recurse: true, force: true }).await, Ok(2));
     shop.start(start("e", "order", "send:pay:c")).await.unwrap();
     assert_eq!(end(&pay, "c").await.1.unwrap(), "sent");
 }

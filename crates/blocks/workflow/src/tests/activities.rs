@@ -1,7 +1,9 @@
 //! Activities over time: under limits, and when workers come and go.
 
 use super::{Setup, end, start};
-use crate::{Awaited, Limit, Limits, WORKER_CONCURRENCY, Work, WorkStream, Workflows};
+use crate::{
+    Awaited, Limit, Limits, WORKER_CONCURRENCY, Work, WorkStream, Workflows, client::PurgeMode,
+};
 use futures_util::{FutureExt, StreamExt};
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, history_event::EventType};
@@ -69,7 +71,7 @@ async fn queued_activities_are_shown_and_end_with_their_instance() {
         is_running,
     };
     assert_eq!(awaited(&workflows, "a").await, [add(true), add(false), add(false)]);
-    assert_eq!(workflows.purge("a", true, true).await, Ok(1));
+    assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: true }).await, Ok(1));
     setup.pass(20).await;
     assert_eq!(runs(&setup), 1);
 }
@@ -125,7 +127,7 @@ async fn an_activity_that_has_timed_out_keeps_its_place_until_its_worker_is_free
         () = setup.pass(100) => {}
         _ = next_activity(&workflows, &mut items, "a") => panic!("two run at once"),
     }
-    assert_eq!(workflows.stuck().await.unwrap().0[0].why, crate::client::Obstacle::Blocked(1));
+    assert_eq!(workflows.stuck().await.unwrap().items[0].why, crate::client::Obstacle::Blocked(1));
     workflows.activity_done(late);
     assert_eq!(next_activity(&workflows, &mut items, "a").await.task_id, 1);
 }
@@ -287,7 +289,7 @@ async fn an_activity_that_keeps_crashing_its_worker_is_counted_and_listed_as_stu
     let _running = first_activity(&workflows, "a").await;
     let waits = awaited(&workflows, "a").await;
     assert!(matches!(waits[..], [Awaited::Activity { attempt: 4, .. }]), "{waits:?}");
-    let stuck = workflows.stuck().await.unwrap().0;
+    let stuck = workflows.stuck().await.unwrap().items;
     assert!(matches!(stuck[0].why, crate::client::Obstacle::Failing { times: 3, .. }), "{stuck:?}");
 }
 
@@ -349,7 +351,7 @@ async fn activities_that_nobody_waits_for_run_once_each() {
         let own = setup.scripted(&shop);
         shop.start(start("a", "order", script)).await.unwrap();
         assert_eq!(end(&shop, "a").await.0, "Completed");
-        shop.purge("a", true, false).await.unwrap();
+        shop.purge("a", PurgeMode { recurse: true, force: false }).await.unwrap();
         let other = setup.scripted(&setup.app("pay"));
         setup.pass(60).await;
         let mut numbers = Vec::from_iter(

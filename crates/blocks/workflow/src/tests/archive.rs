@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     Rerun, Retention, Retry, Until, Workflows,
+    client::PurgeMode,
     tables::Keys,
     vault::{Archive, Lack, Storage},
 };
@@ -57,7 +58,7 @@ async fn is_archived(workflows: &Workflows, id: &str) -> bool {
 impl Setup {
     /// The size of the record and the history of an instance in the store.
     async fn stored_bytes(&self, id: &str) -> usize {
-        let keys = Keys::new("shop", id);
+        let keys = Keys::from_text("shop", id);
         let snapshot = self.engine.snapshot(Level::Linearizable).await.unwrap();
         let mut bytes = 0;
         for range in [keys.history(), keys.record_range()] {
@@ -110,7 +111,7 @@ async fn a_purge_retention_and_a_new_instance_with_the_id_delete_the_object() {
     setup.pass(ARCHIVED_WITHIN).await;
     assert_eq!(histories(&bucket).await, 3);
 
-    shop.purge("purged", true, false).await.unwrap();
+    shop.purge("purged", PurgeMode { recurse: true, force: false }).await.unwrap();
     shop.start(start("replaced", "deaf", "2")).await.unwrap();
     setup.pass(5).await;
     assert_eq!(histories(&bucket).await, 1);
@@ -131,7 +132,7 @@ async fn without_its_bucket_an_app_keeps_histories_and_deletions_and_says_so() {
 
     configure(&shop, archiving(&wrong));
     assert_eq!(lack(shop.history("parent").await), Some(Lack::Archive));
-    assert_eq!(shop.purge("parent", true, false).await, Ok(3));
+    assert_eq!(shop.purge("parent", PurgeMode { recurse: true, force: false }).await, Ok(3));
     shop.start(start("later", "echo", "1")).await.unwrap();
     setup.pass(ARCHIVED_WITHIN).await;
     assert_eq!(problems(&shop), ["workflow-archive-failing"; 3]);
@@ -274,7 +275,7 @@ async fn an_archived_instance_gets_a_new_tag_and_does_not_hide_that_its_output_h
     assert!(bare.tags.contains_key("customer"));
     assert!(bare.whole_output().is_err());
     let snapshot = shop.space().snapshot(Level::Linearizable).await.unwrap();
-    bare.fetch_details(&*snapshot, &Keys::new("shop", "a")).await.unwrap();
+    bare.fetch_details(&*snapshot, &Keys::from_text("shop", "a")).await.unwrap();
     assert_eq!(bare.whole_output(), Ok(Some(&*input)));
 }
 

@@ -138,7 +138,7 @@ async fn a_child_stalls_with_its_event_and_its_parent_waits() {
         approve(&setup, &process).await;
         assert_eq!(status(&process, CHILD).await, Status::Stalled, "{code:?}");
         assert_eq!(status(&process, PARENT).await, Status::Running, "{code:?}");
-        let stuck = process.stuck().await.unwrap().0;
+        let stuck = process.stuck().await.unwrap().items;
         assert!(
             matches!(&stuck[0].why, Obstacle::Stalled(why) if why.contains(reason)),
             "{stuck:?}"

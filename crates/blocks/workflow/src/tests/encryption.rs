@@ -2,7 +2,9 @@
 
 use super::{Setup, end, start};
 use crate::{
-    Destination, Instance, Order, Until, WorkflowBlock, WorkflowError, Workflows, read,
+    Destination, Instance, Order, Until, WorkflowBlock, WorkflowError, Workflows,
+    client::PurgeMode,
+    read,
     restored::{rule, unfinished_of},
     tables::{Batch, Keys, put},
     vault::{Lack, Storage},
@@ -114,7 +116,7 @@ async fn no_table_shows_inputs_events_or_results() {
 
         // As a release without encryption reads it.
         let snapshot = setup.engine.snapshot(Level::Linearizable).await.unwrap();
-        let turn = snapshot.get(&Keys::new("shop", "a").batch(0)).await.unwrap().unwrap();
+        let turn = snapshot.get(&Keys::from_text("shop", "a").batch(0)).await.unwrap().unwrap();
         assert_eq!(Batch::decode_record(turn.bytes).is_ok(), is_shown);
     }
 }
@@ -276,7 +278,7 @@ async fn a_record_is_indexed_alike_with_and_without_its_key() {
         ..Instance::default()
     };
     record.set_state(OrchestrationStatus::Terminated);
-    shop.hub().space.write(vec![put(Keys::new("shop", "a").record, &record)]).await.unwrap();
+    shop.hub().space.write(vec![put(Keys::from_text("shop", "a").record, &record)]).await.unwrap();
     assert!(!setup.shows_secret().await);
 
     assert_eq!(read::record(&shop.hub().space, "shop", "a").await.unwrap().unwrap(), record);
@@ -296,7 +298,7 @@ async fn a_purge_reaches_the_children_of_a_child_in_an_encrypted_app() {
     let script = "child:pay:charge:child:pay:capture:timer";
     shop.start(start("a", "order", script)).await.unwrap();
     end(&shop, "a").await;
-    assert_eq!(shop.purge("a", true, false).await, Ok(3));
+    assert_eq!(shop.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,8 @@
 //! Operations on an instance's descendants, and listings.
 
 use super::{Setup, end, start};
-use crate::{Order, Until, WorkflowError, Workflows};
+use crate::{Order, Until, WorkflowError, Workflows, client::PurgeMode, findings::Findings};
+use outrigger_kernel::StorageName;
 use outrigger_proto::workflows::OrchestrationStatus;
 
 async fn all(workflows: &Workflows) -> Vec<(String, bool)> {
@@ -17,7 +18,7 @@ async fn an_instance_with_the_id_of_a_child_is_not_a_child() {
     workflows.start(start("a", "parent", "1")).await.unwrap();
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("failed"));
     workflows.set_suspended("a", true, true).await.unwrap();
-    assert_eq!(workflows.purge("a", true, true).await, Ok(1));
+    assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: true }).await, Ok(1));
     setup.pass(2).await;
     let other = workflows.get("a:0000", Until::Now, false).await.unwrap().unwrap().instance;
     assert_eq!(other.status(), OrchestrationStatus::Running);
@@ -31,11 +32,11 @@ async fn the_children_of_earlier_runs_are_descendants_too() {
     setup.pass(2).await;
     let ids = ["a", "a:0000", "a:0001", "a:0002"].map(str::to_owned);
     workflows.terminate("a", None, false).await.unwrap();
-    let refused = workflows.purge("a", true, false).await;
+    let refused = workflows.purge("a", PurgeMode { recurse: true, force: false }).await;
     assert_eq!(refused, Err(WorkflowError::NotEnded("a:0000".to_owned())));
     workflows.terminate("a", None, true).await.unwrap();
     assert_eq!(all(&workflows).await, ids.map(|id| (id, true)));
-    assert_eq!(workflows.purge("a", true, false).await, Ok(4));
+    assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(4));
     assert_eq!(all(&workflows).await, []);
 }
 
@@ -73,7 +74,11 @@ async fn retention_keeps_a_child_until_its_descendants_have_ended() {
     let setup = Setup::new();
     let space = setup.app("shop").hub().space.clone();
     // A long lease, since the cost of simulated hours is in renewals.
-    let workflows = Workflows::with_lease(space, "shop", std::time::Duration::from_secs(3_600));
+    let workflows = Workflows::with_lease(
+        space,
+        &StorageName::from_text("shop"),
+        std::time::Duration::from_secs(3_600),
+    );
     setup.add_worker(&workflows);
     let terminated = Some(std::time::Duration::from_secs(5));
     workflows.set_retention(crate::Retention { terminated, ..Default::default() });
@@ -101,7 +106,7 @@ async fn the_children_of_a_child_that_was_replaced_remain_descendants() {
         workflows.terminate("a", None, true).await.unwrap();
         let ids = ["a", "attempt", "attempt:0000"].map(str::to_owned);
         assert_eq!(all(&workflows).await, ids.map(|id| (id, true)), "{name}");
-        assert_eq!(workflows.purge("a", true, false).await, Ok(3));
+        assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
     }
 }
 
@@ -115,8 +120,14 @@ async fn an_ended_child_that_a_client_replaces_or_purges_does_not_cut_the_tree()
         workflows.terminate("a:0000", None, false).await.unwrap();
         match way {
             "replace" => drop(workflows.start(start("a:0000", "deaf", "1")).await.unwrap()),
-            "purge" => assert_eq!(workflows.purge("a:0000", false, false).await, Ok(1)),
-            _ => assert_eq!(workflows.purge_all(Default::default()).await, Ok((1, true))),
+            "purge" => assert_eq!(
+                workflows.purge("a:0000", PurgeMode { recurse: false, force: false }).await,
+                Ok(1)
+            ),
+            _ => assert_eq!(
+                workflows.purge_all(Default::default()).await,
+                Ok(Findings { items: 1, is_complete: true })
+            ),
         }
         workflows.terminate("a", None, true).await.unwrap();
         let all = all(&workflows).await;

@@ -4,6 +4,7 @@ use super::{Setup, end, start};
 use crate::{
     Instance, Limit, Limits, Rerun, Retry, Start, Until, Work, WorkflowBlock, Workflows,
     api::problems::{backlog, gauges, problems},
+    client::PurgeMode,
     flow::tables::{GATES, PLACES, QUEUED},
     read::record,
     restored::rule,
@@ -111,7 +112,7 @@ async fn a_key_is_a_queue_in_order_of_arrival_across_processes() {
     finish(&workflows, "a8").await;
     workflows.suspend("a7", None).await.unwrap();
     workflows.terminate("a6", None, true).await.unwrap();
-    workflows.purge("a5", true, true).await.unwrap();
+    workflows.purge("a5", PurgeMode { recurse: true, force: true }).await.unwrap();
     assert_eq!(running(&setup, &workflows).await, ["a9", "b1"]);
     finish(&workflows, "a9").await;
     assert_eq!(running(&setup, &workflows).await, ["a4", "b1"]);
@@ -322,7 +323,12 @@ async fn rows_that_an_old_runtime_has_left_are_removed() {
     for id in ["a1", "a2"] {
         let stored = record(&workflows.hub().space, "shop", id).await.unwrap().unwrap();
         let ended = Instance { flow: None, ended_us: 1, ..stored };
-        workflows.hub().space.write(vec![put(Keys::new("shop", id).record, &ended)]).await.unwrap();
+        workflows
+            .hub()
+            .space
+            .write(vec![put(Keys::from_text("shop", id).record, &ended)])
+            .await
+            .unwrap();
     }
     setup.pass(310).await;
     assert_eq!(running(&setup, &workflows).await, ["a3"]);

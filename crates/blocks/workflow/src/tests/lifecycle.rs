@@ -3,6 +3,9 @@
 use super::{Setup, end, start};
 use crate::{
     Limit, Limits, Order, Purge, Rerun, Retention, Until, WorkflowError,
+    client::PurgeMode,
+    findings::Findings,
+    names::EngineName,
     tables::{ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS, SEARCH_INDEX},
 };
 use outrigger_keyspace::Write;
@@ -121,16 +124,16 @@ async fn purge_and_retention_remove_instances() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("e", "event", "1")).await.unwrap();
-    let running = workflows.purge("e", false, false).await;
+    let running = workflows.purge("e", PurgeMode { recurse: false, force: false }).await;
     assert_eq!(running, Err(WorkflowError::NotEnded("e".to_owned())));
-    assert_eq!(workflows.purge("e", false, true).await, Ok(1));
+    assert_eq!(workflows.purge("e", PurgeMode { recurse: false, force: true }).await, Ok(1));
     workflows.start(start("a", "family", "1")).await.unwrap();
     end(&workflows, "a").await;
     // The instance and its two children.
-    assert_eq!(workflows.purge("a", true, false).await, Ok(3));
+    assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
     assert_eq!(workflows.get("a", Until::Now, false).await, Ok(None));
     assert_eq!(
-        workflows.purge("a", true, false).await,
+        workflows.purge("a", PurgeMode { recurse: true, force: false }).await,
         Err(WorkflowError::NotFound("a".to_owned()))
     );
 
@@ -139,7 +142,10 @@ async fn purge_and_retention_remove_instances() {
     for id in ["b", "c"] {
         workflows.start(start(id, "empty", "1")).await.unwrap();
     }
-    assert_eq!(workflows.purge_all(Purge::default()).await, Ok((2, true)));
+    assert_eq!(
+        workflows.purge_all(Purge::default()).await,
+        Ok(Findings { items: 2, is_complete: true })
+    );
     workflows.start(start("d", "empty", "1")).await.unwrap();
     setup.pass(59).await;
     assert!(workflows.get("d", Until::Now, false).await.unwrap().is_some());
@@ -215,9 +221,9 @@ async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     assert_eq!(end(&workflows, "c").await.1.as_deref(), Some("5"));
     assert_eq!(end(&workflows, "c-child").await.1.as_deref(), Some("4"));
     // The source's children are not purged with its copies.
-    assert_eq!(workflows.purge("b", true, false).await, Ok(2));
-    assert_eq!(workflows.purge("a", true, false).await, Ok(3));
-    assert_eq!(workflows.purge("c", true, false).await, Ok(3));
+    assert_eq!(workflows.purge("b", PurgeMode { recurse: true, force: false }).await, Ok(2));
+    assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
+    assert_eq!(workflows.purge("c", PurgeMode { recurse: true, force: false }).await, Ok(3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -240,7 +246,7 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
         found
     };
     assert_eq!(found().await, ["c", "a", "b"]);
-    let app = ("shop".to_owned(),);
+    let app = (EngineName::from_text("shop"),);
     let ranges = [
         BY_STATUS.range(&app),
         ALL_BY_STATUS.range(&app),
@@ -250,7 +256,7 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
     let writes = ranges.map(|range| Write::DeleteRange { range });
     workflows.hub().space.write(writes.to_vec()).await.unwrap();
     assert_eq!(found().await, ["c", "a", "b"]);
-    assert_eq!(workflows.purge("b", false, false).await, Ok(1));
+    assert_eq!(workflows.purge("b", PurgeMode { recurse: false, force: false }).await, Ok(1));
     assert_eq!(found().await, ["c", "a", ""]);
 }
 

@@ -6,7 +6,7 @@ use crate::{
     api::problems::{backlog, gauges, hanging_turns, problems},
 };
 use futures_util::StreamExt;
-use outrigger_kernel::World;
+use outrigger_kernel::{StorageName, World};
 use outrigger_proto::workflows::{
     self as pb, create_timer_action::Origin, history_event::EventType,
     workflow_action::WorkflowActionType as Action,
@@ -21,7 +21,7 @@ use std::sync::{
 async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
-    let other = Workflows::new(workflows.hub().space.clone(), "other");
+    let other = Workflows::new(workflows.hub().space.clone(), &StorageName::from_text("other"));
     let running = ["shop".to_owned()].into();
     let found = async || problems(&other, &Apps::default(), &running).await.unwrap();
     let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);

@@ -1,7 +1,7 @@
 //! What a history records besides results: apps, the source of a rerun, and the history that is passed on.
 
 use super::{Setup, end, scripted::decoded, start};
-use crate::{Rerun, WorkflowError};
+use crate::{Rerun, WorkflowError, client::PurgeMode};
 use outrigger_proto::workflows::history_event::EventType;
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +66,10 @@ async fn a_rerun_names_its_source_in_its_step_and_owns_only_its_new_children() {
             Some((event.event_id.cast_unsigned(), origin?.instance_id))
         });
         assert_eq!(marked.collect::<Vec<_>>(), [(event, "a".to_owned())]);
-        assert_eq!(shop.purge(&copy, true, false).await, Ok(if event == 0 { 3 } else { 2 }));
+        assert_eq!(
+            shop.purge(&copy, PurgeMode { recurse: true, force: false }).await,
+            Ok(if event == 0 { 3 } else { 2 })
+        );
     }
     let child = || Some("new".to_owned());
     for refused in [
@@ -76,5 +79,5 @@ async fn a_rerun_names_its_source_in_its_step_and_owns_only_its_new_children() {
     ] {
         assert!(matches!(shop.rerun(refused).await, Err(WorkflowError::NotReplaceable { .. })));
     }
-    assert_eq!(shop.purge("a", true, false).await, Ok(3));
+    assert_eq!(shop.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
 }

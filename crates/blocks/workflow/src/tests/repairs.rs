@@ -5,7 +5,10 @@ use crate::{
     Filter, Instance, Limit, Limits, Obstacle, Retention, Retried, Retry, RetryError, Until,
     WorkflowBlock, WorkflowError, Workflows,
     api::{problems::problems, status},
+    client::PurgeMode,
+    names::EngineName,
 };
+use outrigger_kernel::StorageName;
 use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
 use outrigger_server::{problems::Apps, recovery::Recovery};
 use std::{sync::Arc, time::Duration};
@@ -19,7 +22,11 @@ struct Shop {
 
 /// A process with a long lease, since the cost of simulated minutes is in renewals.
 fn process(setup: &Setup, app: &str) -> Workflows {
-    Workflows::with_lease(setup.app(app).hub().space.clone(), app, Duration::from_secs(3_600))
+    Workflows::with_lease(
+        setup.app(app).hub().space.clone(),
+        &StorageName::from_text(app),
+        Duration::from_secs(3_600),
+    )
 }
 
 impl Shop {
@@ -321,7 +328,7 @@ async fn nothing_is_retried_unless_the_whole_family_can_be() {
     let denied = shop.retry("a").await;
     assert!(matches!(denied, Err(RetryError::Workflow(WorkflowError::Denied(_)))), "{denied:?}");
     pay.set_access_policies(&[]).await;
-    pay.purge("a:0001", false, false).await.unwrap();
+    pay.purge("a:0001", PurgeMode { recurse: false, force: false }).await.unwrap();
     let unknown = Err(RetryError::OutcomeUnknown("step 1 (child)".to_owned()));
     assert_eq!(shop.retry("a").await, unknown);
     assert_eq!(shop.retry_from(0).await, unknown);
@@ -336,7 +343,7 @@ async fn a_paused_child_shows_its_error_and_goes_on_after_a_deploy() {
     shop.start("@a+bug+b").await;
     assert_eq!([shop.status("a").await, shop.status("a:0000").await], ["RUNNING", "STALLED"]);
     assert_eq!(shop.record("a:0000").await.failure.unwrap().error_type, "KeyError");
-    let stuck = shop.workflows.stuck().await.unwrap().0;
+    let stuck = shop.workflows.stuck().await.unwrap().items;
     assert!(matches!(&stuck[0].why, Obstacle::Stalled(why) if why.ends_with("KeyError: currency")));
     let running = ["shop".to_owned()].into();
     let listed = problems(&shop.workflows, &Apps::default(), &running).await.unwrap();
@@ -344,7 +351,7 @@ async fn a_paused_child_shows_its_error_and_goes_on_after_a_deploy() {
     assert!(listed.cause.starts_with("an error has paused it"), "{listed:?}");
     assert!(listed.next.starts_with("outrigger workflow retry"), "{listed:?}");
     let paused = shop.workflows.paused_descendants("a").await.unwrap();
-    assert_eq!(paused, [("shop".to_owned(), "a:0000".to_owned())]);
+    assert_eq!(paused, [(EngineName::from_text("shop"), "a:0000".to_owned())]);
     shop.code.fix();
     shop.setup.repairable(&shop.workflows, &shop.code);
     assert_eq!(shop.output().await, "a b");
@@ -403,7 +410,7 @@ async fn a_parent_gets_the_result_of_a_child_that_it_cannot_read() {
         let bare = crate::read::record(shop.workflows.space(), "pay", "a:0000").await.unwrap();
         assert!(bare.unwrap().whole_output().is_err());
         if is_purged {
-            pay.purge("a:0000", false, false).await.unwrap();
+            pay.purge("a:0000", PurgeMode { recurse: false, force: false }).await.unwrap();
         }
         shop.retry("a").await.unwrap();
         assert_eq!(shop.output().await, "bad");
@@ -467,7 +474,10 @@ async fn an_old_instance_is_found_by_the_time_of_its_failure_or_pause() {
             (Filter { failed_until: now, ..Filter::default() }, 0),
         ] {
             assert_eq!(shop.workflows.count(&filter).await.unwrap().instances, expected);
-            assert_eq!(shop.workflows.failures(&filter).await.unwrap().0.len() as u64, expected);
+            assert_eq!(
+                shop.workflows.failures(&filter).await.unwrap().items.len() as u64,
+                expected
+            );
         }
     }
 }

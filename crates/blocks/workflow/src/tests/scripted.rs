@@ -7,7 +7,7 @@
 use super::Setup;
 use crate::{Work, Workflows};
 use futures_util::StreamExt;
-use outrigger_kernel::World;
+use outrigger_kernel::{StorageName, World};
 use outrigger_keyspace::Space;
 use outrigger_proto::workflows::{
     self as pb, HistoryEvent, OrchestrationStatus, history_event::EventType,
@@ -23,7 +23,10 @@ pub(super) type Ran = Arc<Mutex<Vec<pb::ActivityRequest>>>;
 impl Setup {
     /// A process of `app` without a worker.
     pub(super) fn app(&self, app: &str) -> Workflows {
-        Workflows::new(Space::new(Arc::clone(&self.engine) as _, Arc::clone(&self.world) as _), app)
+        Workflows::new(
+            Space::new(Arc::clone(&self.engine) as _, Arc::clone(&self.world) as _),
+            &StorageName::from_text(app),
+        )
     }
 
     pub(super) fn scripted(&self, workflows: &Workflows) -> Ran {

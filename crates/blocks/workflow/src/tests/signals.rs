@@ -7,6 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, future::join_all};
+use outrigger_kernel::StorageName;
 use outrigger_proto::workflows::history_event::EventType;
 use outrigger_resources::saga::Options;
 
@@ -98,8 +99,9 @@ async fn a_document_keeps_the_ids_of_its_workflow_also_from_other_apps() {
     let mut options = Options::default();
     options.refuses_reuse = true;
     workflows.set_options([("empty".to_owned(), options)]);
-    let other =
-        Workflows::new(workflows.hub().space.clone(), "billing").for_app(Some("shop")).unwrap();
+    let other = Workflows::new(workflows.hub().space.clone(), &StorageName::from_text("billing"))
+        .for_app(Some("shop"))
+        .unwrap();
     other.start(start("a", "empty", "1")).await.unwrap();
     end(&workflows, "a").await;
     let taken = Err(WorkflowError::Exists("a".to_owned()));

@@ -1,7 +1,7 @@
 //! The diagnosis of stuck instances.
 
 use super::{Setup, end, start};
-use crate::{Obstacle, client::failing};
+use crate::{Obstacle, client::failing, findings::Findings};
 use futures_util::StreamExt;
 use outrigger_proto::workflows::{
     self as pb, HistoryEvent, history_event::EventType, timer_created_event::Origin,
@@ -29,7 +29,7 @@ async fn an_unknown_version_and_a_missing_worker_are_diagnosed() {
     let (started, _) = tokio::join!(workflows.start(start("a", "empty", "1")), refuse);
     started.unwrap();
     let found =
-        async || workflows.stuck().await.unwrap().0.pop().map(|stuck| (stuck.id, stuck.why));
+        async || workflows.stuck().await.unwrap().items.pop().map(|stuck| (stuck.id, stuck.why));
     let stalled = Obstacle::Stalled("Version not available: v2".to_owned());
     assert_eq!(found().await, Some(("a".to_owned(), stalled)));
     drop(items);
@@ -60,7 +60,7 @@ async fn waiting_instances_are_not_stuck() {
     for name in ["event", "timer", "empty"] {
         workflows.start(start(name, name, "1")).await.unwrap();
     }
-    assert_eq!(workflows.stuck().await, Ok((Vec::new(), true)));
+    assert_eq!(workflows.stuck().await, Ok(Findings { items: Vec::new(), is_complete: true }));
 }
 
 /// A history of one activity: `|` starts a turn, `s` schedules the activity, `f` and `c` are its failure and result,
@@ -107,7 +107,7 @@ async fn a_turn_that_workers_cannot_receive_holds_back_its_instance_only() {
         tokio::join!(workflows.start(start("a", "empty", &input)), refuse);
     started.unwrap();
     assert_eq!(refused, 2);
-    let stuck = workflows.stuck().await.unwrap().0;
+    let stuck = workflows.stuck().await.unwrap().items;
     assert!(
         matches!(&stuck[0].why, Obstacle::Stalled(why) if why.contains("maximum message size")),
         "{stuck:?}"
@@ -158,13 +158,13 @@ async fn changed_code_stalls_an_instance_until_a_worker_with_the_right_code_conn
         });
     };
     tokio::join!(workflows.start(start("a", "sequence", "1")), diverge()).0.unwrap();
-    let stuck = workflows.stuck().await.unwrap().0;
+    let stuck = workflows.stuck().await.unwrap().items;
     assert!(stuck[0].why.to_string().contains("restore the workflow's code"), "{stuck:?}");
     // A rolling update: the new worker connects before the old one disconnects.
     setup.add_worker(&workflows);
     diverge().await;
     setup.pass(1).await;
-    assert_eq!(workflows.stuck().await.unwrap().0, []);
+    assert_eq!(workflows.stuck().await.unwrap().items, []);
     // The old worker has been given the first activity.
     drop(items);
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("4"));
@@ -208,7 +208,7 @@ async fn an_instance_that_waits_for_an_app_without_workers_names_it() {
         shop.start(start(id, "order", script)).await.unwrap();
     }
     setup.pass(10).await;
-    let stuck = shop.stuck().await.unwrap().0;
+    let stuck = shop.stuck().await.unwrap().items;
     let causes: Vec<_> = stuck.into_iter().map(|it| (it.id, it.why)).collect();
     assert_eq!(
         causes,

@@ -108,7 +108,7 @@ async fn a_version_on_standby_runs_what_no_other_has_the_code_for() {
         start_all(&regular).await;
         setup.pass(3).await;
         assert_eq!(statuses(&regular).await, [OrchestrationStatus::Completed; 8], "{lacks:?}");
-        assert_eq!(regular.hub().ownership.members(&regular.hub().app).await.unwrap().len(), 1);
+        assert_eq!(regular.hub().ownership.members(&regular.hub().engine).await.unwrap().len(), 1);
     }
 }
 
@@ -176,7 +176,7 @@ async fn work_that_has_begun_waits_while_its_code_is_unreachable() {
         assert!(lacks == Lacks::Activity || canary.activity_done(result));
         let other = old(&setup, lacks);
         setup.pass(65).await;
-        let stuck = other.stuck().await.unwrap().0;
+        let stuck = other.stuck().await.unwrap().items;
         assert!(matches!(stuck[0].why, crate::client::Obstacle::Stalled(_)), "{stuck:?}");
         setup.add_worker(&canary);
         assert!(end(&other, "a").await.1.is_some());

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     events::{UNNUMBERED, event, failure, from_app, run_of, unnumbered_event},
-    names,
+    names::{self, EngineName},
     record::{Instance, PendingTimer},
     tables::{Caller, Message},
     time::due,
@@ -25,11 +25,11 @@ impl Turn {
         else {
             return;
         };
-        let other_app = router.and_then(|router| names::target(context.app, &router).ok()?);
-        let app = other_app.clone().unwrap_or_else(|| context.app.to_owned());
+        let other_engine = router.and_then(|router| names::target(context.engine, &router).ok()?);
+        let engine = other_engine.clone().unwrap_or_else(|| context.engine.clone());
         let router = TaskRouter {
-            source_app_id: context.app.to_owned(),
-            target_app_id: other_app.clone(),
+            source_app_id: context.engine.to_text(),
+            target_app_id: other_engine.as_ref().map(EngineName::to_text),
             target_app_namespace: None,
         };
         let mut record = |event_type| {
@@ -42,9 +42,11 @@ impl Turn {
             WorkflowActionType::ScheduleTask(task) => {
                 let scheduled = record(scheduled(&self.record, id, task));
                 self.record.activities.push(id);
-                self.record.remote_activities.extend(other_app.is_some().then_some(id));
-                let request = other_app.map(|to| remote(context, self, to, &scheduled));
-                self.outgoing.extend(request);
+                if let Some(engine) = other_engine {
+                    self.record.remote_activities.push(id);
+                    let request = remote(context, self, engine, &scheduled);
+                    self.outgoing.push(request);
+                }
             }
             WorkflowActionType::CreateTimer(timer) => {
                 let due_us = due(timer.fire_at.as_ref());
@@ -55,22 +57,24 @@ impl Turn {
                 self.timers.extend(pending);
             }
             WorkflowActionType::CreateChildWorkflow(child) => {
-                self.start_child(context, app, id, router, child);
+                self.start_child(context, engine, id, router, child);
             }
             WorkflowActionType::CreateDetachedWorkflow(new) => {
                 let instance_id = new.instance_id.clone();
                 record(EventType::DetachedWorkflowInstanceCreated(
                     pb::DetachedWorkflowInstanceCreatedEvent { instance_id },
                 ));
-                self.outgoing.push(detached(context, &self.record, app, new));
+                self.outgoing.push(detached(context, &self.record, engine, new));
             }
-            WorkflowActionType::SendEvent(sent) => self.send_event(context, app, id, router, sent),
+            WorkflowActionType::SendEvent(sent) => {
+                self.send_event(context, engine, id, router, sent)
+            }
             WorkflowActionType::TerminateWorkflow(end) => {
                 let pb::TerminateWorkflowAction { instance_id, reason, recurse } = end;
                 let terminated = pb::ExecutionTerminatedEvent { input: reason, recurse };
                 let terminated =
                     unnumbered_event(context.now_us, EventType::ExecutionTerminated(terminated));
-                self.send(app, instance_id, terminated, "");
+                self.send(engine, instance_id, terminated, "");
             }
             WorkflowActionType::CompleteWorkflow(done)
                 if done.workflow_status() == OrchestrationStatus::ContinuedAsNew =>
@@ -89,7 +93,7 @@ impl Turn {
     fn send_event(
         &mut self,
         context: &TurnContext<'_>,
-        app: String,
+        engine: EngineName,
         id: i32,
         router: TaskRouter,
         sent: pb::SendEventAction,
@@ -101,22 +105,22 @@ impl Turn {
         let sent = event(id, context.now_us, EventType::EventSent(sent));
         self.events.push(HistoryEvent { router: Some(router), ..sent });
         self.send(
-            app,
+            engine,
             instance_id,
             unnumbered_event(context.now_us, EventType::EventRaised(raised)),
             "",
         );
     }
 
-    fn send(&mut self, app: String, instance: String, event: HistoryEvent, run: &str) {
-        self.outgoing.push(Outgoing { app, instance, message: Message::new(&event, run) });
+    fn send(&mut self, engine: EngineName, instance: String, event: HistoryEvent, run: &str) {
+        self.outgoing.push(Outgoing { engine, instance, message: Message::new(&event, run) });
     }
 
     /// Starts a child workflow.
     pub(crate) fn start_child(
         &mut self,
         context: &TurnContext<'_>,
-        app: String,
+        engine: EngineName,
         id: i32,
         router: TaskRouter,
         child: pb::CreateChildWorkflowAction,
@@ -134,7 +138,7 @@ impl Turn {
                 instance_id: context.instance.to_owned(),
                 execution_id: Some(self.record.run.clone()),
             }),
-            app_id: Some(context.app.to_owned()),
+            app_id: Some(context.engine.to_text()),
             app_namespace: None,
         };
         let start_event = pb::ExecutionStartedEvent {
@@ -165,7 +169,7 @@ impl Turn {
         self.record.children.push(id);
         self.record.has_children = true;
         let ancestry = propagated_history(
-            context.app,
+            context.engine,
             context.instance,
             &self.record,
             scope,
@@ -178,10 +182,10 @@ impl Turn {
         let message = Message {
             event: start_event.encode_to_vec().into(),
             ancestry: ancestry.map(|history| history.encode_to_vec().into()).unwrap_or_default(),
-            heritage: self.record.heritage(context.app),
+            heritage: self.record.heritage(context.engine),
             ..Message::default()
         };
-        self.outgoing.push(Outgoing { app, instance, message });
+        self.outgoing.push(Outgoing { engine, instance, message });
     }
 
     /// Continues the workflow as a new run with an empty history.
@@ -203,12 +207,12 @@ impl Turn {
         // The next run is given this one as an ancestor, in the place of the one before, so that the size has a bound.
         let scope = record.ancestry.as_mut().map(|ancestry| {
             ancestry.chunks.pop_if(|chunk| {
-                chunk.app_id == context.app && chunk.instance_id == context.instance
+                chunk.app_id == context.engine.as_str() && chunk.instance_id == context.instance
             });
             ancestry.scope
         });
         record.ancestry = propagated_history(
-            context.app,
+            context.engine,
             context.instance,
             record,
             scope,
@@ -226,7 +230,7 @@ impl Turn {
         record.replacement = None;
         self.cleared.append(&mut record.timers);
         self.timers.clear();
-        let router = from_app(context.app);
+        let router = from_app(context.engine);
         let start_event =
             unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
         self.next_run = vec![HistoryEvent { router, ..start_event }];
@@ -258,7 +262,7 @@ impl Turn {
             failure_details: failure.clone(),
         };
         let completed = event(id, context.now_us, EventType::ExecutionCompleted(completed));
-        self.events.push(HistoryEvent { router: from_app(context.app), ..completed });
+        self.events.push(HistoryEvent { router: from_app(context.engine), ..completed });
         if let Some(parent) = self.record.parent.clone() {
             let id = parent.task_scheduled_id;
             let event_type = if status == OrchestrationStatus::Completed {
@@ -276,12 +280,13 @@ impl Turn {
                 })
             };
             let waiting = parent.workflow_instance.unwrap_or_default();
-            let app = parent.app_id.unwrap_or_else(|| context.app.to_owned());
+            let engine =
+                parent.app_id.map_or_else(|| context.engine.clone(), EngineName::from_text);
             let run = waiting.execution_id.unwrap_or_default();
-            let router = from_app(context.app)
-                .map(|router| TaskRouter { target_app_id: Some(app.clone()), ..router });
+            let router = from_app(context.engine)
+                .map(|router| TaskRouter { target_app_id: Some(engine.to_text()), ..router });
             let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
-            self.send(app, waiting.instance_id, ended, &run);
+            self.send(engine, waiting.instance_id, ended, &run);
         }
         // An operator who completes a restored instance has seen that its work is done.
         if status != OrchestrationStatus::Terminated && !self.record.is_stopped() {
@@ -356,7 +361,7 @@ fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventT
 pub(crate) fn remote(
     context: &TurnContext<'_>,
     Turn { record, events, .. }: &Turn,
-    app: String,
+    engine: EngineName,
     scheduled: &HistoryEvent,
 ) -> Outgoing {
     let scope = match &scheduled.event_type {
@@ -364,25 +369,25 @@ pub(crate) fn remote(
         _ => None,
     };
     let history =
-        propagated_history(context.app, context.instance, record, scope, context.past, events);
+        propagated_history(context.engine, context.instance, record, scope, context.past, events);
     let ancestry = history.map(|history| history.encode_to_vec().into()).unwrap_or_default();
     let caller = Caller {
-        app: context.app.to_owned(),
+        engine: context.engine.to_text(),
         instance: context.instance.to_owned(),
         run: record.run.clone(),
     };
     let instance = caller.request_id(scheduled.event_id);
     let event = scheduled.encode_to_vec().into();
-    let heritage = record.heritage(context.app);
+    let heritage = record.heritage(context.engine);
     let message =
         Message { event, ancestry, heritage, requested_by: Some(caller), ..Message::default() };
-    Outgoing { app, instance, message }
+    Outgoing { engine, instance, message }
 }
 
 fn detached(
     context: &TurnContext<'_>,
     record: &Instance,
-    app: String,
+    engine: EngineName,
     new: pb::CreateDetachedWorkflowAction,
 ) -> Outgoing {
     let parent_trace = new.parent_trace_context.as_ref().or(record.trace.as_ref());
@@ -403,19 +408,20 @@ fn detached(
     let event = unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event))
         .encode_to_vec()
         .into();
-    let message = Message { event, heritage: record.heritage(context.app), ..Message::default() };
-    Outgoing { app, instance: new.instance_id, message }
+    let message =
+        Message { event, heritage: record.heritage(context.engine), ..Message::default() };
+    Outgoing { engine, instance: new.instance_id, message }
 }
 
 fn created(record: &Instance, timer: pb::CreateTimerAction) -> EventType {
-    use pb::{create_timer_action::Origin as Asked, timer_created_event::Origin as Kept};
+    use pb::{create_timer_action::Origin as InAction, timer_created_event::Origin as InEvent};
     let origin = timer.origin.map(|origin| match origin {
-        Asked::CreateTimer(origin) => Kept::CreateTimer(origin),
-        Asked::ExternalEvent(origin) => Kept::ExternalEvent(origin),
-        Asked::ActivityRetry(origin) => Kept::ActivityRetry(pb::TimerOriginActivityRetry {
+        InAction::CreateTimer(origin) => InEvent::CreateTimer(origin),
+        InAction::ExternalEvent(origin) => InEvent::ExternalEvent(origin),
+        InAction::ActivityRetry(origin) => InEvent::ActivityRetry(pb::TimerOriginActivityRetry {
             task_execution_id: record.execution_id(&origin.task_execution_id).to_owned(),
         }),
-        Asked::ChildWorkflowRetry(origin) => Kept::ChildWorkflowRetry(origin),
+        InAction::ChildWorkflowRetry(origin) => InEvent::ChildWorkflowRetry(origin),
     });
     EventType::TimerCreated(pb::TimerCreatedEvent {
         fire_at: timer.fire_at,
@@ -427,7 +433,7 @@ fn created(record: &Instance, timer: pb::CreateTimerAction) -> EventType {
 
 /// The history to propagate to an activity or child workflow, if `scope` requests any.
 pub(crate) fn propagated_history(
-    app: &str,
+    engine: &EngineName,
     instance: &str,
     record: &Instance,
     scope: Option<i32>,
@@ -443,7 +449,7 @@ pub(crate) fn propagated_history(
     let new = events.iter().map(|event| Bytes::from(event.encode_to_vec()));
     chunks.push(pb::PropagatedHistoryChunk {
         raw_events: past.iter().cloned().chain(new).collect(),
-        app_id: app.to_owned(),
+        app_id: engine.to_text(),
         instance_id: instance.to_owned(),
         workflow_name: record.name.clone(),
     });

@@ -112,7 +112,7 @@ pub(crate) fn conclude(
     record.link_retries(context.past, &events, &response.actions);
     let mut turn = Turn::begin(context, record, events);
     let mut routers = response.actions.iter().filter_map(|action| action.router.as_ref());
-    if let Some(error) = routers.find_map(|router| names::target(context.app, router).err()) {
+    if let Some(error) = routers.find_map(|router| names::target(context.engine, router).err()) {
         turn.fail(context, "NamespaceNotReachable", error.to_string());
         return turn;
     }

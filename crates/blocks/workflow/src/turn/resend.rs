@@ -5,7 +5,7 @@ use super::{
     result::{Turn, TurnContext},
 };
 use crate::{
-    events::{child_action, decoded, target_of},
+    events::{child_action, decoded},
     record::Instance,
 };
 use outrigger_keyspace::StoreFault;
@@ -22,16 +22,16 @@ pub(crate) fn send_again(context: &TurnContext<'_>, record: Instance) -> Result<
         if !unsent.contains(&event.event_id) {
             continue;
         }
-        let app = target_of(&event).map_or(context.app, String::as_str).to_owned();
+        let engine = context.target_of(&event);
         match event.event_type {
             Some(EventType::TaskScheduled(_)) => {
-                let request = remote(context, &turn, app, &event);
+                let request = remote(context, &turn, engine, &event);
                 turn.outgoing.push(request);
             }
             Some(EventType::ChildWorkflowInstanceCreated(child)) => {
                 let action = child_action(child);
                 let router = event.router.unwrap_or_default();
-                turn.start_child(context, app, event.event_id, router, action);
+                turn.start_child(context, engine, event.event_id, router, action);
                 // The history and the record have the step already.
                 turn.events.pop();
                 turn.record.children.pop();

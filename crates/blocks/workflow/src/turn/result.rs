@@ -1,6 +1,8 @@
 //! [`Turn`]: all that one turn changes, and what every turn changes.
 
 use crate::{
+    events::target_of,
+    names::EngineName,
     record::{Instance, PendingTimer, START_TIMER, TURN},
     tables::Message,
 };
@@ -11,7 +13,7 @@ use outrigger_proto::workflows::{
 
 /// The instance and the time of a turn.
 pub(crate) struct TurnContext<'a> {
-    pub(crate) app: &'a str,
+    pub(crate) engine: &'a EngineName,
     pub(crate) instance: &'a str,
     pub(crate) now_us: u64,
     /// Generates a unique id.
@@ -20,10 +22,17 @@ pub(crate) struct TurnContext<'a> {
     pub(crate) past: &'a [Bytes],
 }
 
+impl TurnContext<'_> {
+    /// The engine that gets the request for the activity or the child workflow of `event`.
+    pub(crate) fn target_of(&self, event: &HistoryEvent) -> EngineName {
+        target_of(event).map_or_else(|| self.engine.clone(), EngineName::from_text)
+    }
+}
+
 /// A message to an instance.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Outgoing {
-    pub(crate) app: String,
+    pub(crate) engine: EngineName,
     pub(crate) instance: String,
     pub(crate) message: Message,
 }

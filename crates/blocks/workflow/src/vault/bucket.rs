@@ -15,7 +15,7 @@ use crate::{
 use bytes::Bytes;
 use object_store::{ObjectStoreExt, PutPayload, path::Path};
 use outrigger_cipher::EncryptionKey;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Corrupt, Level, Record, Snapshot, Space, StoreFault, Table};
 use outrigger_server::metrics::AppMetrics;
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ use std::{
 use tokio::sync::watch;
 
 /// The apps whose bucket has a [`MARKER`].
-const IN_USE: Table<(String,), Mark> = Table::new(0x0662);
+const IN_USE: Table<(StorageName,), Mark> = Table::new(0x0662);
 
 /// The first byte of a [`Pointer`]. No protocol buffer begins with it, so a release without archives takes no empty history from it.
 const POINTER: u8 = 1;
@@ -112,7 +112,7 @@ impl Instance {
     }
 }
 
-fn path(app: &str, object: &str) -> Path {
+fn path(app: &StorageName, object: &str) -> Path {
     format!("{app}/{object}").into()
 }
 
@@ -134,7 +134,7 @@ pub(crate) enum ArchiveTask {
 pub(crate) struct Bucket {
     /// The rows as they are stored.
     stored: Space,
-    app: String,
+    app: StorageName,
     storage: watch::Receiver<Arc<Storage>>,
     /// Since when and why each task of the archive fails.
     pub(super) failures: Mutex<BTreeMap<ArchiveTask, (Wall, String)>>,
@@ -142,10 +142,14 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    pub(super) fn new(stored: Space, app: &str, storage: watch::Receiver<Arc<Storage>>) -> Self {
+    pub(super) fn new(
+        stored: Space,
+        app: &StorageName,
+        storage: watch::Receiver<Arc<Storage>>,
+    ) -> Self {
         Self {
             stored,
-            app: app.to_owned(),
+            app: app.clone(),
             storage,
             failures: Mutex::default(),
             metrics: OnceLock::new(),
@@ -180,7 +184,11 @@ impl Bucket {
     }
 
     /// The content of the object that `pointer`, a row of `app`, stands for.
-    pub(super) async fn fetch(&self, app: &str, pointer: &Bytes) -> Result<Bytes, VaultError> {
+    pub(super) async fn fetch(
+        &self,
+        app: &StorageName,
+        pointer: &Bytes,
+    ) -> Result<Bytes, VaultError> {
         let Pointer { object, key } = Pointer::decode_record(pointer.slice(1..))?;
         let archive = self.archive()?;
         let reading = async { archive.objects.get(&path(app, &object)).await?.bytes().await };
@@ -240,7 +248,7 @@ impl Bucket {
         let Some(failure) = failure else { return };
         if before.is_none() {
             tracing::warn!(
-                app = self.app,
+                app = self.app.as_str(),
                 ?task,
                 error = reason(&failure),
                 "the archive of workflows failed; retrying"

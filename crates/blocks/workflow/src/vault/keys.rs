@@ -10,9 +10,10 @@ use super::{
     error::{Lack, reason},
     sealing::Sealer,
 };
-use crate::{names::owner_of, transaction::transact};
+use crate::{names::EngineName, transaction::transact};
 use bytes::Bytes;
 use outrigger_cipher::PublicKey;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
     Corrupt, Level, Space, StoreFault, Table, TransactError, Tx, Watch, Write,
 };
@@ -24,7 +25,7 @@ use std::{
 };
 use tokio::sync::{Notify, watch};
 
-const KEYS_IN_USE: Table<(String,), KeyInUse> = Table::new(0x0660);
+const KEYS_IN_USE: Table<(StorageName,), KeyInUse> = Table::new(0x0660);
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 struct KeyInUse {
@@ -43,15 +44,15 @@ impl KeyInUse {
 }
 
 /// By app; one that is missing is not encrypted.
-pub(crate) type Sealers = BTreeMap<String, Sealer>;
+pub(crate) type Sealers = BTreeMap<StorageName, Sealer>;
 
 /// What a process knows about the keys in use.
 pub(crate) struct Keyring {
     /// The rows as they are stored.
     stored: Space,
-    app: String,
+    app: StorageName,
     storage: watch::Receiver<Arc<Storage>>,
-    known: Mutex<Known>,
+    cache: Mutex<SealerCache>,
     /// Held while the keys are read, so that an older result never replaces a newer one.
     reading: tokio::sync::Mutex<()>,
     /// The name of the app's own key, while this process lacks it.
@@ -61,7 +62,7 @@ pub(crate) struct Keyring {
 }
 
 #[derive(Default)]
-struct Known {
+struct SealerCache {
     /// `None` until they have been read with the present settings.
     sealers: Option<Arc<Sealers>>,
     /// Counts the changes of the settings.
@@ -72,19 +73,23 @@ struct Known {
 #[derive(Default)]
 pub(super) struct Waiting {
     /// The name of the engine and the id of each.
-    pub(super) instances: BTreeSet<(String, String)>,
+    pub(super) instances: BTreeSet<(EngineName, String)>,
     /// Why the last one waits.
     pub(super) reason: String,
     pub(super) lack: Option<Lack>,
 }
 
 impl Keyring {
-    pub(super) fn new(stored: Space, app: &str, storage: watch::Receiver<Arc<Storage>>) -> Self {
+    pub(super) fn new(
+        stored: Space,
+        app: &StorageName,
+        storage: watch::Receiver<Arc<Storage>>,
+    ) -> Self {
         Self {
             stored,
-            app: app.to_owned(),
+            app: app.clone(),
             storage,
-            known: Mutex::default(),
+            cache: Mutex::default(),
             reading: tokio::sync::Mutex::default(),
             missing: watch::Sender::default(),
             waiting: Mutex::default(),
@@ -92,25 +97,25 @@ impl Keyring {
         }
     }
 
-    fn known_sealers(&self) -> Option<Arc<Sealers>> {
-        self.known.lock().sealers.clone()
+    fn cached_sealers(&self) -> Option<Arc<Sealers>> {
+        self.cache.lock().sealers.clone()
     }
 
     /// Whether no app is known to encrypt.
     pub(super) fn is_nothing_encrypted(&self) -> bool {
-        self.known.lock().sealers.as_ref().is_some_and(|sealers| sealers.is_empty())
+        self.cache.lock().sealers.as_ref().is_some_and(|sealers| sealers.is_empty())
     }
 
     /// Has the settings take effect in the store before the next write.
     pub(crate) fn announce_again(&self) {
-        let mut known = self.known.lock();
-        known.sealers = None;
-        known.generation += 1;
+        let mut cache = self.cache.lock();
+        cache.sealers = None;
+        cache.generation += 1;
     }
 
     /// How the rows of each app are to be encrypted.
     pub(crate) async fn sealers(&self) -> Result<Arc<Sealers>, StoreFault> {
-        match self.known_sealers() {
+        match self.cached_sealers() {
             Some(sealers) => Ok(sealers),
             None => Box::pin(self.read_sealers(false)).await,
         }
@@ -118,14 +123,14 @@ impl Keyring {
 
     pub(crate) async fn read_sealers(&self, is_outdated: bool) -> Result<Arc<Sealers>, StoreFault> {
         let _reading = self.reading.lock().await;
-        let generation = self.known.lock().generation;
-        let known = self.known_sealers();
-        if !is_outdated && let Some(sealers) = &known {
+        let generation = self.cache.lock().generation;
+        let cache = self.cached_sealers();
+        if !is_outdated && let Some(sealers) = &cache {
             return Ok(Arc::clone(sealers));
         }
         let storage = Arc::clone(&self.storage.borrow());
         if storage.primary.is_some() || storage.allows_unencrypted {
-            self.announce(&storage, known.is_none()).await?;
+            self.announce(&storage, cache.is_none()).await?;
         }
         let snapshot = self.stored.snapshot(Level::Linearizable).await?;
         let mut sealers = Sealers::new();
@@ -133,14 +138,14 @@ impl Keyring {
             sealers.insert(row.key.0, row.value.sealer(&storage)?);
         }
         let sealers = Arc::new(sealers);
-        let mut known = self.known.lock();
-        if known.generation == generation {
-            known.sealers = Some(Arc::clone(&sealers));
+        let mut cache = self.cache.lock();
+        if cache.generation == generation {
+            cache.sealers = Some(Arc::clone(&sealers));
             let missing = sealers.get(&self.app).filter(|sealer| sealer.key.is_none());
             let before = self.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
             if let Some(sealer) = missing.filter(|sealer| before.as_ref() != Some(&sealer.name)) {
                 tracing::error!(
-                    app = self.app,
+                    app = self.app.as_str(),
                     remedy = self.remedy_for(&sealer.name),
                     "this runtime runs no workflows and no sagas, since it lacks their key"
                 );
@@ -186,7 +191,7 @@ impl Keyring {
     /// Whether the app's own rows are encrypted, as far as this process knows.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.storage.borrow().primary.is_some()
-            || self.known_sealers().is_some_and(|sealers| sealers.contains_key(&self.app))
+            || self.cached_sealers().is_some_and(|sealers| sealers.contains_key(&self.app))
     }
 
     /// Whether this process lacks the app's own key. It then leaves the instances to other processes.
@@ -198,22 +203,22 @@ impl Keyring {
         drop(self.missing.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Whether the rows of the engine with this name are encrypted with a key that this process lacks.
-    pub(crate) async fn lacks_key(&self, engine: &str) -> Result<bool, StoreFault> {
+    /// Whether the rows of `app` are encrypted with a key that this process lacks.
+    pub(crate) async fn lacks_key(&self, app: &StorageName) -> Result<bool, StoreFault> {
         let sealers = self.sealers().await?;
-        Ok(sealers.get(owner_of(engine)).is_some_and(|sealer| sealer.key.is_none()))
+        Ok(sealers.get(app).is_some_and(|sealer| sealer.key.is_none()))
     }
 
     /// Remembers to wake an instance whose runner gives up after `fault`. Another app's instance is left to that app.
-    pub(crate) fn add_waiting(&self, engine: &str, instance: &str, fault: &StoreFault) {
-        if owner_of(engine) != self.app {
+    pub(crate) fn add_waiting(&self, engine: &EngineName, instance: &str, fault: &StoreFault) {
+        if *engine.app() != self.app {
             return;
         }
         let mut waiting = self.waiting.lock();
-        waiting.instances.insert((engine.to_owned(), instance.to_owned()));
+        waiting.instances.insert((engine.clone(), instance.to_owned()));
         let reason = reason(fault);
         if waiting.reason != reason {
-            tracing::error!(app = engine, instance, reason, "a workflow waits");
+            tracing::error!(app = engine.as_str(), instance, reason, "a workflow waits");
             waiting.reason = reason;
             waiting.lack = Lack::of(fault);
         }
@@ -221,7 +226,7 @@ impl Keyring {
     }
 
     /// Removes the waiting instances, each with the name of its engine.
-    pub(crate) fn take_waiting(&self) -> BTreeSet<(String, String)> {
+    pub(crate) fn take_waiting(&self) -> BTreeSet<(EngineName, String)> {
         std::mem::take(&mut self.waiting.lock().instances)
     }
 

@@ -9,9 +9,9 @@ use super::{
     payload::Form,
     sealing::{self, Opened},
 };
-use crate::names::owner_of;
+use crate::names::EngineName;
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{
     CommitError, Committed, Corrupt, Direction, KeyPart, KeyRange, KeyReader, KeySpace, Level,
     Page, ReadError, Snapshot, Space, Status, StoreFault, Transaction, Value, Watch, Write,
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 pub(crate) struct Vault {
     /// The rows as they are stored.
     pub(crate) stored: Space,
-    pub(crate) app: String,
+    pub(crate) app: StorageName,
     pub(crate) storage: watch::Sender<Arc<Storage>>,
     pub(crate) keys: Keyring,
     pub(crate) bucket: Bucket,
@@ -41,14 +41,13 @@ pub(crate) struct Vault {
 
 impl Vault {
     /// A vault of `app` that has no keys and no archive yet.
-    pub(crate) fn new(stored: Space, app: &str) -> Arc<Self> {
-        let app = owner_of(app);
+    pub(crate) fn new(stored: Space, app: &StorageName) -> Arc<Self> {
         let storage = watch::Sender::default();
         Arc::new(Self {
             keys: Keyring::new(stored.clone(), app, storage.subscribe()),
             bucket: Bucket::new(stored.clone(), app, storage.subscribe()),
             stored,
-            app: app.to_owned(),
+            app: app.clone(),
             storage,
             has_hidden_payloads: AtomicBool::new(false),
             is_started: AtomicBool::new(false),
@@ -89,7 +88,7 @@ impl Vault {
 
 /// A view of `space` for work on the rows of all apps. It has no keys, and keeps what it cannot decrypt.
 pub(crate) fn without_keys(space: &Space) -> Space {
-    Vault::new(space.clone(), "").space()
+    Vault::new(space.clone(), &StorageName::default()).space()
 }
 
 struct View(Arc<Vault>);
@@ -148,10 +147,10 @@ impl KeySpace for View {
 }
 
 /// The app that owns the row `key` of an encrypted table.
-fn app_of(key: &[u8]) -> Result<String, Corrupt> {
+fn app_of(key: &[u8]) -> Result<StorageName, Corrupt> {
     let mut parts = KeyReader::new(key);
     u16::read(&mut parts)?;
-    Ok(owner_of(&String::read(&mut parts)?).to_owned())
+    Ok(EngineName::read(&mut parts)?.into_app())
 }
 
 struct ViewSnapshot {

@@ -134,12 +134,12 @@ impl Admission {
             permits = Some(self.permits.permits(kind, &global).await?);
         }
         let memory = if class.is_large { self.memory.take(bytes).await } else { None };
-        let is_workerless = || (permits.is_some() && self.workers.count() == 0).then_some(());
+        let is_workerless = || permits.is_some() && self.workers.count() == 0;
         let reservation = tokio::select! {
             biased;
             reservation = self.reserve(class) => reservation,
             // The workers have left meanwhile, and those of other processes need the permits.
-            () = self.workers.when(is_workerless) => return None,
+            () = self.workers.until(is_workerless) => return None,
         };
         let is_valid = permits.as_ref().is_none_or(|held| held.session.is_alive());
         is_valid.then(|| Ticket { class: class.clone(), reservation, memory, _permits: permits })
@@ -194,11 +194,11 @@ impl Admission {
     /// Whether work with a higher priority than any of `class` waits for the same room.
     fn is_outranked(&self, class: &Class) -> bool {
         let queues = self.queues.lock();
-        let own = queues.get(class).and_then(|queue| queue.waiting.highest_priority());
+        let priority = queues.get(class).and_then(|queue| queue.waiting.highest_priority());
         queues.iter().any(|(other, queue)| {
             other.kind == class.kind
                 && queue.is_contending
-                && queue.waiting.highest_priority() > own
+                && queue.waiting.highest_priority() > priority
         })
     }
 

@@ -2,7 +2,10 @@
 //! process exits. An app without such limits pays nothing for them.
 
 use super::class::Kind;
-use crate::{names::new_id, sync::until_stopped};
+use crate::{
+    names::{EngineName, new_id},
+    sync::until_stopped,
+};
 use outrigger_coordination::{
     LockError, LockRequest, Locks, Mode, PERMITS_MAX, RenewedSession, SessionRenewer,
 };
@@ -49,7 +52,7 @@ struct Held {
 pub(crate) struct PermitSource {
     locks: Locks,
     world: Arc<dyn World>,
-    app: String,
+    engine: EngineName,
     /// The name of this process, and the lease of its session.
     member: String,
     lease: Duration,
@@ -62,7 +65,7 @@ impl PermitSource {
     pub(crate) fn new(
         locks: Locks,
         world: Arc<dyn World>,
-        app: &str,
+        engine: &EngineName,
         member: &str,
         lease: Duration,
         stop: CancellationToken,
@@ -70,7 +73,7 @@ impl PermitSource {
         Self {
             locks,
             world,
-            app: app.to_owned(),
+            engine: engine.clone(),
             member: member.to_owned(),
             lease,
             stop,
@@ -88,7 +91,7 @@ impl PermitSource {
         limits: &[(&str, u32)],
     ) -> Option<Permits> {
         let lock = |(name, of): &(&str, u32)| {
-            let key = format!("{}\n{}\n{name}", self.app, kind as usize);
+            let key = format!("{}\n{}\n{name}", self.engine, kind as usize);
             (format!("{:x}", xxh3_128(key.as_bytes())), (*of).clamp(1, PERMITS_MAX))
         };
         let source = Arc::clone(self);

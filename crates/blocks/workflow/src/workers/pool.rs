@@ -260,6 +260,11 @@ impl Workers {
         }
     }
 
+    /// Waits until `condition` holds. It is checked whenever the workers or their room have changed.
+    pub(crate) async fn until(&self, condition: impl Fn() -> bool) {
+        self.when(|| if condition() { Some(()) } else { None }).await;
+    }
+
     /// Reserves room for work of this class, if there is some.
     pub(crate) fn try_reserve(self: &Arc<Self>, class: &Class) -> Option<Reservation> {
         let mut state = self.state.lock();

@@ -16,7 +16,7 @@ use outrigger_server::{
     idempotency::RequestKey,
     parameters, routes,
 };
-use request::Asked;
+use request::BatchRequest;
 use std::sync::OnceLock;
 
 /// The most batches on a page.
@@ -99,8 +99,8 @@ async fn start(
 ) -> Result<Json<WorkflowBatch, 202>, Fault> {
     let [verb] = request.path()?;
     let query = request.query();
-    let asked = Asked::parse(x, &verb, &query, request.bytes().await?)?;
-    let Asked { workflows, plan, selection } = asked;
+    let asked = BatchRequest::parse(x, &verb, &query, request.bytes().await?)?;
+    let BatchRequest { workflows, plan, selection } = asked;
     let new_id = workflows.new_batch_id();
     let new = NewBatch { id: new_id.clone(), plan, selection };
     let receipt = OnceLock::new();
@@ -123,7 +123,7 @@ async fn count(
 ) -> Result<Json<BatchCount>, Fault> {
     let [verb] = request.path()?;
     let query = request.query();
-    let asked = Asked::parse(x, &verb, &query, request.bytes().await?)?;
+    let asked = BatchRequest::parse(x, &verb, &query, request.bytes().await?)?;
     let (count, left_out) =
         Box::pin(asked.workflows.count_for(&asked.plan)).await.map_err(fault)?;
     Ok(Json(BatchCount {

@@ -55,7 +55,7 @@ parameters! {
 }
 
 /// A valid request for a batch.
-pub(super) struct Asked {
+pub(super) struct BatchRequest {
     pub(super) workflows: Workflows,
     pub(super) plan: Plan,
     /// The selection, for people.
@@ -68,18 +68,18 @@ fn invalid(message: impl Into<String>) -> Fault {
 
 /// The value of the parameter `name`, which has to be `expected`.
 fn value<T: FromStr, S>(
-    given: &Parameter<S>,
+    parameter: &Parameter<S>,
     name: &str,
     expected: &str,
 ) -> Result<Option<T>, Fault> {
     let parse = |text: &str| {
         text.parse().map_err(|_| invalid(format!("{name} is {expected}, not {text:.100?}")))
     };
-    given.get().map(parse).transpose()
+    parameter.get().map(parse).transpose()
 }
 
-fn switch(given: &Parameter<bool>, name: &str) -> Result<bool, Fault> {
-    Ok(value(given, name, "true or false")?.unwrap_or_default())
+fn switch(parameter: &Parameter<bool>, name: &str) -> Result<bool, Fault> {
+    Ok(value(parameter, name, "true or false")?.unwrap_or_default())
 }
 
 fn verb_named(name: &str) -> Result<Verb, Fault> {
@@ -93,7 +93,7 @@ fn verb_named(name: &str) -> Result<Verb, Fault> {
     })
 }
 
-impl Asked {
+impl BatchRequest {
     pub(super) fn parse(
         x: &Exchange<'_>,
         verb: &str,
@@ -207,7 +207,7 @@ fn add_action(
     Ok(())
 }
 
-fn add_circumstances(plan: &mut Plan, query: &BatchQuery, app: &str) -> Result<(), Fault> {
+fn add_circumstances(plan: &mut Plan, query: &BatchQuery, app_id: &str) -> Result<(), Fault> {
     plan.rate = value(&query.rate, "rate", "a number of instances per second")?;
     if let Some(rate) = plan.rate.filter(|rate| !RATES.contains(rate)) {
         return Err(invalid(format!(
@@ -223,8 +223,8 @@ fn add_circumstances(plan: &mut Plan, query: &BatchQuery, app: &str) -> Result<(
         Some(by) if by.len() > BY_BYTES_MAX => {
             return Err(invalid(format!("by has at most {BY_BYTES_MAX} bytes")));
         }
-        Some(by) => format!("{by} at app {app}"),
-        None => format!("app {app}"),
+        Some(by) => format!("{by} at app {app_id}"),
+        None => format!("app {app_id}"),
     };
     Ok(())
 }

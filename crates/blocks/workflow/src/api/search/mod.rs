@@ -13,8 +13,8 @@ use super::{
     parameters::AppQuery,
 };
 use crate::{
-    client::Order, index::Filter, record::Instance, search::FailureGroup, time::shown_time,
-    workflows::Workflows,
+    client::Order, findings::Findings, index::Filter, record::Instance, search::FailureGroup,
+    time::shown_time, workflows::Workflows,
 };
 use outrigger_server::{
     errors::{Fault, malformed},
@@ -119,7 +119,8 @@ async fn failures(
     let workflows = find(x.host, query.rest.app_id.get())?;
     let warnings = warnings_for(&workflows, &filter).await?;
     let found = workflows.failures(&filter).await;
-    let (groups, is_complete) = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    let Findings { items: groups, is_complete } =
+        found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let groups = groups.iter().filter_map(|group| shown(group, &filter)).collect();
     Ok(Json(WorkflowFailures { groups, is_complete, warnings }))
 }

@@ -48,15 +48,17 @@ pub(super) async fn reencrypt(args: ReencryptArgs, context: &Context) -> Outcome
             break;
         }
     }
-    let is_complete = total.unreadable.is_empty()
-        && total.withheld == 0
-        && (!args.dry_run || total.outdated == 0);
-    let message = summary(&total, args.dry_run, is_complete);
+    let message = summary(&total, args.dry_run);
     output::done(args.client_args.output.format(), &message, "outdated", &total);
-    Ok(if is_complete { ExitCode::SUCCESS } else { Exit::Failed.into() })
+    Ok(if is_complete(&total, args.dry_run) { ExitCode::SUCCESS } else { Exit::Failed.into() })
 }
 
-fn summary(total: &WorkflowReencryption, is_dry_run: bool, is_complete: bool) -> String {
+/// Whether no data needs a key other than the one in use.
+fn is_complete(total: &WorkflowReencryption, is_dry_run: bool) -> bool {
+    total.unreadable.is_empty() && total.withheld == 0 && (!is_dry_run || total.outdated == 0)
+}
+
+fn summary(total: &WorkflowReencryption, is_dry_run: bool) -> String {
     let WorkflowReencryption { key, rows, outdated, unreadable, withheld, .. } = total;
     let verb = if is_dry_run { "would be" } else { "were" };
     let mut lines = vec![format!("{outdated} of {rows} rows {verb} rewritten")];
@@ -68,7 +70,7 @@ fn summary(total: &WorkflowReencryption, is_dry_run: bool, is_complete: bool) ->
             "{withheld} requests wait after a restore: decide on them with `outrigger restored`, and repeat this"
         ));
     }
-    if is_complete {
+    if is_complete(total, is_dry_run) {
         lines.push(match key {
             Some(key) => format!("all data is encrypted with {key}, and needs no other key"),
             None => "encryption is off, and no data needs a key".to_owned(),

@@ -3,6 +3,7 @@
 use super::{connect, filter, found, rows_of, run, shop};
 use crate::{
     Workflows,
+    names::EngineName,
     read::record,
     tables::{ALL_BY_TIME, Keys, Mark, TERMS, put},
     tests::Setup,
@@ -16,7 +17,7 @@ async fn as_of_earlier_release(workflows: &Workflows, ids: &[&str]) {
     let space = &workflows.hub().space;
     let mut writes = Vec::new();
     for id in ids {
-        let keys = Keys::new("shop", id);
+        let keys = Keys::from_text("shop", id);
         let mut stored = record(space, "shop", id).await.unwrap().unwrap();
         let rows = keys.index_writes(Some(stored.indexed()), None).into_iter();
         let is_term = |write: &Write| matches!(write, Write::Delete { key } if TERMS.range(&()).contains(key));
@@ -24,7 +25,7 @@ async fn as_of_earlier_release(workflows: &Workflows, ids: &[&str]) {
         stored.summary = None;
         writes.push(put(keys.record, &stored));
     }
-    let keys = Keys::new("shop", "gone");
+    let keys = Keys::from_text("shop", "gone");
     let gone = record(space, "shop", "gone").await.unwrap().unwrap();
     writes.extend(keys.listing_writes(Some(&gone.indexed()), None));
     writes.push(Write::Delete { key: keys.record });
@@ -37,7 +38,7 @@ async fn fill(setup: &Setup, shop: &Workflows) -> String {
         run(setup, shop, id, json!({"steps": [step, "wait sent"], "tags": {"of": "ann"}})).await;
     }
     shop.terminate("gone", None, false).await.unwrap();
-    let (groups, _) = shop.failures(&filter(json!({}))).await.unwrap();
+    let groups = shop.failures(&filter(json!({}))).await.unwrap().items;
     groups[0].sample.1.error().unwrap().cause.to_string()
 }
 
@@ -86,7 +87,7 @@ async fn the_index_is_built_again_after_a_rollback() {
     }
     before.close().await;
     as_of_earlier_release(&before, &["failed", "waits", "a0", "a69"]).await;
-    let listed = put(ALL_BY_TIME.key(&("shop".to_owned(),)), &Mark {});
+    let listed = put(ALL_BY_TIME.key(&(EngineName::from_text("shop"),)), &Mark {});
     before.hub().space.write(vec![listed]).await.unwrap();
 
     let shop = setup.app("shop");

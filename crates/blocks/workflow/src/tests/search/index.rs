@@ -4,6 +4,8 @@ use super::{connect, filter, found, paged, rows_of, run, shop};
 use crate::{
     Extension, Instance, Order, Rerun, Retention, Retry, WorkflowError,
     api::problems::problems,
+    client::PurgeMode,
+    findings::Findings,
     tables::{Keys, put},
     tests::Setup,
 };
@@ -68,12 +70,12 @@ async fn no_row_outlives_a_purge_the_retention_or_the_reuse_of_an_id() {
     for id in ["purged", "expired", "reused"] {
         run(&setup, &shop, id, json!({"steps": ["fail"], "tags": {"of": "ann"}})).await;
     }
-    shop.purge("purged", true, false).await.unwrap();
+    shop.purge("purged", PurgeMode { recurse: true, force: false }).await.unwrap();
     run(&setup, &shop, "reused", json!({"steps": ["wait packed"]})).await;
     setup.pass(60).await;
     assert_eq!(found(&shop, json!({"tags": {"of": "ann"}})).await, "");
     assert_eq!(found(&shop, json!({"name": "order"})).await, "reused");
-    shop.purge("reused", true, true).await.unwrap();
+    shop.purge("reused", PurgeMode { recurse: true, force: true }).await.unwrap();
     for id in ["purged", "expired", "reused"] {
         assert_eq!(rows_of(&shop, id).await, [0; 0], "{id}");
     }
@@ -115,7 +117,7 @@ async fn a_long_join_over_workflows_and_sagas_loses_nothing() {
             }
         }
         let engine = if is_match && number % 2 == 1 { sagas } else { &shop };
-        let keys = Keys::new(engine.app(), &format!("{number:04}"));
+        let keys = Keys::new(engine.name(), &format!("{number:04}"));
         writes.push(put(keys.record.clone(), &record));
         writes.extend(keys.index_writes(None, Some(record.indexed())));
         expected.extend(is_match.then_some(keys.instance));
@@ -133,7 +135,7 @@ async fn failures_are_grouped_and_the_recent_ones_are_problems() {
     for (id, step) in [("ann", "fail"), ("bob", "fail"), ("cy", "raise"), ("di", "pay")] {
         run(&setup, &shop, id, json!({"steps": [step]})).await;
     }
-    let (groups, is_complete) = shop.failures(&filter(json!({}))).await.unwrap();
+    let Findings { items: groups, is_complete } = shop.failures(&filter(json!({}))).await.unwrap();
     let shown = Vec::from_iter(groups.iter().map(|group| (group.count, &*group.sample.0)));
     assert_eq!((shown, is_complete), (vec![(2, "bob"), (1, "cy")], true));
     assert!(groups[0].first_us < groups[0].last_us);
@@ -144,7 +146,7 @@ async fn failures_are_grouped_and_the_recent_ones_are_problems() {
         let problems = problems(&shop, &Apps::default(), &[].into()).await.unwrap();
         Vec::from_iter(problems.into_iter().map(|it| format!("{}: {}", it.what, it.cause)))
     };
-    shop.purge("cy", true, false).await.unwrap();
+    shop.purge("cy", PurgeMode { recurse: true, force: false }).await.unwrap();
     let expected = "2 instances of order have failed at fail in the last hour (last: bob): KeyError: no price for bob";
     assert_eq!(reported().await, [expected]);
     shop.close().await;
@@ -164,7 +166,7 @@ async fn a_paused_instance_has_the_cause_of_a_failed_one_until_it_is_retried() {
     run(&setup, &shop, "paused", steps).await;
     run(&setup, &shop, "first", json!({"steps": ["raise"]})).await;
     shop.suspend("paused", None).await.unwrap();
-    let (groups, _) = shop.failures(&filter(json!({}))).await.unwrap();
+    let groups = shop.failures(&filter(json!({}))).await.unwrap().items;
     assert_eq!(Vec::from_iter(groups.iter().map(|group| group.count)), [2, 1]);
     let of_step = json!({"error": "KeyError", "failedStep": "fail"});
     assert_eq!(found(&shop, of_step.clone()).await, "failed paused");
