@@ -279,7 +279,7 @@ impl Access {
         observer: Option<&dyn Observer>,
     ) -> Result<bool, StoreFault> {
         let app = self.engine.app();
-        if caller.is_empty() || caller == app.as_str() || self.engine.is_extension() {
+        if caller.is_empty() || caller == app.as_str() || caller == self.engine.as_str() {
             return Ok(true);
         }
         let Some(event) = &event.event_type else { return Ok(true) };
@@ -289,6 +289,7 @@ impl Access {
             EventType::ExecutionStarted(start) => &start.name,
             _ => name,
         };
+        // A workflow can name the engine of an extension as its target. The policy of the app covers that too.
         let decided = self.decide(caller, app, action, Subject::Named(name)).await?;
         let Some(is_allowed) = decided else { return Ok(true) };
         if let Some(observer) = observer {

@@ -52,6 +52,23 @@ async fn denied_calls_fail_and_never_run_even_if_they_were_sent_before_the_app_f
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_policy_covers_what_a_workflow_sends_to_an_extension() {
+    let setup = Setup::new();
+    let [shop, pay] = ["shop", "pay"].map(|id| setup.app(id));
+    let sagas = pay.extension(crate::Extension::new("sagas", "saga", WorkflowError::NotForSagas));
+    setup.scripted(&shop);
+    setup.scripted(sagas);
+    sagas.start(start("s", "refund", "event")).await.unwrap();
+
+    for (allowed, expected) in [("get", Running), ("raise", OrchestrationStatus::Completed)] {
+        pay.set_access_policies(&policy("refund", &[allowed])).await;
+        shop.start(start(allowed, "order", "send:pay~sagas:s")).await.unwrap();
+        setup.pass(60).await;
+        assert_eq!(status(sagas, "s").await, Some(expected), "with {allowed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_request_needs_its_own_operation() {
     let setup = Setup::new();
     let pay = setup.app("pay");

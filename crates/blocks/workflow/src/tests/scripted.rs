@@ -166,6 +166,8 @@ fn next_action(
         }
         _ => return Vec::new(),
     };
-    let router = Some(pb::TaskRouter { target_app_id: Some(app.to_owned()), ..Default::default() });
+    // A colon separates the parts of a step, so a script names an extension as `pay~sagas`.
+    let target_app_id = Some(app.replace('~', ":"));
+    let router = Some(pb::TaskRouter { target_app_id, ..Default::default() });
     vec![pb::WorkflowAction { id, router, workflow_action_type: Some(action) }]
 }
