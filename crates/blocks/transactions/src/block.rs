@@ -6,7 +6,7 @@ use crate::{
     tables::{TRANSACTIONS, Transaction},
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Blocks, Description, FromStore, Host,
@@ -27,7 +27,7 @@ pub struct TransactionsBlock;
 struct Store(Space);
 
 /// No request deletes the record of a transaction. Once it has ended, only its id and its decision are still needed.
-fn erase_quotes(_: &(String, String), record: &mut Transaction) {
+fn erase_quotes(_: &(StorageName, String), record: &mut Transaction) {
     if record.due_ms > 0 {
         return;
     }
@@ -72,7 +72,12 @@ impl Lifecycle for TransactionsBlock {
         if let Some(Store(space)) = host.part().get() {
             let participants = || Box::new(api::HostParticipants(Arc::downgrade(host)));
             host.part().get_or_init(|| {
-                Coordinator::new(space, &host.storage_name(), outrigger_work::LEASE, participants())
+                Coordinator::new(
+                    space,
+                    &host.typed_storage_name(),
+                    outrigger_work::LEASE,
+                    participants(),
+                )
             });
         }
         Box::pin(async {})
@@ -137,10 +142,11 @@ impl Diagnostics for TransactionsBlock {
 
 impl Scaling for TransactionsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
-        Box::pin(async {
+        Box::pin(async move {
             let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
-            let open = crate::recovery::unsettled(space, app).await?.len() as u64;
-            Ok((open > 0).then_some(("transactions", open)).into_iter().collect())
+            let app = StorageName::from_text(app);
+            let open = crate::recovery::unsettled(space, &app).await?.len() as u64;
+            Ok(if open > 0 { vec![("transactions", open)] } else { Vec::new() })
         })
     }
 }

@@ -24,13 +24,13 @@ pub(crate) enum TransactionCommand {
     #[command(alias = "ls")]
     List(ClientArgs),
     /// Print one, with its participants in doubt and why they are.
-    Show(One),
+    Show(TransactionArgs),
     /// Stop telling its participants in doubt, because they are gone or you have settled them.
-    Forget(One),
+    Forget(TransactionArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct One {
+pub(crate) struct TransactionArgs {
     /// The transaction.
     id: String,
     #[command(flatten)]
@@ -49,11 +49,11 @@ impl Commands for Command {
         let Self::Transaction(command) = self;
         match &command {
             TransactionCommand::List(args) => {
-                let all = ListTransactions::call(&args.runtime.client(&context)?, [])
+                let transactions = ListTransactions::call(&args.runtime.client(&context)?, [])
                     .send("transactions")
                     .await?
                     .transactions;
-                let rows = all.iter().map(|transaction| {
+                let rows = transactions.iter().map(|transaction| {
                     let names: Vec<_> = transaction.in_doubt.iter().map(|party| &*party.name).collect();
                     json!({ "id": transaction.id, "status": transaction.status, "beganAt": transaction.began_at, "inDoubt": names.join(", ") })
                 });
@@ -61,11 +61,11 @@ impl Commands for Command {
                     format @ OutputFormat::Table => {
                         output::rows(format, &COLUMNS, &rows.collect::<Vec<_>>())
                     }
-                    format => output::rows(format, &COLUMNS, &all),
+                    format => output::rows(format, &COLUMNS, &transactions),
                 }
             }
-            TransactionCommand::Show(One { id, client_args })
-            | TransactionCommand::Forget(One { id, client_args }) => {
+            TransactionCommand::Show(TransactionArgs { id, client_args })
+            | TransactionCommand::Forget(TransactionArgs { id, client_args }) => {
                 let client = client_args.runtime.client(&context)?;
                 let what = format!("transaction {id}");
                 let shown = match command {
@@ -86,11 +86,13 @@ impl Commands for Command {
 
 /// Fails if instances of the app on this machine have different transactions with this id, as they can with stores of their own.
 async fn check_unambiguous(args: &ClientArgs, id: &str, context: &Context) -> Result<(), Failure> {
-    let mut found = Vec::new();
-    for client in
-        args.runtime.clients(context)?.iter().filter(|_| args.runtime.port.http_port.is_none())
-    {
-        found.extend(
+    let clients = args.runtime.clients(context)?;
+    if args.runtime.port.http_port.is_some() {
+        return Ok(());
+    }
+    let mut beginnings = Vec::new();
+    for client in &clients {
+        beginnings.extend(
             GetTransaction::call(client, [id])
                 .send(id)
                 .await
@@ -98,7 +100,7 @@ async fn check_unambiguous(args: &ClientArgs, id: &str, context: &Context) -> Re
                 .map(|transaction| transaction.began_at),
         );
     }
-    if found.iter().any(|began| *began != found[0]) {
+    if beginnings.iter().any(|began| *began != beginnings[0]) {
         let what = format!("instances of the app have different transactions {id}");
         return Err(
             Failure::new("OUTR-0001", Exit::Usage, what).help("choose one with --dapr-http-port")

@@ -1,11 +1,12 @@
 //! [`Coordinator`]: drives the transactions of one app through both phases.
 
-use crate::tables::{
-    Decision, IDENTITIES, Identity, Party, TIMERS, TRANSACTIONS, Timer, Transaction,
+use crate::{
+    error::ParticipantError,
+    tables::{Decision, IDENTITIES, Identity, Party, TIMERS, TRANSACTIONS, Timer, Transaction},
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, whole_millis, within};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, Wall, World, whole_millis, within};
 use outrigger_keyspace::{Durability, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::json::Json;
 use outrigger_work::{Drain, RETRY_DELAY, planted::Bug};
@@ -56,8 +57,11 @@ pub trait Participants: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<String, No>>;
 
     /// Tells it the decision, perhaps again.
-    fn finish<'a>(&'a self, branch: Branch<'a>, commits: bool)
-    -> BoxFuture<'a, Result<(), String>>;
+    fn finish<'a>(
+        &'a self,
+        branch: Branch<'a>,
+        commits: bool,
+    ) -> BoxFuture<'a, Result<(), ParticipantError>>;
 
     /// The prepared branches whose names begin with `prefix`, each after its binding, as far as bindings answer.
     fn prepared<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Vec<(String, String)>>;
@@ -89,13 +93,20 @@ pub enum RunError {
     Unknown(StoreFault),
 }
 
+/// The record under the id of a proposal.
+enum Beginning {
+    New(Transaction),
+    /// That of an earlier request.
+    Existing(Transaction),
+}
+
 /// The coordinator of one app. Cheap to clone.
 #[derive(Clone)]
 pub struct Coordinator(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub(crate) space: Space,
-    pub(crate) app: String,
+    pub(crate) app: StorageName,
     /// How long a transaction stays with a process that does not respond.
     pub(crate) lease: Duration,
     pub(crate) participants: Box<dyn Participants>,
@@ -110,13 +121,13 @@ impl Coordinator {
     #[must_use]
     pub fn new(
         space: &Space,
-        app: &str,
+        app: &StorageName,
         lease: Duration,
         participants: Box<dyn Participants>,
     ) -> Self {
         let space = space.clone().with_durability(Durability::Flush);
-        let app = app.to_owned();
-        let own = Self(Arc::new(Shared {
+        let app = app.clone();
+        let coordinator = Self(Arc::new(Shared {
             space,
             app,
             lease,
@@ -125,9 +136,11 @@ impl Coordinator {
             closed: CancellationToken::new(),
             foreign: watch::Sender::default(),
         }));
-        let recovering = own.0.closed.clone().run_until_cancelled_owned(own.clone().recover());
-        drop(own.world().spawn("transactions", Box::pin(async { recovering.await.unwrap_or(()) })));
-        own
+        let recovering =
+            coordinator.0.closed.clone().run_until_cancelled_owned(coordinator.clone().recover());
+        let task = Box::pin(async { recovering.await.unwrap_or(()) });
+        drop(coordinator.world().spawn("transactions", task));
+        coordinator
     }
 
     /// Takes over no more, and gives the transactions under way `grace` to be settled.
@@ -146,10 +159,10 @@ impl Coordinator {
     /// # Errors
     /// See [`RunError`].
     pub async fn run(&self, proposal: Proposal) -> Result<Transaction, RunError> {
-        let own = self.clone();
+        let coordinator = self.clone();
         let (sender, result) = oneshot::channel();
         self.0.tasks.spawn(self.world(), "transaction", async move {
-            drop(sender.send(own.drive(proposal).await))
+            drop(sender.send(coordinator.drive(proposal).await))
         });
         let stopped = StoreFault::Unavailable("this runtime is stopping".to_owned());
         result.await.unwrap_or(Err(RunError::Unknown(stopped)))
@@ -158,50 +171,47 @@ impl Coordinator {
     async fn drive(&self, mut proposal: Proposal) -> Result<Transaction, RunError> {
         // All transactions take their participants in one order, so none waits for another in a circle.
         proposal.parties.sort_by(|(a, _), (b, _)| (&a.name, &a.path).cmp(&(&b.name, &b.path)));
-        let (mut own, is_new) = self.begin(&proposal).await.map_err(RunError::NotBegun)?;
-        if !is_new {
-            return if own.fingerprint == proposal.fingerprint {
-                Ok(own)
-            } else {
-                Err(RunError::Different)
-            };
-        }
-        let id = own.id.clone();
-        let name = own.name.clone();
-        let deciding = async {
-            self.prepare(&mut own, &proposal).await;
-            if Bug::CommitBeforeDecision.is_planted() {
-                self.tell(&own).await;
+        let mut draft = match self.begin(&proposal).await.map_err(RunError::NotBegun)? {
+            Beginning::New(record) => record,
+            Beginning::Existing(record) if record.fingerprint == proposal.fingerprint => {
+                return Ok(record);
             }
-            self.decide(&own).await
+            Beginning::Existing(_) => return Err(RunError::Different),
+        };
+        let id = draft.id.clone();
+        let name = draft.name.clone();
+        let deciding = async {
+            self.prepare(&mut draft, &proposal).await;
+            if Bug::CommitBeforeDecision.is_planted() {
+                self.tell(&draft).await;
+            }
+            self.decide(&draft).await
         };
         match self.holding((&id, &name), deciding).await {
             Ok(decided) => Ok(self.settle(decided).await),
             // Only this process could have decided to commit.
-            Err(_) if own.decision() == Decision::Abort => Ok(self.settle(own).await),
+            Err(_) if draft.decision() == Decision::Abort => Ok(self.settle(draft).await),
             Err(fault) => Err(RunError::Unknown(fault)),
         }
     }
 
-    /// Stores a new transaction. Returns the record, and whether it is that.
-    async fn begin(&self, proposal: &Proposal) -> Result<(Transaction, bool), StoreFault> {
+    /// Stores a new transaction, unless its id is taken.
+    async fn begin(&self, proposal: &Proposal) -> Result<Beginning, StoreFault> {
         let app = &(self.0.app.clone(),);
         let random = self.world().random();
         let body = |tx: Tx| async move {
-            if let Some(known) = self.read(&tx, &proposal.id).await? {
-                return Ok((known, false));
+            if let Some(existing) = self.read(&tx, &proposal.id).await? {
+                return Ok(Beginning::Existing(existing));
             }
-            let identity =
-                tx.get(&IDENTITIES, app).await?.map(|(identity, _)| identity).unwrap_or_else(
-                    || {
-                        let identity = Identity {
-                            prefix: format!("outrigger:{:016x}:", self.world().random()),
-                            lost_after_ms: None,
-                        };
-                        tx.put(&IDENTITIES, app, &identity, None);
-                        identity
-                    },
-                );
+            let identity = match tx.get(&IDENTITIES, app).await? {
+                Some((identity, _)) => identity,
+                None => {
+                    let prefix = format!("outrigger:{:016x}:", self.world().random());
+                    let identity = Identity { prefix, lost_after_ms: None };
+                    tx.put(&IDENTITIES, app, &identity, None);
+                    identity
+                }
+            };
             let mut new = Transaction {
                 id: proposal.id.clone(),
                 name: format!("{}{random:016x}", identity.prefix),
@@ -213,54 +223,56 @@ impl Coordinator {
                 ..Transaction::default()
             };
             self.write(&tx, &mut new, self.0.lease);
-            Ok((new, true))
+            Ok(Beginning::New(new))
         };
         self.transact(body).await
     }
 
-    /// Prepares the participants until one does not agree, and notes in `own` what this process would decide.
-    async fn prepare(&self, own: &mut Transaction, proposal: &Proposal) {
+    /// Prepares the participants until one does not agree, and notes in `draft` what this process would decide.
+    async fn prepare(&self, draft: &mut Transaction, proposal: &Proposal) {
         let deadline = Deadline::after(self.world(), proposal.timeout);
         for (index, (party, work)) in proposal.parties.iter().enumerate() {
-            let branch = Branch { name: &own.branch(index), transaction: own, party, deadline };
+            let branch = Branch { name: &draft.branch(index), transaction: draft, party, deadline };
             let vote =
                 within(self.world(), deadline, self.0.participants.prepare(branch, work)).await;
-            let (asked, why) = match vote
-                .unwrap_or_else(|_| Err(No::Unknown("it has not answered in time".to_owned())))
-            {
+            let vote =
+                vote.unwrap_or_else(|_| Err(No::Unknown(ParticipantError::Elapsed.to_string())));
+            // The participants from `first_unprepared` on hold nothing, so they need not be told of the abort.
+            let (first_unprepared, why) = match vote {
                 Ok(token) => {
-                    own.parties[index].token = token;
+                    draft.parties[index].token = token;
                     continue;
                 }
                 Err(No::Refused(why)) => (index, why),
                 Err(No::Unknown(why)) => (index + 1, why),
             };
-            own.parties[asked..].iter_mut().for_each(|party| party.is_settled = true);
-            own.reason = format!("{} was not prepared: {why:.500}", party.name);
-            return own.set_decision(Decision::Abort);
+            draft.parties[first_unprepared..].iter_mut().for_each(|party| party.is_settled = true);
+            draft.reason = format!("{} was not prepared: {why:.500}", party.name);
+            return draft.set_decision(Decision::Abort);
         }
-        own.set_decision(Decision::Commit);
+        draft.set_decision(Decision::Commit);
     }
 
-    /// Stores the decision in `own`, unless another process has aborted first. Returns the record.
-    async fn decide(&self, own: &Transaction) -> Result<Transaction, StoreFault> {
+    /// Stores the decision in `draft`, unless another process has aborted first. Returns the record.
+    async fn decide(&self, draft: &Transaction) -> Result<Transaction, StoreFault> {
         let body = |tx: Tx| async move {
-            let found = self.read(&tx, &own.id).await?.filter(|record| record.name == own.name);
+            let found = self.read(&tx, &draft.id).await?.filter(|record| record.name == draft.name);
             let gone = || {
                 TransactError::Refused(StoreFault::Unavailable("the record has expired".to_owned()))
             };
             let mut record = found.ok_or_else(gone)?;
-            if record.decision() == Decision::Undecided || record.decision == own.decision {
-                (record.decision, record.reason) = (own.decision, own.reason.clone());
+            if record.decision() == Decision::Undecided || record.decision == draft.decision {
+                record.decision = draft.decision;
+                record.reason.clone_from(&draft.reason);
             }
             // Those that were told of an abort before this process had prepared them are told again.
-            record.parties.clone_from(&own.parties);
+            record.parties.clone_from(&draft.parties);
             self.write(&tx, &mut record, self.0.lease);
             Ok(record)
         };
         for _ in 1..DECIDING_ATTEMPTS {
             match self.transact(body).await {
-                Err(_) if own.decision() == Decision::Commit => {
+                Err(_) if draft.decision() == Decision::Commit => {
                     self.world().sleep(RETRY_DELAY).await
                 }
                 decided => return decided,
@@ -281,18 +293,14 @@ impl Coordinator {
             }
             let branch =
                 Branch { name: &record.branch(index), transaction: record, party, deadline };
-            let told = within(
-                self.world(),
-                deadline,
-                self.0.participants.finish(branch, record.decision() == Decision::Commit),
-            )
-            .await;
-            let error =
-                told.unwrap_or_else(|_| Err("it has not answered in time".to_owned())).err();
-            Party {
-                is_settled: error.is_none(),
-                error: format!("{:.500}", error.unwrap_or_default()),
-                ..party.clone()
+            let finishing =
+                self.0.participants.finish(branch, record.decision() == Decision::Commit);
+            let result = within(self.world(), deadline, finishing).await;
+            match result.unwrap_or(Err(ParticipantError::Elapsed)) {
+                Ok(()) => Party { is_settled: true, error: String::new(), ..party.clone() },
+                Err(error) => {
+                    Party { error: format!("{:.500}", error.to_string()), ..party.clone() }
+                }
             }
         };
         join_all(record.parties.iter().enumerate().map(tell)).await
@@ -374,15 +382,19 @@ impl Coordinator {
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn get(&self, app: &str, id: &str) -> Result<Option<Transaction>, StoreFault> {
-        let key = TRANSACTIONS.key(&(app.to_owned(), id.to_owned()));
+    pub async fn get(
+        &self,
+        app: &StorageName,
+        id: &str,
+    ) -> Result<Option<Transaction>, StoreFault> {
+        let key = TRANSACTIONS.key(&(app.clone(), id.to_owned()));
         let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
         Ok(value.map(|row| TRANSACTIONS.decode(row.bytes)).transpose()?)
     }
 
     /// `None` if `app` has never coordinated a transaction with this store.
-    pub(crate) async fn identity(&self, app: &str) -> Result<Option<Identity>, StoreFault> {
-        let key = IDENTITIES.key(&(app.to_owned(),));
+    pub(crate) async fn identity(&self, app: &StorageName) -> Result<Option<Identity>, StoreFault> {
+        let key = IDENTITIES.key(&(app.clone(),));
         let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
         Ok(value.map(|row| IDENTITIES.decode(row.bytes)).transpose()?)
     }

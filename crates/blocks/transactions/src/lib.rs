@@ -10,7 +10,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `coordinator.rs` | both phases |
+//! | `coordinator.rs`, `error.rs` | both phases; why a participant is not reached |
 //! | `recovery.rs` | transactions that nobody drives, and prepared ones that have no record |
 //! | `restored.rs` | those that wait for an operator after a restore |
 //! | `api/`, `command.rs` | the real participants, the routes and problems; the command `transaction` |
@@ -20,10 +20,12 @@ pub mod api;
 mod block;
 mod command;
 mod coordinator;
+mod error;
 mod recovery;
 mod restored;
 mod tables;
 
 pub use block::TransactionsBlock;
 pub use coordinator::{Branch, Coordinator, No, Participants, Proposal, RunError};
+pub use error::ParticipantError;
 pub use tables::{Decision, Party, Transaction};

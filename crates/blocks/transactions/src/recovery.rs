@@ -7,7 +7,7 @@ use crate::{
     coordinator::{Branch, Coordinator},
     tables::{Decision, IDENTITIES, Party, TIMERS, TRANSACTIONS, Transaction},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{Level, Space, StoreFault, Tx};
 use outrigger_work::{Limit, Scan, TimeUnit, Timers, planted::Bug, until_done};
 use std::time::Duration;
@@ -39,9 +39,10 @@ impl Coordinator {
                     let taken =
                         until_done(self.world(), "transactions", || self.take_over(&timer.key))
                             .await;
-                    if let Some((record, own)) = taken.map(|record| (record, self.clone())) {
+                    if let Some(record) = taken {
+                        let coordinator = self.clone();
                         self.0.tasks.spawn(self.world(), "transaction", async move {
-                            drop(own.settle(record).await)
+                            drop(coordinator.settle(record).await)
                         });
                     }
                 }
@@ -59,11 +60,11 @@ impl Coordinator {
     /// Returns the record if its timer is still this one. It is decided then.
     async fn take_over(
         &self,
-        timer: &(String, u64, String),
+        (_, due_ms, id): &(StorageName, u64, String),
     ) -> Result<Option<Transaction>, StoreFault> {
         let body = |tx: Tx| async move {
             let Some(mut record) =
-                self.read(&tx, &timer.2).await?.filter(|record| record.due_ms == timer.1)
+                self.read(&tx, id).await?.filter(|record| record.due_ms == *due_ms)
             else {
                 return Ok(None);
             };
@@ -109,17 +110,18 @@ impl Coordinator {
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn open(&self, app: &str) -> Result<Vec<Transaction>, StoreFault> {
+    pub async fn open(&self, app: &StorageName) -> Result<Vec<Transaction>, StoreFault> {
         unsettled(&self.0.space, app).await
     }
 }
 
-pub(crate) async fn unsettled(space: &Space, app: &str) -> Result<Vec<Transaction>, StoreFault> {
+pub(crate) async fn unsettled(
+    space: &Space,
+    app: &StorageName,
+) -> Result<Vec<Transaction>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let timers = Scan::new(&*snapshot, &TIMERS, TIMERS.range(&(app.to_owned(),)))
-        .limit(LISTED)
-        .rows()
-        .await?;
+    let timers =
+        Scan::new(&*snapshot, &TIMERS, TIMERS.range(&(app.clone(),))).limit(LISTED).rows().await?;
     let keys: Vec<_> =
         timers.into_iter().map(|timer| TRANSACTIONS.key(&(timer.key.0, timer.key.2))).collect();
     let records = snapshot

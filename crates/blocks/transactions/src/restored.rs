@@ -5,7 +5,7 @@ use crate::{
     coordinator::{PAUSE_MAX, TIMEOUT},
     tables::{Decision, IDENTITIES, Identity, TIMERS, TRANSACTIONS, Timer, Transaction},
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_server::{
     FromStore,
@@ -21,11 +21,11 @@ impl Transaction {
         self.due_ms == NEVER_MS
     }
 
-    fn write_with_timer(mut self, tx: &Tx, app: &str, due_ms: u64) {
-        tx.delete(&TIMERS, &(app.to_owned(), self.due_ms, self.id.clone()));
+    fn write_with_timer(mut self, tx: &Tx, app: &StorageName, due_ms: u64) {
+        tx.delete(&TIMERS, &(app.clone(), self.due_ms, self.id.clone()));
         self.due_ms = due_ms;
-        tx.put(&TIMERS, &(app.to_owned(), due_ms, self.id.clone()), &Timer {}, None);
-        tx.put(&TRANSACTIONS, &(app.to_owned(), self.id.clone()), &self, None);
+        tx.put(&TIMERS, &(app.clone(), due_ms, self.id.clone()), &Timer {}, None);
+        tx.put(&TRANSACTIONS, &(app.clone(), self.id.clone()), &self, None);
     }
 }
 
@@ -47,19 +47,20 @@ async fn rule(
     now: Wall,
 ) -> Result<(), TransactError<RulingError>> {
     let refused = |why| Err(TransactError::Refused(RulingError::Refused(why)));
+    let app = StorageName::from_text(work.app.as_str());
     if work.kind == LOST {
         if ruling != Ruling::Undo {
             return refused(
                 "the store has no record of them: settle the participants that are prepared, and then undo this entry",
             );
         }
-        let app = (work.app.clone(),);
-        if let Some((identity, _)) = tx.get(&IDENTITIES, &app).await? {
-            tx.put(&IDENTITIES, &app, &Identity { lost_after_ms: None, ..identity }, None);
+        let key = (app,);
+        if let Some((identity, _)) = tx.get(&IDENTITIES, &key).await? {
+            tx.put(&IDENTITIES, &key, &Identity { lost_after_ms: None, ..identity }, None);
         }
         return Ok(());
     }
-    let found = tx.get(&TRANSACTIONS, &(work.app.clone(), work.id.clone())).await?;
+    let found = tx.get(&TRANSACTIONS, &(app.clone(), work.id.clone())).await?;
     let (mut record, _) = found
         .filter(|(record, _)| record.waits_for_operator())
         .ok_or(TransactError::Refused(RulingError::NotWaiting))?;
@@ -75,7 +76,7 @@ async fn rule(
             "an operator has undone it after a restore".clone_into(&mut record.reason);
         }
     }
-    record.write_with_timer(&tx, &work.app, now.0);
+    record.write_with_timer(&tx, &app, now.0);
     Ok(())
 }
 
@@ -91,7 +92,7 @@ impl Recovery for TransactionRecovery {
             })
             .await?;
             let lost_after_ms = Some(space.now().0);
-            let note_loss = |tx: &Tx, app: &(String,), identity| {
+            let note_loss = |tx: &Tx, app: &(StorageName,), identity| {
                 tx.put(&IDENTITIES, app, &Identity { lost_after_ms, ..identity }, None)
             };
             rewrite(space, &IDENTITIES, |identity| identity.lost_after_ms.is_none(), note_loss)

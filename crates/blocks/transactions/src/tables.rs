@@ -7,11 +7,12 @@
 //! | `0x0d02` | app | [`Identity`]: tells the app's branches from those of an app of the same name with another store |
 
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::Table;
 
-pub(crate) const TRANSACTIONS: Table<(String, String), Transaction> = Table::new(0x0d00);
-pub(crate) const TIMERS: Table<(String, u64, String), Timer> = Table::new(0x0d01);
-pub(crate) const IDENTITIES: Table<(String,), Identity> = Table::new(0x0d02);
+pub(crate) const TRANSACTIONS: Table<(StorageName, String), Transaction> = Table::new(0x0d00);
+pub(crate) const TIMERS: Table<(StorageName, u64, String), Timer> = Table::new(0x0d01);
+pub(crate) const IDENTITIES: Table<(StorageName,), Identity> = Table::new(0x0d02);
 
 /// The record of a transaction. Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -6,6 +6,7 @@ use super::{
     participants::database,
 };
 use crate::{Coordinator, Decision, Party, Proposal, RunError};
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{json, spellings};
 use outrigger_server::{
@@ -14,7 +15,7 @@ use outrigger_server::{
     fresh_id,
     http::{Exchange, Request, answer::Json, query::Parameter},
     idempotency::{digest, key_in},
-    names, parameters, routes, storage_name,
+    names, parameters, routes,
 };
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,8 +23,8 @@ const PARTICIPANTS_MAX: usize = 32;
 const STATEMENTS_MAX: usize = 1_000;
 /// The longest id, so that the name of a branch fits PostgreSQL's 200 bytes.
 const ID_BYTES_MAX: usize = 100;
-/// The default and the longest timeout.
-const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(3_600));
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 const AFTER_RESTORE: &str = "may or may not be committed: the store was restored, and an operator has yet to decide (`outrigger restored list`)";
 
 routes! {
@@ -65,12 +66,12 @@ parameters! {
 }
 
 impl CoordinatorQuery {
-    fn app(&self, host: &Host) -> Result<String, Fault> {
+    fn app(&self, host: &Host) -> Result<StorageName, Fault> {
         match self.app_id.get().filter(|id| !id.is_empty()) {
             Some(id) if id.contains('/') || id.len() > 255 => {
                 Err(malformed("appID is the id of an app of the same namespace"))
             }
-            id => Ok(storage_name(&host.namespace, id.unwrap_or(&host.app_id))),
+            id => Ok(StorageName::new(&host.namespace, id.unwrap_or(&host.app_id))),
         }
     }
 }
@@ -94,8 +95,8 @@ fn checked(id: &str) -> Result<&str, Fault> {
     })
 }
 
-fn party(host: &Host, given: NewParticipant) -> Result<(Party, json::Json), Fault> {
-    match given {
+fn party(host: &Host, participant: NewParticipant) -> Result<(Party, json::Json), Fault> {
+    match participant {
         NewParticipant {
             app: Some(name),
             path: Some(path),
@@ -111,10 +112,10 @@ fn party(host: &Host, given: NewParticipant) -> Result<(Party, json::Json), Faul
             path: None,
             data: None,
             binding: Some(name),
-            statements: Some(all),
-        } if (1..=STATEMENTS_MAX).contains(&all.len()) => {
-            database(host, &name).map_err(|why| malformed(&why))?;
-            Ok((Party { name, ..Party::default() }, json::Json::of(&all)))
+            statements: Some(statements),
+        } if (1..=STATEMENTS_MAX).contains(&statements.len()) => {
+            database(host, &name).map_err(|error| malformed(&error.to_string()))?;
+            Ok((Party { name, ..Party::default() }, json::Json::of(&statements)))
         }
         _ => Err(malformed(
             "a participant has an app, a path without a query, and perhaps data; or a binding and 1 to 1000 statements",
@@ -136,8 +137,8 @@ async fn run(
     }
     let of_key = key.map(|key| digest([key]).iter().map(|byte| format!("{byte:02x}")).collect());
     let id = checked(&id.or(of_key).unwrap_or_else(|| fresh_id(&*x.host.world)))?.to_owned();
-    let timeout = timeout.map_or(Some(TIMEOUTS.0), |text| spellings::duration(&text).ok());
-    let timeout = timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUTS.1);
+    let timeout = timeout.map_or(Some(DEFAULT_TIMEOUT), |text| spellings::duration(&text).ok());
+    let timeout = timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
     let timeout = timeout
         .ok_or_else(|| malformed("timeout is a duration such as 10s, and an hour at most"))?;
     if !(1..=PARTICIPANTS_MAX).contains(&participants.len()) {
@@ -209,24 +210,24 @@ async fn get(
     let [id] = request.path()?;
     let query = request.query();
     let coordinator = coordinator(x.host)?;
-    let named = query.app_id.get().filter(|address| !address.is_empty());
-    let app = query.app(x.host)?;
-    let app = named
-        .and_then(|address| address.split_once('.'))
-        .map_or(app, |(id, namespace)| storage_name(namespace, id));
-    let found = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?;
+    let address = query.app_id.get().filter(|address| !address.is_empty());
+    let mut app = query.app(x.host)?;
+    if let Some((app_id, namespace)) = address.and_then(|address| address.split_once('.')) {
+        app = StorageName::new(namespace, app_id);
+    }
+    let record = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?;
     let identity = coordinator.identity(&app).await.map_err(store_fault)?;
     let lost_after_ms = identity.as_ref().and_then(|identity| identity.lost_after_ms);
     let unknown = || Fault::new(&codes::UNKNOWN, format!("the transaction {id} {AFTER_RESTORE}"));
-    match (found, named) {
+    match (record, address) {
         // It may be the retry of a lost transaction with that id, which is the one that a participant asks about.
-        (Some(found), Some(_)) if lost_after_ms.is_some_and(|ms| found.began_ms > ms) => {
+        (Some(record), Some(_)) if lost_after_ms.is_some_and(|ms| record.began_ms > ms) => {
             Err(unknown())
         }
-        (Some(found), _) => Ok(Json(found.into())),
+        (Some(record), _) => Ok(Json(record.into())),
         // A participant takes 404 for an abort, so it must not get that from the wrong store, or from one that has lost records.
-        (None, Some(named)) if identity.is_none() => Err(malformed(&format!(
-            "{named} has coordinated no transaction with this runtime's store"
+        (None, Some(address)) if identity.is_none() => Err(malformed(&format!(
+            "{address} has coordinated no transaction with this runtime's store"
         ))),
         (None, _) if lost_after_ms.is_some() => Err(unknown()),
         (None, _) => Err(not_found(&id)),

@@ -1,7 +1,7 @@
 //! The participants in a runtime: apps and endpoints with three routes, and bindings whose system has prepared transactions.
 
 use super::messages::SqlStatement;
-use crate::{Branch, No, Participants};
+use crate::{Branch, No, Participants, error::ParticipantError};
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, header};
 use outrigger_bindings::{BindingError, Statement, TwoPhase, api::BindingComponent};
@@ -18,21 +18,20 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct HostParticipants(pub(crate) Weak<Host>);
 
 /// The system behind the binding `name`.
-pub(super) fn database(host: &Host, name: &str) -> Result<Arc<dyn TwoPhase>, String> {
+pub(super) fn database(host: &Host, name: &str) -> Result<Arc<dyn TwoPhase>, ParticipantError> {
     let components = host.components.load();
     let output =
         components.of::<BindingComponent>().get(name).and_then(|binding| binding.output.as_ref());
-    let output = output.ok_or_else(|| {
-        format!("there is no output binding {name}{}", components.why_left_out(name))
+    let output = output.ok_or_else(|| ParticipantError::NoBinding {
+        name: name.to_owned(),
+        why_left_out: components.why_left_out(name),
     })?;
-    output.two_phase().ok_or_else(|| {
-        format!("the binding {name} has no prepared transactions; those of PostgreSQL have")
-    })
+    output.two_phase().ok_or_else(|| ParticipantError::NotTwoPhase(name.to_owned()))
 }
 
 impl HostParticipants {
-    fn host(&self) -> Result<Arc<Host>, String> {
-        self.0.upgrade().ok_or_else(|| "the runtime is stopping".to_owned())
+    fn host(&self) -> Result<Arc<Host>, ParticipantError> {
+        self.0.upgrade().ok_or(ParticipantError::Stopping)
     }
 
     /// Posts to the route `verb` of an app.
@@ -42,16 +41,17 @@ impl HostParticipants {
         (path, verb): (&str, &'static str),
         data: Option<&Json>,
     ) -> Result<(), No> {
-        let host = self.host().map_err(No::Refused)?;
+        let host = self.host().map_err(|error| No::Refused(error.to_string()))?;
         let Branch { name, transaction, party, deadline } = branch;
         let coordinator = host
             .name()
             .address_from(AppName::from_address(&party.name, &host.namespace).namespace());
-        let content = Json::from(
+        let mut content = Json::from(
             json!({ "branch": name, "transaction": transaction.id, "coordinator": coordinator }),
         );
-        let content =
-            data.into_iter().fold(content, |content, data| content.with("data", data.clone()));
+        if let Some(data) = data {
+            content = content.with("data", data.clone());
+        }
         let trace = Trace::from_event(
             &*host.world,
             Some(&transaction.trace),
@@ -110,7 +110,7 @@ impl Participants for HostParticipants {
             let database = self
                 .host()
                 .and_then(|host| database(&host, &branch.party.name))
-                .map_err(No::Refused)?;
+                .map_err(|error| No::Refused(error.to_string()))?;
             let statements: Vec<SqlStatement> = serde_json::from_str(&work.to_string())
                 .map_err(|error| No::Refused(error.to_string()))?;
             let statements =
@@ -130,15 +130,16 @@ impl Participants for HostParticipants {
         &'a self,
         branch: Branch<'a>,
         commits: bool,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ParticipantError>> {
         Box::pin(async move {
             let Some(path) = &branch.party.path else {
                 let database = database(&*self.host()?, &branch.party.name)?;
-                return database.finish((branch.name, &branch.party.token), commits).await;
+                let finished = database.finish((branch.name, &branch.party.token), commits).await;
+                return finished.map_err(|error| ParticipantError::Failed(error.to_string()));
             };
-            let told =
+            let result =
                 self.post(branch, (path, if commits { "commit" } else { "abort" }), None).await;
-            told.map_err(|(No::Refused(why) | No::Unknown(why))| why)
+            result.map_err(|(No::Refused(why) | No::Unknown(why))| ParticipantError::Failed(why))
         })
     }
 

@@ -1,7 +1,7 @@
 //! The transactions whose participants are in doubt, and hold their locks meanwhile.
 
 use crate::{Coordinator, Decision, tables::TIMERS};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Host,
@@ -16,7 +16,9 @@ pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProbl
     let space = &coordinator.0.space;
     let mut problems = Vec::new();
     let stored =
-        stored_apps(&*space.snapshot(Level::Linearizable).await?, &TIMERS, |key| key.0).await?;
+        stored_apps(&*space.snapshot(Level::Linearizable).await?, &TIMERS, |key| key.0.into())
+            .await?;
+    let stored = Vec::from_iter(stored.into_iter().map(StorageName::from_text));
     for app in stored.iter().filter(|app| apps.contains(app)) {
         for record in coordinator.open(app).await? {
             let open = || record.parties.iter().filter(|party| !party.is_settled);
@@ -50,7 +52,7 @@ pub(crate) fn foreign_branches(host: &Host) -> Vec<ListedProblem> {
     let Some(coordinator) = host.part::<Coordinator>().get() else { return Vec::new() };
     let problem = |(binding, branch): &(String, String)| {
         let what = format!("{branch} is prepared in {binding}, and this store has no record of it");
-        ListedProblem::new(Severity::Error, "transaction-in-doubt", &host.storage_name(), what)
+        ListedProblem::new(Severity::Error, "transaction-in-doubt", &host.typed_storage_name(), what)
             .cause("the store is a copy or was restored: unless the original still runs, commit it or roll it back by hand")
             .next("outrigger transaction list")
     };
