@@ -2,7 +2,7 @@
 
 use crate::{api, command::Command, store::Jobs, tables::JOBS};
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, FoldedPath, FromStore, HealthWatch, Host,
@@ -55,7 +55,7 @@ impl Block for JobsBlock {
 
 impl Lifecycle for JobsBlock {
     fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Jobs::new(space.clone(), &host.storage_name()));
+        host.part().get_or_init(|| Jobs::new(space.clone(), &host.typed_storage_name()));
     }
 
     fn start(&self, host: &Arc<Host>, health: HealthWatch) {
@@ -134,14 +134,17 @@ impl Scaling for JobsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(jobs) = host.part::<Jobs>().get() else { return Ok(vec![("jobs", 0)]) };
-            Ok(vec![("jobs", api::problems::backlog(&jobs.space, app).await?)])
+            Ok(vec![(
+                "jobs",
+                api::problems::backlog(&jobs.space, &StorageName::from_text(app)).await?,
+            )])
         })
     }
 }
 
 async fn watch_for_first_job(host: Arc<Host>) {
     let Some(jobs) = host.part::<Jobs>().get() else { return };
-    let mut changes = jobs.space.watch(JOBS.range(&(jobs.app.clone(),)));
+    let mut changes = jobs.space.watch(JOBS.range(&(jobs.owner.clone(),)));
     loop {
         let Ok(page) = jobs.list("", None).await else {
             host.world.sleep(RETRY_DELAY).await;

@@ -26,11 +26,11 @@ const CLAIM_FRESH_MS: u64 = 20;
 const FAILURE_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
 pub(crate) type Timer = Row<(String, u64, String), Due>;
-type Failed = TransactError<StoreFault>;
+type CommitFailure = TransactError<StoreFault>;
 
 /// Due jobs, and the claim that they are to get.
 #[derive(Clone, Copy)]
-pub(crate) struct Claiming<'a> {
+pub(crate) struct ClaimRequest<'a> {
     pub(crate) due: &'a [Timer],
     pub(crate) claim: &'a Claim,
     pub(crate) fence: &'a Fence,
@@ -44,7 +44,7 @@ impl Jobs {
     /// an earlier commit may have claimed some.
     pub(crate) async fn claim(
         &self,
-        Claiming { due, claim, fence, sessions, is_first }: Claiming<'_>,
+        ClaimRequest { due, claim, fence, sessions, is_first }: ClaimRequest<'_>,
         is_repeat: bool,
     ) -> Result<Option<Vec<(String, Job)>>, StoreFault> {
         let body = async |tx: Tx| {
@@ -68,7 +68,7 @@ impl Jobs {
                         let due = self.when_due(&tx, name, job, claim).await?;
                         if due.as_ref().is_none_or(|job| job.claim.is_none()) {
                             tracing::warn!(
-                                app = self.app,
+                                app = self.owner,
                                 job = name,
                                 "a job is not called: its time has passed"
                             );
@@ -80,10 +80,13 @@ impl Jobs {
                         None
                     }
                 };
-                claimed
-                    .extend(job.filter(|job| job.claim.is_some()).map(|job| (name.clone(), job)));
+                if let Some(job) = job
+                    && job.claim.is_some()
+                {
+                    claimed.push((name.clone(), job));
+                }
             }
-            Ok::<_, Failed>((is_owner || !claimed.is_empty()).then_some(claimed))
+            Ok::<_, CommitFailure>((is_owner || !claimed.is_empty()).then_some(claimed))
         };
         self.transact(body).await
     }
@@ -95,7 +98,7 @@ impl Jobs {
         name: &str,
         job: Job,
         claim: &Claim,
-    ) -> Result<Option<Job>, Failed> {
+    ) -> Result<Option<Job>, CommitFailure> {
         // The steering matters only if the job may have a window, or is not called. That saves most claims a read.
         let is_steered = job.missed() == Missed::All
             || job.is_skipped(claim.since_ms)
@@ -136,16 +139,18 @@ impl Jobs {
         fence: &Fence,
     ) -> Result<(), StoreFault> {
         let body = async |tx: Tx| {
-            let known = self.read(&tx, name).await?;
+            let existing = self.read(&tx, name).await?;
             let latest = self.space.world().wall().plus(AHEAD_MAX);
-            let is_there = known
-                .as_ref()
-                .is_some_and(|known| known.schedule == job.schedule && !known.ran_after(latest));
+            let is_there = existing.as_ref().is_some_and(|existing| {
+                existing.schedule == job.schedule && !existing.ran_after(latest)
+            });
             if !is_there && fence.holds(&tx).await? {
-                known.inspect(|known| self.remove(&tx, name, known));
+                if let Some(existing) = &existing {
+                    self.remove(&tx, name, existing);
+                }
                 self.put(&tx, name, job);
             }
-            Ok::<_, Failed>(())
+            Ok::<_, CommitFailure>(())
         };
         self.transact(body).await
     }
@@ -161,7 +166,7 @@ impl Jobs {
                 let rewound = |job| Some(Job { next_ms: due.0, claim: None, run: None, ..job });
                 self.change(&tx, name, job, rewound);
             }
-            Ok::<_, Failed>(())
+            Ok::<_, CommitFailure>(())
         };
         self.transact(body).await
     }
@@ -187,7 +192,7 @@ impl Jobs {
                     tx.put(&FAILED, &self.key(name), &last, Some(now.plus(FAILURE_KEPT)));
                 }
             }
-            Ok::<_, Failed>(())
+            Ok::<_, CommitFailure>(())
         };
         self.transact(body).await
     }
@@ -195,7 +200,7 @@ impl Jobs {
     /// The names and claims of the jobs that are being called.
     pub(crate) async fn claims(&self) -> Result<Vec<(String, Claim)>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let range = DUE.range(&(self.app.clone(), RUNNING));
+        let range = DUE.range(&(self.owner.clone(), RUNNING));
         let rows = Scan::new(&*snapshot, &DUE, range).rows().await?;
         Ok(rows.into_iter().filter_map(|row| Some((row.key.2, row.value.claim?))).collect())
     }
@@ -217,15 +222,15 @@ impl Jobs {
                     self.steer(&tx, name, (job, &stored), |job, _| Some(job.interrupted()));
                 }
                 Some(_) => {}
-                None => tx.delete(&DUE, &(self.app.clone(), RUNNING, name.to_owned())),
+                None => tx.delete(&DUE, &(self.owner.clone(), RUNNING, name.to_owned())),
             }
-            Ok::<_, Failed>(())
+            Ok::<_, CommitFailure>(())
         };
         self.transact(body).await
     }
 
     /// Reads a job. A damaged one counts as absent, so that it does not hold up the others.
-    async fn read(&self, tx: &Tx, name: &str) -> Result<Option<Job>, Failed> {
+    async fn read(&self, tx: &Tx, name: &str) -> Result<Option<Job>, CommitFailure> {
         let found = tx.get_raw(&JOBS.key(&self.key(name))).await?;
         let job = found.map(|found| JOBS.decode(found.bytes)).transpose();
         let job = job.inspect_err(|error| tracing::error!(job = name, %error, "a job is damaged"));

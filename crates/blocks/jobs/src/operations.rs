@@ -178,14 +178,14 @@ impl Jobs {
         check(name.trim())?;
         check(name)?;
         let job = Job::planned(new, now)?;
-        let window_ms = window.map(|window| whole_millis(window));
+        let window_ms = window.map(whole_millis);
         let body = async |tx: Tx| {
             let mut steering = Steering { window_ms, ..Steering::default() };
-            if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {
+            if let Some((existing, _)) = tx.get(&JOBS, &self.key(name)).await? {
                 if !overwrite {
                     return Err(TransactError::Refused(JobError::Exists(name.to_owned())));
                 }
-                self.remove(&tx, name, &known);
+                self.remove(&tx, name, &existing);
                 // Apps overwrite their jobs when they start, and a deploy must not end an operator's pause.
                 steering.controls = self.steering(&tx, name).await?.controls;
             }
@@ -218,7 +218,7 @@ impl Jobs {
     /// When the store cannot be read.
     pub async fn list(&self, prefix: &str, after: Option<&str>) -> Result<JobPage, JobError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let mut range = JOBS.range(&(self.app.clone(),));
+        let mut range = JOBS.range(&(self.owner.clone(),));
         range.start = JOBS.key(&self.key(prefix));
         if let Some(after) = after.filter(|after| *after >= prefix) {
             range = range.after(&JOBS.key(&self.key(after)));
@@ -277,8 +277,8 @@ impl Jobs {
 
 /// Works out the next time of the jobs that were timed after `latest` again.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
-    let repair = |tx: &Tx, (app, name): &(String, String), job: Job| {
-        let jobs = Jobs::new(space.clone(), app);
+    let repair = |tx: &Tx, (owner, name): &(String, String), job: Job| {
+        let jobs = Jobs::of_owner(space.clone(), owner.clone());
         jobs.remove(tx, name, &job);
         jobs.put(tx, name, &job.timed_at(space.now()));
     };

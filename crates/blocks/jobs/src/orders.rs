@@ -67,7 +67,7 @@ impl Jobs {
         first: &str,
     ) -> Result<BTreeMap<String, Steering>, JobError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let mut range = STEERING.range(&(self.app.clone(),));
+        let mut range = STEERING.range(&(self.owner.clone(),));
         range.start = STEERING.key(&self.key(first));
         let rows = Scan::new(&*snapshot, &STEERING, range).limit(LISTED_MAX).rows().await?;
         Ok(rows.into_iter().map(|row| (row.key.1, row.value)).collect())

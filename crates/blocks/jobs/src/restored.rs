@@ -24,8 +24,8 @@ async fn restore_steerings(space: &Space) -> Result<(), StoreFault> {
         let Some(last) = rows.last() else { return Ok(()) };
         rest = rest.after(&last.stored_key);
         for row in rows {
-            let (app, name) = row.key;
-            let ordered = Jobs::new(space.clone(), &app).order(&name, &Order::Restore).await;
+            let (owner, name) = row.key;
+            let ordered = Jobs::of_owner(space.clone(), owner).order(&name, &Order::Restore).await;
             // Otherwise the job is gone.
             if let Err(JobOrderError::Job(JobError::Store(fault))) = ordered {
                 return Err(fault);

@@ -5,7 +5,7 @@
 //! not the member's: a process leaves the group at once, and keeps its claims until its calls have ended.
 
 use crate::{
-    claims::Claiming,
+    claims::ClaimRequest,
     operations::NewJob,
     progress::CallFailure,
     store::Jobs,
@@ -106,7 +106,7 @@ impl Jobs {
         let runner = Arc::new(Runner {
             jobs: self.clone(),
             handler,
-            slots: Slots::new(&self.space, STORE, &self.app, 1).with_lease(self.lease),
+            slots: Slots::new(&self.space, STORE, &self.owner, 1).with_lease(self.lease),
             in_flight: watch::Sender::default(),
             tasks: TaskTracker::new(),
             abort: CancellationToken::new(),
@@ -143,7 +143,7 @@ impl Runner {
     }
 
     fn timers(&self) -> JobTimers {
-        Timers::new(&self.jobs.space, &DUE, &(self.jobs.app.clone(),), TimeUnit::Millis)
+        Timers::new(&self.jobs.space, &DUE, &(self.jobs.owner.clone(),), TimeUnit::Millis)
     }
 
     fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
@@ -265,9 +265,9 @@ impl Runner {
             let claim = Claim { session, id: world.random(), since_ms: world.wall().0 };
             let sessions = self.slots.sessions();
             let is_first = std::mem::take(&mut is_first);
-            let claiming = Claiming { due: &due, claim: &claim, fence, sessions, is_first };
+            let request = ClaimRequest { due: &due, claim: &claim, fence, sessions, is_first };
             let mut is_repeat = false;
-            let commit = || self.jobs.claim(claiming, std::mem::replace(&mut is_repeat, true));
+            let commit = || self.jobs.claim(request, std::mem::replace(&mut is_repeat, true));
             let Some(claimed) = until_done(world, STORE, commit).await else { return };
             if !claimed.iter().any(|(_, job)| job.missed() == Missed::All) {
                 had_a_turn.clear();

@@ -1,7 +1,7 @@
 //! [`Jobs`], the handle of the jobs of one app, and the writes that keep a job, its timer and its steering together.
 
 use crate::tables::{DUE, Due, JOBS, Job, STEERING, Steering};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, StorageName};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
 use outrigger_work::LEASE;
 use std::{fmt, time::Duration};
@@ -9,19 +9,38 @@ use std::{fmt, time::Duration};
 /// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// The jobs of one app. Cheap to clone.
+/// Stands between the names of an app and of its binding in the name of an [owner](crate::tables).
+const OF_BINDING: &str = "/bindings/";
+
+/// The app whose own jobs are stored under `owner`; `None` if those are of a binding.
+pub(crate) fn app_of(owner: &str) -> Option<StorageName> {
+    (!owner.contains(OF_BINDING)).then(|| StorageName::from_text(owner))
+}
+
+/// The jobs of one app, or of one of its bindings. Cheap to clone.
 #[derive(Clone)]
 pub struct Jobs {
     pub(crate) space: Space,
-    pub(crate) app: String,
+    pub(crate) owner: String,
     pub(crate) lease: Duration,
 }
 
 impl Jobs {
     /// The jobs of `app` in `space`. Processes that use the same space and name share them.
     #[must_use]
-    pub fn new(space: Space, app: &str) -> Self {
-        Self { space, app: app.to_owned(), lease: LEASE }
+    pub fn new(space: Space, app: &StorageName) -> Self {
+        Self::of_owner(space, app.as_str().to_owned())
+    }
+
+    /// The jobs of a binding of `app`, which the app does not see among its own.
+    #[must_use]
+    pub fn of_binding(space: Space, app: &StorageName, binding: &str) -> Self {
+        Self::of_owner(space, format!("{app}{OF_BINDING}{binding}"))
+    }
+
+    /// The jobs whose stored keys begin with `owner`.
+    pub(crate) fn of_owner(space: Space, owner: String) -> Self {
+        Self { space, owner, lease: LEASE }
     }
 
     /// Sets how long the jobs and calls of an unresponsive process wait for it.
@@ -44,19 +63,19 @@ impl Jobs {
     }
 
     pub(crate) fn key(&self, name: &str) -> (String, String) {
-        (self.app.clone(), name.to_owned())
+        (self.owner.clone(), name.to_owned())
     }
 
     /// Writes a job and its timer.
     pub(crate) fn put(&self, tx: &Tx, name: &str, job: &Job) {
         tx.put(&JOBS, &self.key(name), job, None);
-        let timer = (self.app.clone(), job.timer_ms(), name.to_owned());
+        let timer = (self.owner.clone(), job.timer_ms(), name.to_owned());
         tx.put(&DUE, &timer, &Due { claim: job.claim.clone() }, None);
     }
 
     pub(crate) fn remove(&self, tx: &Tx, name: &str, job: &Job) {
         tx.delete(&JOBS, &self.key(name));
-        tx.delete(&DUE, &(self.app.clone(), job.timer_ms(), name.to_owned()));
+        tx.delete(&DUE, &(self.owner.clone(), job.timer_ms(), name.to_owned()));
     }
 
     /// Replaces a job with what `step` makes of it, and returns that.
@@ -116,6 +135,6 @@ impl Jobs {
 
 impl fmt::Debug for Jobs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Jobs({})", self.app)
+        write!(f, "Jobs({})", self.owner)
     }
 }

@@ -1,12 +1,14 @@
 //! The key space tables and records of this crate. It owns the table numbers `0x0700` to `0x07ff`; a number is never
 //! reused.
 //!
+//! The *owner* of a job is the storage name of its app, or `APP/bindings/NAME` for the job of a binding.
+//!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0700` | app, job | [`Job`] |
-//! | `0x0701` | app, time, job | [`Due`]: the job is due then; at the time [`RUNNING`], it is being called |
-//! | `0x0702` | app, job | [`LastCall`]: the job has ended with this failure; expires |
-//! | `0x0703` | app, job | [`Steering`]: only for a job that has a window, or that an operator has given an order |
+//! | `0x0700` | owner, job | [`Job`] |
+//! | `0x0701` | owner, time, job | [`Due`]: the job is due then; at the time [`RUNNING`], it is being called |
+//! | `0x0702` | owner, job | [`LastCall`]: the job has ended with this failure; expires |
+//! | `0x0703` | owner, job | [`Steering`]: only for a job that has a window, or that an operator has given an order |
 
 use crate::timetable::Controls;
 use outrigger_keyspace::Table;

@@ -5,7 +5,7 @@ mod running;
 mod steering;
 
 use crate::{CallFailure, Confirm, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
-use outrigger_kernel::{BoxFuture, TaskHandle, Wall, World};
+use outrigger_kernel::{BoxFuture, StorageName, TaskHandle, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
@@ -112,7 +112,8 @@ impl Setup {
     fn new() -> Self {
         let world = SimWorld::new(1);
         let engine = Memory::new(Arc::clone(&world) as _);
-        let jobs = Jobs::new(Space::new(engine, Arc::clone(&world) as _), "shop");
+        let jobs =
+            Jobs::new(Space::new(engine, Arc::clone(&world) as _), &StorageName::from_text("shop"));
         Self { jobs, app: App::new(&world), start: world.wall().0 / 1_000 }
     }
 

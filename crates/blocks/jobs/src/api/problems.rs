@@ -1,7 +1,10 @@
 //! The jobs that keep failing or are overdue, and the backlog of jobs, for all apps that share the store.
 
-use crate::tables::{DUE, Due, FAILED, JOBS, Job, RUNNING};
-use outrigger_kernel::Wall;
+use crate::{
+    store::app_of,
+    tables::{DUE, Due, FAILED, JOBS, Job, RUNNING},
+};
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Space, StoreFault};
 use outrigger_server::problems::{
     Apps, HANGS_AFTER, ListedProblem, Severity, command_line, most_urgent, stored_apps,
@@ -28,22 +31,23 @@ pub(crate) async fn problems(
     let now = space.world().wall();
     let snapshot = &*snapshot;
     let mut problems = Vec::new();
-    for app in stored_apps(snapshot, &JOBS, |key| key.0).await? {
+    for owner in stored_apps(snapshot, &JOBS, |key| key.0).await? {
         // A cron binding has a job store of its own, and skips the times that it misses.
-        if !apps.contains(&app) || app.contains("/bindings/") {
+        let Some(app) = app_of(&owner) else { continue };
+        if !apps.contains(&app) {
             continue;
         }
-        let runs = running.contains(&app);
+        let runs = running.contains(app.as_str());
         let late_ms = now.0.saturating_sub(OVERDUE_AFTER_MS);
-        let mut found = Vec::new();
+        let mut of_jobs = Vec::new();
         let mut jobs = Scan::new(snapshot, &JOBS, JOBS.range(&(app.clone(),))).limit(INSPECTED_MAX);
         while let Some(Row { key: (_, name), value, .. }) = jobs.next().await? {
-            found.extend(failing(&app, &name, &value).map(|problem| (name, problem)));
+            of_jobs.extend(failing(&app, &name, &value).map(|problem| (name, problem)));
         }
         let mut late = due_by(snapshot, &app, late_ms).limit(INSPECTED_MAX).rows().await?;
         let called = being_called(snapshot, &app).limit(INSPECTED_MAX).rows().await?;
         if runs {
-            found.extend(
+            of_jobs.extend(
                 called.into_iter().filter_map(|row| hanging(&app, row.key.2, &row.value, now)),
             );
         } else {
@@ -63,11 +67,11 @@ pub(crate) async fn problems(
                 &app,
                 format!("the job {name} is overdue"),
             );
-            found.extend(
-                (since <= late_ms).then(|| (name, problem.since(Wall(since)).cause(cause))),
-            );
+            if since <= late_ms {
+                of_jobs.push((name, problem.since(Wall(since)).cause(cause)));
+            }
         }
-        for (name, problem) in found {
+        for (name, problem) in of_jobs {
             let next = if runs {
                 command_line("job show", &[&name], Some(&app))
             } else {
@@ -98,7 +102,12 @@ async fn failed(snapshot: &dyn Snapshot, apps: &Apps) -> Result<Vec<ListedProble
 }
 
 /// The problem of the job `name`, if its call has lasted too long.
-fn hanging(app: &str, name: String, due: &Due, now: Wall) -> Option<(String, ListedProblem)> {
+fn hanging(
+    app: &StorageName,
+    name: String,
+    due: &Due,
+    now: Wall,
+) -> Option<(String, ListedProblem)> {
     let since = due.claim.as_ref()?.since_ms;
     let what = format!("the call for the job {name} has lasted over five minutes");
     let problem = ListedProblem::new(Severity::Warning, "job-hangs", app, what).since(Wall(since));
@@ -107,7 +116,7 @@ fn hanging(app: &str, name: String, due: &Due, now: Wall) -> Option<(String, Lis
 }
 
 /// The problem of a job whose last call has failed.
-fn failing(app: &str, name: &str, job: &Job) -> Option<ListedProblem> {
+fn failing(app: &StorageName, name: &str, job: &Job) -> Option<ListedProblem> {
     let last = job.last.as_ref()?;
     let cause = last.failure.as_ref()?;
     let in_a_row = last.failed_in_a_row.max(last.attempt);
@@ -128,7 +137,7 @@ fn failing(app: &str, name: &str, job: &Job) -> Option<ListedProblem> {
 }
 
 /// The jobs of `app` that are due. Those that are being called count too, since only a running app ends or repeats a call.
-pub(crate) async fn backlog(space: &Space, app: &str) -> Result<u64, StoreFault> {
+pub(crate) async fn backlog(space: &Space, app: &StorageName) -> Result<u64, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let due = due_by(&*snapshot, app, space.world().wall().0).limit(COUNTED_MAX).rows().await?;
     let called = being_called(&*snapshot, app).limit(COUNTED_MAX).rows().await?;
@@ -137,11 +146,11 @@ pub(crate) async fn backlog(space: &Space, app: &str) -> Result<u64, StoreFault>
 
 type Timers<'a> = Scan<'a, (String, u64, String), Due>;
 
-fn due_by<'a>(snapshot: &'a dyn Snapshot, app: &str, time_ms: u64) -> Timers<'a> {
-    let at = |time_ms: u64| DUE.start_with(&(app.to_owned(), time_ms));
+fn due_by<'a>(snapshot: &'a dyn Snapshot, app: &StorageName, time_ms: u64) -> Timers<'a> {
+    let at = |time_ms: u64| DUE.start_with(&(app.clone(), time_ms));
     Scan::new(snapshot, &DUE, KeyRange::new(at(0), at(time_ms + 1)))
 }
 
-fn being_called<'a>(snapshot: &'a dyn Snapshot, app: &str) -> Timers<'a> {
-    Scan::new(snapshot, &DUE, DUE.range(&(app.to_owned(), RUNNING)))
+fn being_called<'a>(snapshot: &'a dyn Snapshot, app: &StorageName) -> Timers<'a> {
+    Scan::new(snapshot, &DUE, DUE.range(&(app.clone(), RUNNING)))
 }

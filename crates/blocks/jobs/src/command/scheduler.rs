@@ -71,47 +71,49 @@ struct Owner(Option<String>);
 
 fn job_name(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.strip_prefix("app/").and_then(|rest| rest.split_once('/'));
-    let parts = parts.filter(|(app, job)| !app.is_empty() && !job.is_empty());
-    let (app, job) =
+    let parts = parts.filter(|(app_id, job)| !app_id.is_empty() && !job.is_empty());
+    let (app_id, job) =
         parts.ok_or("expected app/APP/JOB; for workflows see the command `workflow`")?;
-    Ok((app.to_owned(), job.to_owned()))
+    Ok((app_id.to_owned(), job.to_owned()))
 }
 
 fn owner(text: &str) -> Result<Owner, &'static str> {
     match text.split_once('/') {
         None if matches!(text, "all" | "app") => Ok(Owner(None)),
-        Some(("app", app)) if !app.is_empty() => Ok(Owner(Some(app.to_owned()))),
+        Some(("app", app_id)) if !app_id.is_empty() => Ok(Owner(Some(app_id.to_owned()))),
         _ => Err("expected all, app or app/APP; for workflows see the command `workflow`"),
     }
 }
 
 pub(super) async fn run(args: SchedulerArgs, context: Context) -> Outcome {
-    let named =
-        |app: &str, job: ShownJob| ShownJob { name: format!("app/{app}/{}", job.name), ..job };
+    let named = |app_id: &str, job: ShownJob| ShownJob {
+        name: format!("app/{app_id}/{}", job.name),
+        ..job
+    };
     match args.subcommand {
         SchedulerCommand::List { filter, output } => {
             let has_jobs = matches!(&*filter, "all" | "app");
             let jobs = if has_jobs { all(Owner(None), &context).await? } else { Vec::new() };
-            let jobs = jobs.into_iter().map(|(app, job)| named(&app, job));
+            let jobs = jobs.into_iter().map(|(app_id, job)| named(&app_id, job));
             job::print(output.format(), &jobs.collect::<Vec<_>>(), &[]);
         }
         SchedulerCommand::Get { jobs, output } => {
             let mut found = Vec::new();
-            for (app, name) in jobs {
-                let client = client(&app, &context)?;
+            for (app_id, name) in jobs {
+                let client = client(&app_id, &context)?;
                 let what = format!("job {name}");
-                found.push(named(&app, GetJob::call(&client, [&name]).send(&what).await?));
+                found.push(named(&app_id, GetJob::call(&client, [&name]).send(&what).await?));
             }
             job::print(output.format(), &found, &[]);
         }
         SchedulerCommand::Delete { jobs } => {
-            for (app, name) in jobs {
-                delete(&app, &name, &context).await?;
+            for (app_id, name) in jobs {
+                delete(&app_id, &name, &context).await?;
             }
         }
         SchedulerCommand::DeleteAll { owner } => {
-            for (app, job) in all(owner, &context).await? {
-                delete(&app, &job.name, &context).await?;
+            for (app_id, job) in all(owner, &context).await? {
+                delete(&app_id, &job.name, &context).await?;
             }
         }
         SchedulerCommand::Export(_) => {
@@ -124,35 +126,35 @@ pub(super) async fn run(args: SchedulerArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-fn client(app: &str, context: &Context) -> Result<Client, Failure> {
-    Ok(client_at(find(context, app)?.address(), TIMEOUT, context))
+fn client(app_id: &str, context: &Context) -> Result<Client, Failure> {
+    Ok(client_at(find(context, app_id)?.address(), TIMEOUT, context))
 }
 
 /// The jobs of `owner`, each with its app.
 async fn all(owner: Owner, context: &Context) -> Result<Vec<(String, ShownJob)>, Failure> {
-    let apps: BTreeSet<String> = match owner.0 {
-        Some(app) => [app].into(),
+    let app_ids: BTreeSet<String> = match owner.0 {
+        Some(app_id) => [app_id].into(),
         None => context
             .running_apps()
             .filter(|app| outrigger_command::target::is_meant(context, app, None))
             .map(|app| app.app_id)
             .collect(),
     };
-    if apps.is_empty() {
+    if app_ids.is_empty() {
         output::note("No app is running here, and jobs are reached through their apps.");
     }
     let mut found = Vec::new();
-    for app in apps {
-        let jobs = job::list(&client(&app, context)?, "").await?;
-        found.extend(jobs.into_iter().map(|job| (app.clone(), job)));
+    for app_id in app_ids {
+        let jobs = job::list(&client(&app_id, context)?, "").await?;
+        found.extend(jobs.into_iter().map(|job| (app_id.clone(), job)));
     }
     Ok(found)
 }
 
-async fn delete(app: &str, name: &str, context: &Context) -> Result<(), Failure> {
-    let client = client(app, context)?;
+async fn delete(app_id: &str, name: &str, context: &Context) -> Result<(), Failure> {
+    let client = client(app_id, context)?;
     let what = format!("job {name}");
     DeleteJob::call(&client, [name]).send(&what).await?;
-    output::line(&format!("app/{app}/{name} is gone"));
+    output::line(&format!("app/{app_id}/{name} is gone"));
     Ok(())
 }

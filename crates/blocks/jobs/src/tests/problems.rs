@@ -5,6 +5,7 @@ use crate::{
     FailurePolicy, NewJob,
     api::problems::{backlog, problems},
 };
+use outrigger_kernel::StorageName;
 use outrigger_server::problems::Apps;
 
 #[tokio::test(start_paused = true)]
@@ -19,7 +20,10 @@ async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
         setup.add(&format!("-job {number}"), NewJob { failure_policy, ..setup.at(1) }).await;
     }
     setup.pass(10).await;
-    assert_eq!((found().await, backlog(space, "shop").await), (Vec::new(), Ok(12)));
+    assert_eq!(
+        (found().await, backlog(space, &StorageName::from_text("shop")).await),
+        (Vec::new(), Ok(12))
+    );
 
     setup.pass(60).await;
     let overdue = found().await;
@@ -37,7 +41,10 @@ async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
 
     *setup.app.fails.lock() = (0, false);
     setup.pass(30).await;
-    assert_eq!((found().await, backlog(space, "shop").await), (Vec::new(), Ok(0)));
+    assert_eq!(
+        (found().await, backlog(space, &StorageName::from_text("shop")).await),
+        (Vec::new(), Ok(0))
+    );
 }
 
 #[tokio::test(start_paused = true)]
