@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::StreamExt;
-use outrigger_kernel::{Deadline, Wall, World, within};
+use outrigger_kernel::{Deadline, StorageName, Wall, World, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Write};
 use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
 use outrigger_resources::{
@@ -113,6 +113,10 @@ impl Sagas {
         &self.0.space
     }
 
+    fn app(&self) -> &StorageName {
+        self.0.workflows.name().app()
+    }
+
     fn world(&self) -> &dyn World {
         &**self.0.space.world()
     }
@@ -146,7 +150,7 @@ impl Sagas {
             let topics = definition.reply_topics().into_iter();
             let reply_topics =
                 topics.map(|TopicName { pubsub, topic }| Destination { pubsub, topic }).collect();
-            let key = DEFINITIONS.key(&(self.0.workflows.app().to_owned(), version.clone()));
+            let key = DEFINITIONS.key(&(self.app().clone(), version.clone()));
             let row = rows.entry(key).or_insert(Stored { json, reply_topics, names: Vec::new() });
             row.names.push(name.to_owned());
             self.cache().insert(version.clone(), Arc::new(definition.clone()));
@@ -168,11 +172,11 @@ impl Sagas {
     /// Connects the worker once the app has a stored definition, which another process may have stored.
     async fn follow_definitions(self) {
         let Shared { space, workflows, reply_topics, .. } = &*self.0;
-        let range = DEFINITIONS.range(&(workflows.app().to_owned(),));
+        let range = DEFINITIONS.range(&(self.app().clone(),));
         let mut changes = space.watch(range);
         let mut is_working = false;
         loop {
-            let read = || definition_rows(space, workflows.app());
+            let read = || definition_rows(space, self.app());
             let rows = until_done(self.world(), "sagas", read).await;
             if !rows.is_empty() && !std::mem::replace(&mut is_working, true) {
                 workflows.extension(EXTENSION).expect_instances();
@@ -185,10 +189,10 @@ impl Sagas {
 
     /// `None` if no definition of this version is stored, or this release cannot read it.
     async fn definition(&self, version: &str) -> Result<Option<Arc<Definition>>, StoreFault> {
-        if let Some(known) = self.cache().get(version) {
-            return Ok(Some(Arc::clone(known)));
+        if let Some(cached) = self.cache().get(version) {
+            return Ok(Some(Arc::clone(cached)));
         }
-        let found = stored_definition(&self.0.space, self.0.workflows.app(), version).await?;
+        let found = stored_definition(&self.0.space, self.app(), version).await?;
         Ok(found.map(|definition| {
             Arc::clone(self.cache().entry(version.to_owned()).or_insert(Arc::new(definition)))
         }))
@@ -323,7 +327,7 @@ impl Sagas {
         let instance = found.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?.instance;
         let facts = Facts::of(&engine.history(id).await?);
         let definition = self.definition(&instance.version).await.map_err(WorkflowError::from)?;
-        let stands = definition
+        let decision = definition
             .map(|definition| decide(&definition, &facts))
             .ok_or(Refusal::State("its definition is not stored"))?;
         let Decision {
@@ -331,7 +335,7 @@ impl Sagas {
             is_past_pivot,
             is_compensating,
             ..
-        } = stands;
+        } = decision;
         let word = match order {
             _ if instance.has_ended() => Err("it has ended"),
             Order::Cancel | Order::Fail if is_past_pivot => {
@@ -385,9 +389,12 @@ async fn store_definitions(
 }
 
 /// All definitions that `app` has stored, also those of earlier versions and deleted sagas.
-pub(crate) async fn definition_rows(space: &Space, app: &str) -> Result<Vec<Stored>, StoreFault> {
+pub(crate) async fn definition_rows(
+    space: &Space,
+    app: &StorageName,
+) -> Result<Vec<Stored>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let range = DEFINITIONS.range(&(app.to_owned(),));
+    let range = DEFINITIONS.range(&(app.clone(),));
     let rows = Scan::new(&*snapshot, &DEFINITIONS, range).rows().await?;
     Ok(rows.into_iter().map(|row| row.value).collect())
 }
@@ -399,10 +406,10 @@ pub(crate) fn reply_topics_of(definitions: Vec<Stored>) -> BTreeSet<TopicName> {
 
 pub(crate) async fn definition_row(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     version: &str,
 ) -> Result<Option<Stored>, StoreFault> {
-    let key = DEFINITIONS.key(&(app.to_owned(), version.to_owned()));
+    let key = DEFINITIONS.key(&(app.clone(), version.to_owned()));
     let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
     Ok(value.map(|row| DEFINITIONS.decode(row.bytes)).transpose()?)
 }
@@ -415,7 +422,7 @@ pub(crate) fn encode_definition(definition: &Definition) -> (String, String) {
 
 pub(crate) async fn stored_definition(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     version: &str,
 ) -> Result<Option<Definition>, StoreFault> {
     let stored = definition_row(space, app, version).await?;
@@ -453,6 +460,6 @@ pub(crate) fn short_hash<const N: usize>(parts: [&[u8]; N]) -> String {
 
 impl fmt::Debug for Sagas {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sagas({})", self.0.workflows.app())
+        write!(f, "Sagas({})", self.app())
     }
 }

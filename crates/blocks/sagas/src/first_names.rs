@@ -8,7 +8,7 @@ use crate::{
     engine::short_hash,
     tables::{DEFINITIONS, NAMES, NameEntry, Names},
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, StorageName, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::saga::{Trigger, WorkflowResource};
 use outrigger_work::Scan;
@@ -22,8 +22,8 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 const NAMES_KEPT: usize = 1_000;
 
 impl Names {
-    pub(crate) async fn read(space: &Space, app: &str) -> Result<Self, StoreFault> {
-        let key = NAMES.key(&(app.to_owned(),));
+    pub(crate) async fn read(space: &Space, app: &StorageName) -> Result<Self, StoreFault> {
+        let key = NAMES.key(&(app.clone(),));
         let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
         Ok(value.map(|row| NAMES.decode(row.bytes)).transpose()?.unwrap_or_default())
     }
@@ -31,7 +31,7 @@ impl Names {
     /// The stored names, with the first names that [`Self::record`] would add.
     pub(crate) async fn preview(
         space: &Space,
-        app: &str,
+        app: &StorageName,
         documents: &[WorkflowResource],
     ) -> Result<Self, StoreFault> {
         let stored = Self::read(space, app).await?;
@@ -46,12 +46,12 @@ impl Names {
     /// Stores that `documents` are in force. Call it before their definitions are stored.
     pub(crate) async fn record(
         space: &Space,
-        app: &str,
+        app: &StorageName,
         documents: &[WorkflowResource],
     ) -> Result<Self, StoreFault> {
         let world = &**space.world();
         let defined = &defined_names(space, app).await?;
-        let key = &(app.to_owned(),);
+        let key = &(app.clone(),);
         let update = |tx: Tx| async move {
             let stored = tx.get(&NAMES, key).await?.map(|(names, _)| names).unwrap_or_default();
             let names = stored.clone().with(documents, defined, world.wall());
@@ -76,11 +76,11 @@ impl Names {
         name: &str,
         documents: &'a [WorkflowResource],
     ) -> Option<&'a str> {
-        let own = documents.iter().find(|document| document.head.name == name)?;
+        let named = documents.iter().find(|document| document.head.name == name)?;
         let rival = documents.iter().find(|other| {
             other.head.name != name
                 && self.first(&other.head.name) == self.first(name)
-                && share_a_trigger(own, other)
+                && share_a_trigger(named, other)
         })?;
         Some(rival.head.name.as_str())
     }
@@ -138,9 +138,9 @@ impl Names {
 
     /// The first name that follows from `renamed`. Only known names count, since that field also lists apps and components.
     fn declared(&self, document: &WorkflowResource, defined: &BTreeSet<String>) -> Option<String> {
-        let known = self.entries.keys().chain(defined);
-        let formers =
-            known.filter(|former| document.new_name(former) == Some(document.head.name.as_str()));
+        let all_names = self.entries.keys().chain(defined);
+        let formers = all_names
+            .filter(|former| document.new_name(former) == Some(document.head.name.as_str()));
         only(formers.map(|former| self.first(former)).collect())
     }
 
@@ -164,9 +164,9 @@ fn only(names: BTreeSet<&str>) -> Option<String> {
     if names.len() == 1 { names.into_iter().next().map(str::to_owned) } else { None }
 }
 
-async fn defined_names(space: &Space, app: &str) -> Result<BTreeSet<String>, StoreFault> {
+async fn defined_names(space: &Space, app: &StorageName) -> Result<BTreeSet<String>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let range = DEFINITIONS.range(&(app.to_owned(),));
+    let range = DEFINITIONS.range(&(app.clone(),));
     let rows = Scan::new(&*snapshot, &DEFINITIONS, range).rows().await?;
     Ok(rows.into_iter().flat_map(|row| row.value.names).collect())
 }

@@ -9,7 +9,7 @@ use crate::{
     walk::decide,
 };
 use outrigger_jobs::timetable::Order;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, StorageName};
 use outrigger_keyspace::{Space, StoreFault, Tx};
 use outrigger_server::{
     FromStore,
@@ -21,7 +21,7 @@ use outrigger_workflow::{Workflows, restored};
 impl Recovery for SagasBlock {
     /// The block of workflows stops the sagas themselves.
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
-        let restore = |tx: &Tx, key: &(String, String, String), mut ledger: Ledger| {
+        let restore = |tx: &Tx, key: &(StorageName, String, String), mut ledger: Ledger| {
             if ledger.obey(&Order::Restore, space.world().wall()).is_ok() {
                 tx.put(&LEDGERS, key, &ledger, None);
             }
@@ -40,7 +40,8 @@ impl Recovery for SagasBlock {
         ruling: Ruling,
     ) -> BoxFuture<'a, Result<(), RulingError>> {
         Box::pin(async move {
-            let workflows = Workflows::new(space.clone(), &work.app);
+            let workflows =
+                Workflows::new(space.clone(), &StorageName::from_text(work.app.as_str()));
             let engine = workflows.extension(EXTENSION);
             if ruling != Ruling::Undo {
                 return restored::rule(engine, &work.id, ruling).await;
@@ -53,7 +54,7 @@ impl Recovery for SagasBlock {
 
 async fn cancel(space: &Space, engine: &Workflows, work: &Unfinished) -> Result<(), RulingError> {
     let instance = restored::stopped(engine, &work.id).await?;
-    let definition = stored_definition(space, &work.app, &instance.version).await?;
+    let definition = stored_definition(space, engine.name().app(), &instance.version).await?;
     let definition = definition.ok_or(RulingError::Refused("its definition is not stored"))?;
     let decision = decide(&definition, &Facts::of(&engine.history(&work.id).await?));
     if decision.is_past_pivot || decision.is_pivot_open {

@@ -8,14 +8,15 @@
 //! | `0x0c03` | app, workflow, trigger | [`Ledger`]: what a schedule has started and has yet to start |
 
 use outrigger_jobs::timetable::Controls;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::Table;
 use outrigger_workflow::Destination;
 use std::collections::BTreeMap;
 
-pub(crate) const DEFINITIONS: Table<(String, String), Stored> = Table::new(0x0c00);
-pub(crate) const SCHEDULES: Table<(String, String, String), Due> = Table::new(0x0c01);
-pub(crate) const NAMES: Table<(String,), Names> = Table::new(0x0c02);
-pub(crate) const LEDGERS: Table<(String, String, String), Ledger> = Table::new(0x0c03);
+pub(crate) const DEFINITIONS: Table<(StorageName, String), Stored> = Table::new(0x0c00);
+pub(crate) const SCHEDULES: Table<(StorageName, String, String), Due> = Table::new(0x0c01);
+pub(crate) const NAMES: Table<(StorageName,), Names> = Table::new(0x0c02);
+pub(crate) const LEDGERS: Table<(StorageName, String, String), Ledger> = Table::new(0x0c03);
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Names {

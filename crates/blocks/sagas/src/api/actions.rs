@@ -57,10 +57,10 @@ impl Actions for HostActions {
                 }
                 Work::Lock { store, app, keys } => {
                     let store = renames::lock_store(host, store, attempt.key)?;
-                    let app = app
+                    let app_id = app
                         .as_ref()
                         .map(|app| renames::app(host, app).unwrap_or_else(|| app.clone()));
-                    lock(host, &attempt, (&store, app.as_deref()), keys).await
+                    lock(host, &attempt, (&store, app_id.as_deref()), keys).await
                 }
                 Work::Invalid(why) => Err(Failure(Kind::Invalid, why.clone())),
             }
@@ -154,12 +154,12 @@ fn engine(host: &Host) -> Result<&Workflows, Failure> {
 async fn lock(
     host: &Host,
     attempt: &Attempt<'_>,
-    (store, app): (&str, Option<&str>),
+    (store, app_id): (&str, Option<&str>),
     keys: &[String],
 ) -> Result<Json, Failure> {
     let marks = outrigger_state::api::marks(
         host,
-        (store, app.unwrap_or(&host.app_id)),
+        (store, app_id.unwrap_or(&host.app_id)),
         keys,
         attempt.instance,
     );
@@ -177,7 +177,7 @@ async fn lock(
         keys.iter().filter_map(|key| Some(space?.watch(KeyRange::prefix(key.clone())))).collect();
     loop {
         let held = engine.hold((attempt.instance, attempt.run), &keys, &mark).await;
-        let Some(theirs) = held.map_err(|error| unavailable(error.to_string()))? else {
+        let Some(other_mark) = held.map_err(|error| unavailable(error.to_string()))? else {
             return Ok(Json::NULL);
         };
         let changes: Vec<_> = watches.iter_mut().map(|watch| Box::pin(watch.changed())).collect();
@@ -187,7 +187,7 @@ async fn lock(
         {
             return Err(unavailable(format!(
                 "{PENDING_FOR} {}",
-                outrigger_state::api::marked_by(theirs)
+                outrigger_state::api::marked_by(other_mark)
             )));
         }
     }

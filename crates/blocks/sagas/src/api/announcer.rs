@@ -4,7 +4,7 @@ use super::outgoing::{event, lineage, trace_below};
 use crate::facts::parsed;
 use futures_util::future::join_all;
 use outrigger_events::api::Topic;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write, accepted::continuing};
 use outrigger_resources::json::Json;
 use outrigger_server::{
@@ -23,15 +23,15 @@ const PAGE: Limit = Limit { rows: 256, bytes: 4 << 20 };
 /// The pause after a publish that has failed.
 const PAUSE: Duration = Duration::from_secs(1);
 
-type Stored = Row<(String, Stamp), Announcement>;
+type AnnouncementRow = Row<(StorageName, Stamp), Announcement>;
 
 /// Takes part from the first announcement on, until `stop`.
 pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) {
-    let app = host.storage_name();
-    let all = ANNOUNCEMENTS.range(&(host.storage_name(),));
+    let app = host.typed_storage_name();
+    let range = ANNOUNCEMENTS.range(&(app.clone(),));
     let first = async {
-        let mut changes = space.watch(all.clone());
-        while page(&space, &all).await.is_empty() {
+        let mut changes = space.watch(range.clone());
+        while page(&space, &range).await.is_empty() {
             changes.changed().await;
         }
         // Until this process may publish, it leaves the work to others.
@@ -44,7 +44,7 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
             let serving = slot.draining.run_until_cancelled_owned(serve(
                 Arc::clone(&host),
                 space.clone(),
-                all.clone(),
+                range.clone(),
             ));
             async { serving.await.unwrap_or(()) }
         };
@@ -58,10 +58,10 @@ fn must_wait(host: &Host) -> bool {
     let mut destinations =
         components.workflows.iter().flat_map(|workflow| &workflow.announce).peekable();
     destinations.peek().is_some()
-        && destinations.all(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
+        && destinations.range(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
 }
 
-async fn page(space: &Space, range: &KeyRange) -> Vec<Stored> {
+async fn page(space: &Space, range: &KeyRange) -> Vec<AnnouncementRow> {
     let read = || async {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         Scan::new(&*snapshot, &ANNOUNCEMENTS, range.clone()).limit(PAGE).rows().await
@@ -69,15 +69,15 @@ async fn page(space: &Space, range: &KeyRange) -> Vec<Stored> {
     until_done(&**space.world(), "announcements", read).await
 }
 
-async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
-    let mut changes = space.watch(all.clone());
+async fn serve(host: Arc<Host>, space: Space, range: KeyRange) {
+    let mut changes = space.watch(range.clone());
     let mut problem = None;
     loop {
         // Why each instance is held up in this pass. The others go on.
-        let mut left = all.clone();
+        let mut left = range.clone();
         let mut failed = BTreeMap::new();
         while let [rows @ .., last] = &page(&space, &left).await[..] {
-            left = all.after(&last.stored_key);
+            left = range.after(&last.stored_key);
             let mut by_instance = BTreeMap::<_, Vec<_>>::new();
             for row in rows
                 .iter()
@@ -112,8 +112,12 @@ async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
             continue;
         }
         let what = "the starts and ends of workflows are not announced";
-        let listed =
-            ListedProblem::new(Severity::Error, "announcements-stuck", &host.storage_name(), what);
+        let listed = ListedProblem::new(
+            Severity::Error,
+            "announcements-stuck",
+            &host.typed_storage_name(),
+            what,
+        );
         problem.get_or_insert_with(|| {
             report(&host, listed.since(host.world.wall()).cause(why).next("outrigger saga check"))
         });
@@ -122,7 +126,7 @@ async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
 }
 
 /// Publishes those of one instance in order. Returns the deletes of those that are published, and why the next one is not.
-async fn publish_all(host: &Host, rows: &[&Stored]) -> (Vec<Write>, Option<String>) {
+async fn publish_all(host: &Host, rows: &[&AnnouncementRow]) -> (Vec<Write>, Option<String>) {
     let mut done = Vec::new();
     for row in rows {
         if let Err(fault) = continuing(publish(host, &row.value)).await {

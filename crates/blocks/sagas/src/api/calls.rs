@@ -7,7 +7,7 @@ use outrigger_calls::{
     body::{self, CollectError},
     identity,
 };
-use outrigger_kernel::{AppName, Deadline};
+use outrigger_kernel::{AppName, Deadline, StorageName};
 use outrigger_resources::{
     json::{Json, without_bom},
     spellings::url,
@@ -18,7 +18,7 @@ use outrigger_server::{
     errors::{Effect, Fault},
     http::Reply,
     idempotency::{SagaStep, decompressed, key_in},
-    names, storage_name,
+    names,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -39,27 +39,26 @@ impl Call<'_> {
     /// Makes it, with the app and the headers that the document gives.
     pub(super) async fn make(
         &self,
-        app: &str,
-        given: &BTreeMap<String, String>,
+        address: &str,
+        declared: &BTreeMap<String, String>,
     ) -> Result<Json, Failure> {
         let headers =
-            request_headers(&self.host.app_id, given, self.attempt, !self.content.is_null())?;
-        let app = &self.current_app(app, &headers).await?;
+            request_headers(&self.host.app_id, declared, self.attempt, !self.content.is_null())?;
+        let address = &self.current_app(address, &headers).await?;
         // Asked before the call, since this very response may end the rollout.
-        let without_route = self.meaning_of_missing_route(app);
-        let reply = self.send(app, &headers).await?;
+        let without_route = self.meaning_of_missing_route(address);
+        let reply = self.send(address, &headers).await?;
         let waits = may_get_response(&reply) && !headers.contains_key(identity::FIRST_SENT);
         let lacks_route = identity::lacks_route(reply.status());
-        match outcome(app, self.attempt, reply).await {
+        match outcome(address, self.attempt, reply).await {
             Err(Failure(Kind::Refused, why)) if lacks_route => Err(Failure(without_route, why)),
-            result if waits => self.await_response(app, headers).await.unwrap_or(result),
+            result if waits => self.await_response(address, headers).await.unwrap_or(result),
             result => result,
         }
     }
 
-    fn meaning_of_missing_route(&self, app: &str) -> Kind {
-        let (id, namespace) = self.id_and_namespace(app);
-        match self.host.directory.split(&AppName::new(namespace, id).address()) {
+    fn meaning_of_missing_route(&self, address: &str) -> Kind {
+        match self.host.directory.split(&self.name_at(address).address()) {
             // The other version may have it, and retries reach both.
             Some(split) if split.new.is_some() => Kind::Denied,
             // It says nothing about an earlier attempt, which another version may have handled.
@@ -67,15 +66,14 @@ impl Call<'_> {
         }
     }
 
-    fn id_and_namespace<'n>(&'n self, app: &'n str) -> (&'n str, &'n str) {
-        let app = AppName::from_address(app, &self.host.namespace);
-        (app.id(), app.namespace())
+    fn name_at<'n>(&'n self, address: &'n str) -> AppName<'n> {
+        AppName::from_address(address, &self.host.namespace)
     }
 
     /// Asks again before an interruption enters the history, where it fails a step that can be given up. `None` if nothing is learnt.
     async fn await_response(
         &self,
-        app: &str,
+        address: &str,
         mut headers: HeaderMap,
     ) -> Option<Result<Json, Failure>> {
         let world = &*self.host.world;
@@ -86,9 +84,9 @@ impl Call<'_> {
         let until = Deadline::after(world, RESPONSE_AWAITED_FOR).earliest(self.attempt.deadline);
         while until.remaining(world.mono()) > 2 * ASKED_EVERY {
             world.sleep(ASKED_EVERY).await;
-            let later = match self.send(app, &headers).await {
+            let later = match self.send(address, &headers).await {
                 Ok(reply) if may_get_response(&reply) => continue,
-                Ok(reply) => outcome(app, self.attempt, reply).await,
+                Ok(reply) => outcome(address, self.attempt, reply).await,
                 Err(failure) => Err(failure),
             };
             if !matches!(later, Err(Failure(Kind::Unavailable | Kind::Denied, _))) {
@@ -98,18 +96,17 @@ impl Call<'_> {
         None
     }
 
-    /// What `app` is called now. Keys belong to an app, so a step that has reached it under its former name stays with that.
-    async fn current_app(&self, app: &str, headers: &HeaderMap) -> Result<String, Failure> {
+    /// The present address of the app at `address`. Keys belong to an app, so a step that has reached it under its former name stays with that.
+    async fn current_app(&self, address: &str, headers: &HeaderMap) -> Result<String, Failure> {
         let host = self.host;
-        let Some(new) = renames::app(host, app) else { return Ok(app.to_owned()) };
-        let (id, namespace) = self.id_and_namespace(app);
+        let Some(new) = renames::app(host, address) else { return Ok(address.to_owned()) };
+        let former = StorageName::from(self.name_at(address));
         let key = key_in(headers, names::IDEMPOTENCY_KEY).ok().flatten().unwrap_or_default();
-        let has_reached =
-            step(host, self.attempt, key).has_reached(host, &storage_name(namespace, id)).await;
-        Ok(if has_reached.map_err(unavailable)? { app.to_owned() } else { new })
+        let has_reached = step(host, self.attempt, key).has_reached(host, &former).await;
+        Ok(if has_reached.map_err(unavailable)? { address.to_owned() } else { new })
     }
 
-    async fn send(&self, app: &str, headers: &HeaderMap) -> Result<Reply, Failure> {
+    async fn send(&self, address: &str, headers: &HeaderMap) -> Result<Reply, Failure> {
         let trace = trace_below(self.host, self.attempt.trace);
         let (path, query) = self.path.split_once('?').unwrap_or((self.path, ""));
         let content = if self.content.is_null() {
@@ -119,7 +116,7 @@ impl Call<'_> {
         };
         let call =
             HttpCall::new(self.host, &trace, (&self.method, query), Some(self.attempt.deadline));
-        call.send(app, path, headers.clone(), content)
+        call.send(address, path, headers.clone(), content)
             .await
             .map_err(|error| unanswered(&error, &self.method))
     }
@@ -138,12 +135,12 @@ pub(super) async fn close_undone_step(host: &Host, attempt: &Attempt<'_>) -> Res
     Err(Failure(Kind::Unavailable, "the step that it undoes is still in progress".to_owned()))
 }
 
-fn saga_id(app: &str, attempt: &Attempt<'_>) -> String {
-    format!("{app}/{}", url::segment(attempt.instance))
+fn saga_id(app_id: &str, attempt: &Attempt<'_>) -> String {
+    format!("{app_id}/{}", url::segment(attempt.instance))
 }
 
 fn step(host: &Host, attempt: &Attempt<'_>, key: &[u8]) -> SagaStep {
-    SagaStep::new(&host.storage_name(), saga_id(&host.app_id, attempt).as_bytes(), key)
+    SagaStep::new(&host.typed_storage_name(), saga_id(&host.app_id, attempt).as_bytes(), key)
 }
 
 fn unavailable(fault: Fault) -> Failure {
@@ -157,22 +154,23 @@ fn may_get_response(reply: &Reply) -> bool {
 }
 
 fn request_headers(
-    app: &str,
-    given: &BTreeMap<String, String>,
+    app_id: &str,
+    declared: &BTreeMap<String, String>,
     attempt: &Attempt<'_>,
     has_body: bool,
 ) -> Result<HeaderMap, Failure> {
-    let id = saga_id(app, attempt);
+    let id = saga_id(app_id, attempt);
     let undone = attempt.task.compensates.as_deref().unwrap_or_default();
-    let own = [
+    let of_runtime = [
         (header::CONTENT_TYPE.as_str(), if has_body { names::JSON } else { "" }),
         (names::IDEMPOTENCY_KEY, attempt.key),
         (names::SAGA_ID, &id),
         (names::COMPENSATES, undone),
     ];
-    let own = own.into_iter().filter(|(_, value)| !value.is_empty());
+    let of_runtime = of_runtime.into_iter().filter(|(_, value)| !value.is_empty());
     let mut headers = HeaderMap::new();
-    for (name, value) in own.chain(given.iter().map(|(name, value)| (&**name, &**value))) {
+    for (name, value) in of_runtime.chain(declared.iter().map(|(name, value)| (&**name, &**value)))
+    {
         let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
         let (name, value) = header.ok_or_else(|| {
             Failure(Kind::Invalid, format!("{name}: {value:?} cannot be a header"))
@@ -182,22 +180,22 @@ fn request_headers(
     Ok(headers)
 }
 
-async fn outcome(app: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<Json, Failure> {
+async fn outcome(address: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<Json, Failure> {
     let (head, content) = reply.into_parts();
     let content = body::collect(content, PAYLOAD_BYTES_MAX).await;
     let Some(kind) = failure_of(head.status.as_u16(), &head.headers) else {
         return match content {
             Ok(content) => output(&head.headers, &content)
                 .or(attempt.task.compensates.as_ref().map(|_| Json::NULL))
-                .ok_or_else(|| Failure(Kind::Unknown, format!("the answer of {app} cannot be decoded from its Content-Encoding to 1 MiB or less"))),
+                .ok_or_else(|| Failure(Kind::Unknown, format!("the answer of {address} cannot be decoded from its Content-Encoding to 1 MiB or less"))),
             Err(CollectError::TooLong { .. }) if attempt.task.compensates.is_some() => {
                 Ok(Json::NULL)
             }
             Err(CollectError::TooLong { .. }) => {
-                Err(Failure(Kind::Unknown, format!("the answer of {app} is larger than 1 MiB")))
+                Err(Failure(Kind::Unknown, format!("the answer of {address} is larger than 1 MiB")))
             }
             Err(error) => {
-                Err(Failure(Kind::Failed, format!("the answer of {app} broke off: {error}")))
+                Err(Failure(Kind::Failed, format!("the answer of {address} broke off: {error}")))
             }
         };
     };
@@ -205,16 +203,19 @@ async fn outcome(app: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<Json,
     let text = String::from_utf8_lossy(&content.unwrap_or_default()).trim().to_owned();
     let failure = Failure(
         kind,
-        format!("{who}{app} answered {} {text:.300}", head.status.as_u16()).trim_end().to_owned(),
+        format!("{who}{address} answered {} {text:.300}", head.status.as_u16())
+            .trim_end()
+            .to_owned(),
     );
     // The runtime's own advice on a key is not the app's wish for a pause.
     if head.headers.contains_key(names::IDEMPOTENCY) {
         return Err(failure);
     }
-    let asked = head.headers.get(header::RETRY_AFTER);
-    let asked =
-        asked.and_then(|value| value.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
-    Err(asked.into_iter().fold(failure, Failure::asking_for))
+    let retry_after = head.headers.get(header::RETRY_AFTER);
+    match retry_after.and_then(|value| value.to_str().ok()?.trim().parse().ok()) {
+        Some(seconds) => Err(failure.asking_for(Duration::from_secs(seconds))),
+        None => Err(failure),
+    }
 }
 
 /// The output of a step with this answer; `None` if its encoding cannot be undone.

@@ -13,7 +13,7 @@ use crate::{
     tables::Names,
 };
 use outrigger_events::{AnyBroker, api::PubsubComponent};
-use outrigger_kernel::{AppName, Wall};
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resources::saga::{Definition, Trigger};
 use outrigger_server::{Components, Host};
@@ -85,32 +85,32 @@ pub enum Hazard {
 /// If the store cannot be read.
 pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTrigger>, StoreFault> {
     let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
-    find_in(space, &host.storage_name(), &host.app_id, components).await
+    find_in(space, &host.typed_storage_name(), &host.app_id, components).await
 }
 
-/// Like [`find`], for an app that need not have a host yet. `app` is its name in the store.
+/// Like [`find`], for an app that need not have a host yet.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub async fn find_in(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     app_id: &str,
     components: &Components,
 ) -> Result<Vec<RenamedTrigger>, StoreFault> {
-    let mut found = Vec::new();
-    let Some(names) = preview(space, app, components).await? else { return Ok(found) };
+    let mut renamed = Vec::new();
+    let Some(names) = preview(space, app, components).await? else { return Ok(renamed) };
     for document in components.workflows.iter().filter(|workflow| !workflow.triggers.is_empty()) {
         let Some(saga) = &document.saga else { continue };
         let name = &document.head.name;
         let mut formers = former_names(space, app, components, name, saga).await?;
         formers.retain(|former| names.first(former) != names.first(name));
-        for (index, (own_name, trigger)) in document.triggers.iter().enumerate() {
+        for (index, (trigger_name, trigger)) in document.triggers.iter().enumerate() {
             let Trigger::Topic { topic, .. } = trigger else { continue };
             let Some(pubsub) = components.of::<PubsubComponent>().get(&topic.pubsub) else {
                 continue;
             };
-            let suffix = trigger_suffix(own_name);
+            let suffix = trigger_suffix(trigger_name);
             let group_of = |saga_name: &str| {
                 stable_group(app_id, &format!("{}{suffix}", names.first(saga_name)))
             };
@@ -128,7 +128,7 @@ pub async fn find_in(
                     may_have_read.then(|| Hazard::Overlaps(group_of(former)))
                 };
                 if let Some(hazard) = hazard {
-                    found.push(RenamedTrigger {
+                    renamed.push(RenamedTrigger {
                         former: former.clone(),
                         name: name.clone(),
                         hazard,
@@ -137,16 +137,16 @@ pub async fn find_in(
             }
         }
     }
-    Ok(found)
+    Ok(renamed)
 }
 
-/// The first conflict among `components`, which are not in force yet. `app` is the app's name in the store.
+/// The first conflict among `components`, which are not in force yet.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub async fn find_conflict(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     components: &Components,
 ) -> Result<Option<Conflict>, StoreFault> {
     let Some(names) = preview(space, app, components).await? else { return Ok(None) };
@@ -167,16 +167,16 @@ pub async fn find_conflict(
 
 async fn find_in_reply_group(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     components: &Components,
     names: &Names,
 ) -> Result<Option<Conflict>, StoreFault> {
-    let reply_group = reply_group_in(AppName::from_storage_name(app).namespace());
+    let reply_group = reply_group_in(app.name().namespace());
     for document in &components.workflows {
         let name = &document.head.name;
-        for (own_name, trigger) in &document.triggers {
+        for (trigger_name, trigger) in &document.triggers {
             let Trigger::Topic { topic, .. } = trigger else { continue };
-            if format!("{}{}", names.first(name), trigger_suffix(own_name)) != reply_group {
+            if format!("{}{}", names.first(name), trigger_suffix(trigger_name)) != reply_group {
                 continue;
             }
             let mut reply_topics = reply_topics_of(definition_rows(space, app).await?);
@@ -190,11 +190,11 @@ async fn find_in_reply_group(
     Ok(None)
 }
 
-/// Whether the saga `name` is known to have started no instance lately. `app` is the app's name in the store.
+/// Whether the saga `name` is known to have started no instance lately.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub async fn is_quiet(space: &Space, app: &str, name: &str) -> Result<bool, WorkflowError> {
+pub async fn is_quiet(space: &Space, app: &StorageName, name: &str) -> Result<bool, WorkflowError> {
     let workflows = Workflows::new(space.clone(), app);
     let engine = workflows.extension(EXTENSION);
     let (newest, has_more) = engine.list((Order::Newest, None), INSTANCES_EXAMINED, None).await?;
@@ -213,7 +213,7 @@ pub async fn is_quiet(space: &Space, app: &str, name: &str) -> Result<bool, Work
 /// The names that the store would have with `components`. `None` without triggers: such an app does not wait for the store.
 async fn preview(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     components: &Components,
 ) -> Result<Option<Names>, StoreFault> {
     if components.workflows.iter().all(|document| document.triggers.is_empty()) {
@@ -225,7 +225,7 @@ async fn preview(
 /// The names that are gone from `components`, and that last had the steps of `saga`. None if `name` had them too.
 async fn former_names(
     space: &Space,
-    app: &str,
+    app: &StorageName,
     components: &Components,
     name: &str,
     saga: &Definition,

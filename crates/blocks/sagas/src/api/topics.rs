@@ -94,7 +94,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
                     let listed = ListedProblem::new(
                         Severity::Error,
                         "trigger-not-served",
-                        &host.storage_name(),
+                        &host.typed_storage_name(),
                         what,
                     );
                     let listed = listed.since(host.world.wall()).cause(why.clone());
@@ -163,9 +163,9 @@ async fn subscribe(
     (purpose, dead_letter_topic): (&str, Option<String>),
     wait: &mut AppWait,
 ) -> Result<(Arc<PubsubComponent>, SubscriptionHandle), NotRead> {
-    let app = &*reader.host.app_id;
+    let app_id = &*reader.host.app_id;
     let component = component.ok_or_else(|| NotRead::NoComponent(pubsub.clone()))?;
-    if !component.can_subscribe(app, topic) {
+    if !component.can_subscribe(app_id, topic) {
         return Err(NotRead::OutOfScope);
     }
     wait.until_readable(&reader.host, pubsub, topic).await?;
@@ -175,8 +175,8 @@ async fn subscribe(
     };
     // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
     let own = &component.consumer_group;
-    let stable_name = stable_group(app, purpose);
-    let mut group = if own == app || embedded.is_some_and(|broker| broker.is_temporary(own)) {
+    let stable_name = stable_group(app_id, purpose);
+    let mut group = if own == app_id || embedded.is_some_and(|broker| broker.is_temporary(own)) {
         stable_name.clone()
     } else {
         format!("{own}--{stable_name}")

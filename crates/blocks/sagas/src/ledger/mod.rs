@@ -122,7 +122,7 @@ impl Ledger {
             .take_if(|requested_ms| last_ms.is_some_and(|last| is_same(last, *requested_ms)));
         let Some(launch) = self.candidate() else { return Step::Wait(Vec::new()) };
         let mut obstacles: Vec<Wall> = self.backfilling_ms.iter().copied().map(Wall).collect();
-        let running = last_ms.filter(|_| is_running).map(Wall);
+        let running = if is_running { last_ms.map(Wall) } else { None };
         let may_start = match (overlap, running) {
             (Overlap::Allow, _) => {
                 let concurrency =
@@ -141,7 +141,9 @@ impl Ledger {
         if !may_start {
             return Step::Wait(obstacles);
         }
-        if let Some(backfill) = self.controls.backfill.as_mut().filter(|_| launch.is_backfill) {
+        if launch.is_backfill
+            && let Some(backfill) = &mut self.controls.backfill
+        {
             backfill.count_run();
         }
         self.controls.requested_ms.take_if(|time_ms| is_same(*time_ms, launch.time_ms));
@@ -166,7 +168,8 @@ impl Ledger {
 
     /// The start that is next in line. A pause holds back only the schedule's own times.
     pub(crate) fn candidate(&self) -> Option<Launch> {
-        let scheduled_ms = self.waiting_ms.first().filter(|_| self.controls.paused().is_none());
+        let scheduled_ms =
+            if self.controls.paused().is_some() { None } else { self.waiting_ms.first() };
         match self.controls.requested_ms.or(scheduled_ms.copied()) {
             Some(time_ms) => Some(Launch { time_ms, is_backfill: false }),
             None => Some(Launch { time_ms: self.controls.backfill_time()?.0, is_backfill: true }),

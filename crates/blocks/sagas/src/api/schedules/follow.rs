@@ -47,7 +47,7 @@ struct Follower<'a> {
 }
 
 /// The result of a look at the ledger.
-struct Decided {
+struct Decision {
     /// `None` if there is more to decide first.
     step: Option<Step>,
     /// When the schedule is due next, if that is in the future.
@@ -85,7 +85,7 @@ impl Follower<'_> {
         let mut replaced = None;
         let mut problem = None;
         loop {
-            let Decided { step, due } =
+            let Decision { step, due } =
                 until_done(world, "schedule", || self.decide(started)).await;
             started = None;
             ready.cancel();
@@ -130,7 +130,7 @@ impl Follower<'_> {
     }
 
     /// Brings the ledger and the next time up to date in one commit. This process has just started the instance for `started`.
-    async fn decide(&self, started: Option<Wall>) -> Result<Decided, StoreFault> {
+    async fn decide(&self, started: Option<Wall>) -> Result<Decision, StoreFault> {
         let world = &*self.host.world;
         let ledger_key = &self.identity.ledger_key();
         let due_key = &self.identity.due_key(self.text);
@@ -160,12 +160,12 @@ impl Follower<'_> {
                 tx.put(&SCHEDULES, due_key, &due, None);
             }
             let has_skipped = ledger.controls.skipped.last() != stored.controls.skipped.last();
-            let skipped = ledger.controls.skipped.pop_if(|_| has_skipped);
-            let decided = Decided { step, due: next.filter(|next| *next > now) };
-            Ok::<_, TransactError<StoreFault>>((decided, skipped))
+            let skipped = if has_skipped { ledger.controls.skipped.pop() } else { None };
+            let decision = Decision { step, due: next.filter(|next| *next > now) };
+            Ok::<_, TransactError<StoreFault>>((decision, skipped))
         };
         let committed = self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await;
-        let ((decided, skipped), _) = committed.map_err(TransactError::into_error)?;
+        let ((decision, skipped), _) = committed.map_err(TransactError::into_error)?;
         // A pause may be long, so ever fewer of the times in a row are logged.
         if let Some(skipped) =
             skipped.filter(|skipped| skipped.count.is_none_or(u64::is_power_of_two))
@@ -178,7 +178,7 @@ impl Follower<'_> {
                 self.name
             );
         }
-        Ok(decided)
+        Ok(decision)
     }
 
     /// The first time that has not been taken into the ledger.
@@ -252,7 +252,7 @@ impl Follower<'_> {
             return Ok(());
         };
         let id = self.identity.instance_id(time);
-        let ended = if engine.app() == self.workflows.app() {
+        let ended = if engine.name() == self.workflows.name() {
             engine.terminate(&id, Some(REPLACED.to_owned()), true).await
         } else {
             let Some(duties) = Duties::of(self.host) else { return Ok(()) };

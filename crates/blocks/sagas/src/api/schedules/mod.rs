@@ -16,7 +16,7 @@ pub(super) use sweep::sweep;
 
 use crate::engine::EXTENSION;
 use outrigger_jobs::api::controls::shown_time;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::Host;
 use outrigger_workflow::{Instance, Until, WorkflowError, Workflows};
@@ -30,7 +30,7 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// What a schedule is stored under, and names its instances after. A rename of its document does not change it.
 #[derive(Clone)]
 struct Identity {
-    app: String,
+    app: StorageName,
     /// The [first name](crate::first_names) of its saga or workflow.
     first_name: String,
     /// Empty, or `--` and the name of its trigger.
@@ -40,19 +40,19 @@ struct Identity {
 impl Identity {
     fn new(host: &Host, first_name: &str, suffix: &str) -> Self {
         Self {
-            app: host.storage_name(),
+            app: host.typed_storage_name(),
             first_name: first_name.to_owned(),
             suffix: suffix.to_owned(),
         }
     }
 
     /// The key of its ledger, which outlasts a change of its times.
-    fn ledger_key(&self) -> (String, String, String) {
+    fn ledger_key(&self) -> (StorageName, String, String) {
         (self.app.clone(), self.first_name.clone(), self.suffix.clone())
     }
 
     /// The key of its next time, while its times are written as `text`.
-    fn due_key(&self, text: &str) -> (String, String, String) {
+    fn due_key(&self, text: &str) -> (StorageName, String, String) {
         (self.app.clone(), self.first_name.clone(), format!("{text}{}", self.suffix))
     }
 
