@@ -1,8 +1,9 @@
 //! [`Actors`] and its state. Its operations are in `routing.rs`, `hosting.rs`, `write.rs` and `reminders.rs`.
 
 use crate::{placement::Placement, ports::Peers, shared::Shared, stay::Hosting, table::ActorType};
+use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
-use outrigger_server::storage_name;
+
 use outrigger_work::Drain;
 use parking_lot::Mutex;
 use std::{
@@ -31,21 +32,18 @@ pub struct Actors {
 }
 
 impl Actors {
-    /// The actors in `space`, for the app with this namespace and id. `member` is the name by which `peers` reach this host. After
+    /// The actors in `space`, for `app`. `member` is the name by which `peers` reach this host. After
     /// `lease` without a sign of it, others take over its actors.
     #[must_use]
     pub fn new(
         space: Space,
-        (namespace, app): (&str, &str),
+        app: AppName<'_>,
         (member, peers): (String, Arc<dyn Peers>),
         lease: Duration,
     ) -> Self {
-        let app = storage_name(namespace, app);
-        let namespace = namespace.to_owned();
         let shared = Arc::new(Shared {
             space,
-            namespace,
-            app,
+            app: app.into(),
             member,
             lease,
             app_generation: 0.into(),

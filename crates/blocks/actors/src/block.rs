@@ -6,7 +6,7 @@ use crate::{
     metrics,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::{self as pb, actor_runtime::ActorRuntimeStatus};
 use outrigger_server::{
@@ -170,7 +170,7 @@ impl Diagnostics for ActorsBlock {
             for (actor_type, report) in
                 Service::of(&host).map(|service| service.reports(0)).unwrap_or_default()
             {
-                samples.extend(metrics::samples(&host.storage_name(), &actor_type, &report));
+                samples.extend(metrics::samples(&host.typed_storage_name(), &actor_type, &report));
             }
         }
         Box::pin(async { Ok(samples) })
@@ -181,7 +181,7 @@ impl Scaling for ActorsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(Opened(space)) = host.part().get() else { return Ok(Vec::new()) };
-            Ok(api::problems::backlog(space, app)
+            Ok(api::problems::backlog(space, &StorageName::from_text(app))
                 .await?
                 .map(|count| ("reminders", count))
                 .into_iter()

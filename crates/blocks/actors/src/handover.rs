@@ -90,11 +90,11 @@ impl ActorType {
 
         let retired = CancellationToken::new();
         let this = Arc::clone(self);
-        let own = Arc::clone(&tenure);
+        let retiring = Arc::clone(&tenure);
         let done = retired.clone().drop_guard();
         self.shared.spawn("actors of a slot", async move {
-            own.closed.cancelled().await;
-            this.retire_all(&own).await;
+            retiring.closed.cancelled().await;
+            this.retire_all(&retiring).await;
             drop(done);
         });
         let serving = async {
@@ -167,14 +167,16 @@ impl ActorType {
         let key = |id: &str| (self.stored.clone(), tenure.slot.number, id.to_owned());
         let body = async |tx: Tx| {
             let is_owned = tenure.slot.fence.holds(&tx).await?;
-            for (id, chain) in turns.iter().filter(|_| is_owned) {
-                let claim = Claim {
-                    session: session.clone(),
-                    member: self.shared.member.clone(),
-                    chain: chain.clone(),
-                    until_ms,
-                };
-                tx.put(&CLAIMS, &key(id), &claim, None);
+            if is_owned {
+                for (id, chain) in &turns {
+                    let claim = Claim {
+                        session: session.clone(),
+                        member: self.shared.member.clone(),
+                        chain: chain.clone(),
+                        until_ms,
+                    };
+                    tx.put(&CLAIMS, &key(id), &claim, None);
+                }
             }
             tx.making_room();
             Ok::<_, TransactError<StoreFault>>(is_owned)
@@ -236,7 +238,9 @@ impl ActorType {
             () = self.slots.session_ended(&row.value.session) => {}
         }
         self.delete_claim(&row.stored_key, row.revision).await;
-        tenure.inherited.get(&row.key.2).into_iter().for_each(|(_, ended)| ended.cancel());
+        if let Some((_, ended)) = tenure.inherited.get(&row.key.2) {
+            ended.cancel();
+        }
     }
 
     async fn delete_claim(&self, key: &Bytes, revision: u64) {

@@ -27,8 +27,10 @@ const FIRING_MAX: usize = 1_024;
 const DEACTIVATED_AT_ONCE: usize = 64;
 /// How long the slots may take to be handed over before the group is left.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How often an instance notes that it hosts actors, and for how long its activations are kept after that.
-const SEEN: (Duration, Duration) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
+/// How often an instance notes that it hosts actors.
+const NOTED_EVERY: Duration = Duration::from_secs(3_600);
+/// For how long its activations are kept after that.
+const ACTIVATIONS_KEPT: Duration = Duration::from_secs(86_400);
 
 impl Actors {
     /// Hosts the actors of `types` until `stop`, which is also cancelled when the app turns out to be unavailable. `instance` names the
@@ -97,7 +99,7 @@ impl Actors {
             self.is_app_new.fetch_and(!is_new, Relaxed);
             let noting = async {
                 loop {
-                    shared.world().sleep(SEEN.0).await;
+                    shared.world().sleep(NOTED_EVERY).await;
                     until_done(shared.world(), "actors", || self.note_instance(&instance)).await;
                 }
             };
@@ -167,7 +169,9 @@ impl Actors {
         )
         .rows()
         .await?;
-        gone.retain(|row| Wall(row.value.at_ms).plus(SEEN.1) < now && row.key.0 != instance);
+        gone.retain(|row| {
+            Wall(row.value.at_ms).plus(ACTIVATIONS_KEPT) < now && row.key.0 != instance
+        });
         let body = async |tx: Tx| {
             for row in gone.iter().take(100) {
                 if tx
@@ -209,9 +213,12 @@ impl ActorType {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let now = self.world().mono();
         let mut rows = Scan::new(&*snapshot, &ACTIVATIONS, range);
-        while let Some(row) = rows.next().await?.filter(|_| !Bug::ForgetActivations.is_planted()) {
+        while let Some(row) = rows.next().await?
+            && !Bug::ForgetActivations.is_planted()
+        {
             self.visit(&row.key.2).with(|actor| {
-                (actor.is_known, actor.used_at) = (true, now);
+                actor.is_known = true;
+                actor.used_at = now;
                 actor.rare().cut_off_at = Some(now);
             });
         }

@@ -57,6 +57,6 @@ pub use block::ActorsBlock;
 pub use ports::{
     ActorError, App, Call, Cause, Header, Message, Peers, Reply, Request, Response, Timer,
 };
-pub use reminders::{Reminder, Setting};
+pub use reminders::{Reminder, ReminderPage, Setting};
 pub use stay::TypeSettings;
 pub use tenure::Ownership;

@@ -1,6 +1,7 @@
 //! The metrics of actors. The names are those that existing dashboards query.
 
 use crate::{ActorError, Cause, Reply, Request, ports::Report};
+use outrigger_kernel::StorageName;
 use outrigger_server::metrics::{AppMetrics, Declared, LabelNames, Sample, plain};
 use std::sync::Arc;
 
@@ -26,10 +27,10 @@ pub(crate) static GAUGES: [Declared; 3] = [
     gauge("dapr_runtime_actor_timers", "Timers of actors"),
 ];
 
-pub(crate) fn samples(app: &str, actor_type: &str, report: &Report) -> [Sample; 3] {
+pub(crate) fn samples(app: &StorageName, actor_type: &str, report: &Report) -> [Sample; 3] {
     let sample = |at: usize, value: u32| Sample {
         gauge: &GAUGES[at],
-        labels: vec![app.to_owned(), actor_type.to_owned()],
+        labels: vec![app.to_string(), actor_type.to_owned()],
         value: value.into(),
     };
     [sample(0, report.active), sample(1, report.waiting), sample(2, report.timers)]

@@ -44,6 +44,15 @@ pub struct Reminder {
     pub job: Job,
 }
 
+/// Some reminders, by id and name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReminderPage {
+    /// The reminders.
+    pub reminders: Vec<Reminder>,
+    /// Whether more follow.
+    pub has_more: bool,
+}
+
 /// What has come of [`Actors::set_reminder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
@@ -72,7 +81,9 @@ fn due_key((actor_type, id, name): &Key, job: &Job) -> DueKey {
 
 /// Replaces the reminder `old` with `new`.
 fn replace(tx: &Tx, key: &Key, old: Option<&Job>, new: Option<&Job>) {
-    old.into_iter().for_each(|old| tx.delete(&DUE, &due_key(key, old)));
+    if let Some(old) = old {
+        tx.delete(&DUE, &due_key(key, old));
+    }
     if let Some(new) = new {
         tx.put(&REMINDERS, key, new, None);
         tx.put(&DUE, &due_key(key, new), &Nothing {}, None);
@@ -145,7 +156,7 @@ impl Actors {
         Ok(found.map(|row| REMINDERS.decode(row.bytes)).transpose()?)
     }
 
-    /// A page of the reminders of a type or of one actor, which follows the id and name `after`; and whether there are more.
+    /// A page of the reminders of a type or of one actor, which follows the id and name `after`.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -154,7 +165,7 @@ impl Actors {
         actor_type: &str,
         id: Option<&str>,
         after: Option<(&str, &str)>,
-    ) -> Result<(Vec<Reminder>, bool), StoreFault> {
+    ) -> Result<ReminderPage, StoreFault> {
         let stored = self.shared.stored(actor_type);
         let mut range = id.map_or_else(
             || REMINDERS.range(&(stored.clone(),)),
@@ -169,11 +180,17 @@ impl Actors {
         let snapshot = self.shared.space.snapshot(Level::Linearizable).await?;
         let mut scan = Scan::new(&*snapshot, &REMINDERS, range).limit(PAGE);
         let rows = scan.rows().await?.into_iter();
-        Ok((
-            rows.map(|row| Reminder { id: row.key.1, name: row.key.2, job: row.value }).collect(),
-            scan.has_more(),
-        ))
+        let reminders = rows.map(|row| Reminder { id: row.key.1, name: row.key.2, job: row.value });
+        Ok(ReminderPage { reminders: reminders.collect(), has_more: scan.has_more() })
     }
+}
+
+/// The actors of a slot for which a reminder is being fired.
+#[derive(Default)]
+struct BusyActors {
+    ids: Mutex<BTreeSet<String>>,
+    /// Notified when one of them is done.
+    released: Notify,
 }
 
 impl ActorType {
@@ -188,26 +205,26 @@ impl ActorType {
             &(self.stored.clone(), tenure.slot.number),
             TimeUnit::Millis,
         );
-        let firing = Arc::new((Mutex::new(BTreeSet::<String>::new()), Notify::new()));
-        let is_busy = |key: &DueKey| firing.0.lock().contains(&key.3);
+        let busy = Arc::new(BusyActors::default());
+        let is_busy = |key: &DueKey| busy.ids.lock().contains(&key.3);
         loop {
             // Not interrupted, so that a slow store cannot keep it from ending.
             let mut due = timers.due_now(DUE_AT_ONCE, is_busy).await;
             if due.is_empty() {
                 tokio::select! {
                     biased;
-                    () = firing.1.notified() => {}
+                    () = busy.released.notified() => {}
                     rows = timers.due(DUE_AT_ONCE, is_busy) => due = rows,
                 }
             }
             for key in due.into_iter().map(|row| row.key) {
-                if !firing.0.lock().insert(key.3.clone()) {
+                if !busy.ids.lock().insert(key.3.clone()) {
                     continue;
                 }
                 let place = Arc::clone(&tenure.hosting.firing).acquire_owned().await;
                 let this = Arc::clone(self);
                 let tenure = Arc::clone(tenure);
-                let firing = Arc::clone(&firing);
+                let busy = Arc::clone(&busy);
                 self.shared.spawn("actor reminder", async move {
                     let entering = this.visit(&key.3).enter(
                         tenure,
@@ -220,8 +237,8 @@ impl ActorType {
                         this.world().sleep(RETRY_DELAY).await;
                     }
                     drop(place);
-                    firing.0.lock().remove(&key.3);
-                    firing.1.notify_one();
+                    busy.ids.lock().remove(&key.3);
+                    busy.released.notify_one();
                 });
             }
         }

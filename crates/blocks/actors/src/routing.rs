@@ -96,7 +96,8 @@ impl Actors {
         let world = self.shared.world();
         let slot = slot_of(&message.id);
         let mut backoff = BACKOFF;
-        let mut failed = None::<(Mono, Mono)>;
+        let mut first_failure = None::<Mono>;
+        let mut last_failure = None::<Mono>;
         loop {
             let began = world.mono();
             let mut wait = HOST_TIMEOUT;
@@ -104,8 +105,7 @@ impl Actors {
                 if self.hosted(&message.actor_type).is_some_and(|of| of.tenure(slot).is_some()) {
                     self.send(&self.shared.member, message).await
                 } else {
-                    Box::pin(self.send_to_owner(message, failed.map(|(_, last)| last), &mut wait))
-                        .await
+                    Box::pin(self.send_to_owner(message, last_failure, &mut wait)).await
                 };
             let result = match result {
                 Err(error) if error.cause() == Cause::Claimed => {
@@ -120,16 +120,17 @@ impl Actors {
             };
             // A message that has waited in a queue for long starts over.
             let now = world.mono();
-            let first = failed
-                .filter(|_| now.since(began) < FIRST_HOST_TIMEOUT || error != ActorError::moved())
-                .map_or(now, |(first, _)| first);
+            if now.since(began) >= FIRST_HOST_TIMEOUT && error == ActorError::moved() {
+                first_failure = None;
+            }
+            let first = *first_failure.get_or_insert(now);
             if now.since(first) >= wait {
                 return Err(Cause::Moved.because(format!(
                     "did not find address for actor '{}/{}': {error}",
                     message.actor_type, message.id
                 )));
             }
-            failed = Some((first, now));
+            last_failure = Some(now);
             world.sleep(backoff.fail()).await;
         }
     }

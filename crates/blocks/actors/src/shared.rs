@@ -1,9 +1,9 @@
 //! [`Shared`]: what all actor types of an app have in common.
 
 use crate::tables::{SLOTS, STORE};
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{AppName, Deadline, StorageName, World};
 use outrigger_keyspace::Space;
-use outrigger_server::storage_name;
+
 use outrigger_work::{Drain, Slots};
 use std::{
     sync::atomic::{AtomicBool, AtomicU32},
@@ -17,9 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) space: Space,
-    pub(crate) namespace: String,
-    /// The storage name of the app.
-    pub(crate) app: String,
+
+    pub(crate) app: StorageName,
     /// The name of this host in the groups.
     pub(crate) member: String,
     pub(crate) lease: Duration,
@@ -41,7 +40,7 @@ impl Shared {
 
     /// The name under which a type is stored.
     pub(crate) fn stored(&self, actor_type: &str) -> String {
-        storage_name(&self.namespace, actor_type)
+        AppName::new(self.app.name().namespace(), actor_type).storage_name()
     }
 
     pub(crate) fn slots(&self, actor_type: &str) -> Slots {

@@ -13,6 +13,7 @@
 //! | `0x1208` | app, hash of a stored key | [`KeyOwner`]; expires with the key |
 
 use outrigger_jobs::{Job, LastCall};
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::Table;
 
 /// How many slots each type has.
@@ -28,9 +29,9 @@ pub(crate) const FAILING: Table<(String, String, String), LastCall> = Table::new
 pub(crate) const CLAIMS: Table<(String, u32, String), Claim> = Table::new(0x1203);
 pub(crate) const ACTIVATIONS: Table<(String, String, String), Nothing> = Table::new(0x1204);
 pub(crate) const INSTANCES: Table<(String,), Seen> = Table::new(0x1205);
-pub(crate) const TYPES: Table<(String, String), Nothing> = Table::new(0x1206);
-pub(crate) const STORES: Table<(String,), StoreName> = Table::new(0x1207);
-pub(crate) const KEY_OWNERS: Table<(String, String), KeyOwner> = Table::new(0x1208);
+pub(crate) const TYPES: Table<(StorageName, String), Nothing> = Table::new(0x1206);
+pub(crate) const STORES: Table<(StorageName,), StoreName> = Table::new(0x1207);
+pub(crate) const KEY_OWNERS: Table<(StorageName, String), KeyOwner> = Table::new(0x1208);
 
 pub(crate) fn slot_of(id: &str) -> u32 {
     crc32fast::hash(id.as_bytes()) % SLOTS

@@ -8,7 +8,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_jobs::{Job, NewJob};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, World, within};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_server::problems::Apps;
 use outrigger_sim::SimWorld;
@@ -109,7 +109,7 @@ impl Shop {
         let space =
             space.cloned().unwrap_or_else(|| Space::new(Memory::new(Arc::clone(&world)), world));
         let member = format!("{} shop", space.world().random());
-        let actors = Actors::new(space, ("", "shop"), (member, Arc::new(Alone)), LEASE);
+        let actors = Actors::new(space, AppName::new("", "shop"), (member, Arc::new(Alone)), LEASE);
         Arc::new_cyclic(|own| Self {
             own: own.clone(),
             actors,
@@ -373,7 +373,10 @@ async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_name
     stop.cancel();
     shop.pass(100).await;
     assert_eq!(
-        (&*found().await, problems::backlog(&shop.actors.shared.space, "shop").await),
+        (
+            &*found().await,
+            problems::backlog(&shop.actors.shared.space, &StorageName::from_text("shop")).await
+        ),
         ("reminder-overdue", Ok(Some(1)))
     );
 }

@@ -16,6 +16,7 @@ use outrigger_jobs::{CallFailure, Job};
 use outrigger_kernel::{Wall, sandbox::sleep_until_due};
 use outrigger_keyspace::Tx;
 use std::{
+    num::NonZero,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -82,7 +83,7 @@ impl ActorType {
             }
             this.visit(&id).with(|actor| {
                 let timers = &mut actor.rare().timers;
-                if timers.get(&timer.name).is_none_or(|(known, _)| *known != number) {
+                if timers.get(&timer.name).is_none_or(|(current, _)| *current != number) {
                     return;
                 }
                 timers.remove(&timer.name);
@@ -135,7 +136,7 @@ impl ActorType {
     pub(crate) async fn leave_marker(&self, tenure: &Tenure) {
         let slot = tenure.slot.number;
         // In this order, since the tasks of timers are still moving them from their actors to the tenure.
-        let running = self.select(slot, |_, actor| (actor.timer_count() > 0).then_some(()));
+        let running = self.select(slot, |_, actor| NonZero::new(actor.timer_count()));
         let has_timers = !running.is_empty() || !tenure.paused_timers.lock().is_empty();
         if !has_timers || !tenure.awaits_restart() {
             return;

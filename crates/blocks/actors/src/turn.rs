@@ -52,7 +52,8 @@ impl Drop for Turn {
         let now = self.visit.of.world().mono();
         self.visit.with(|actor| {
             if *self.is_unanswered.get_mut() {
-                (actor.is_stale, actor.confirmed) = (true, 0);
+                actor.is_stale = true;
+                actor.confirmed = 0;
                 actor.rare().cut_off_at = Some(now);
             }
             actor.used_at = now;
@@ -90,28 +91,30 @@ impl ActorType {
             }
         };
         let call = call.clone();
-        let mut running = Running(&self.shared, None);
-        let result =
-            running.1.insert(Box::pin(async move { turn.run(Request::Method(&call)).await })).await;
-        running.1 = None;
+        let mut running = RunningTurn { shared: &self.shared, work: None };
+        let result = running
+            .work
+            .insert(Box::pin(async move { turn.run(Request::Method(&call)).await }))
+            .await;
+        running.work = None;
         result
     }
 }
 
 /// A turn that goes on in a task if its caller leaves.
-struct Running<'a>(&'a Arc<Shared>, Option<BoxFuture<'static, Result<Reply, ActorError>>>);
+struct RunningTurn<'a> {
+    shared: &'a Arc<Shared>,
+    work: Option<BoxFuture<'static, Result<Reply, ActorError>>>,
+}
 
-impl Drop for Running<'_> {
+impl Drop for RunningTurn<'_> {
     fn drop(&mut self) {
-        let Some(turn) = self
-            .1
-            .take()
-            .filter(|_| !Bug::TurnEndsWithCaller.is_planted() && !std::thread::panicking())
-        else {
+        let Some(turn) = self.work.take() else { return };
+        if Bug::TurnEndsWithCaller.is_planted() || std::thread::panicking() {
             return;
-        };
-        let shared = Arc::clone(self.0);
-        self.0.spawn("actor turn", async move {
+        }
+        let shared = Arc::clone(self.shared);
+        self.shared.spawn("actor turn", async move {
             if within(shared.world(), Deadline::after(shared.world(), ABANDONED_FOR), turn)
                 .await
                 .is_err()

@@ -10,7 +10,7 @@ use super::{
     subscribe::subscribe,
     times::{self, Written},
 };
-use crate::{Header, Reminder};
+use crate::{Header, Reminder, ReminderPage};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, header::CONTENT_TYPE};
@@ -183,7 +183,7 @@ async fn list_reminders(
     let actors = &hosting(&x.host, &actor_type, &codes::REMINDER_GET).await?.actors;
     let listed =
         actors.reminders(&actor_type, actor_id.as_deref().filter(|id| !id.is_empty()), None).await;
-    let (found, has_more) =
+    let ReminderPage { reminders: found, has_more } =
         listed.map_err(|fault| of_store(&codes::REMINDER_GET, "getting actor reminder", &fault))?;
     // The response has no field that could say that it is not whole.
     if has_more {
@@ -225,7 +225,7 @@ async fn delete_reminders(
     let actors = &hosting(&x.host, actor_type, &codes::REMINDER_DELETE).await?.actors;
     let failed = |fault| of_store(&codes::REMINDER_DELETE, "deleting actor reminder", &fault);
     loop {
-        let (found, has_more) = actors
+        let ReminderPage { reminders: found, has_more } = actors
             .reminders(actor_type, actor_id.as_deref().filter(|id| !id.is_empty()), None)
             .await
             .map_err(failed)?;

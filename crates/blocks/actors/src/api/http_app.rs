@@ -42,12 +42,16 @@ use tokio::sync::watch;
 
 /// The default of `maxStackDepth`.
 pub(super) const DEPTH: u32 = 32;
-/// How often the app's port is tried: while it is closed, and while the app hosts actors.
-const PROBE_INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// How often the app's port is tried while it is closed.
+const CLOSED_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// How often it is tried while the app hosts actors.
+const HOSTING_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// After how many of those tries the app is asked for its types again.
 const PROBES_PER_CONFIG: u64 = 10;
-/// The timeout of the request for the configuration, and how often it is made if the app answers with a server error.
-const CONFIG: (Duration, u32) = (Duration::from_secs(10), 6);
+/// The timeout of the request for the configuration.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often it is made again if the app answers with a server error.
+const CONFIG_RETRIES: u32 = 6;
 /// How often an app is asked for its types once it has failed all of those requests.
 const FAILING_APP_INTERVAL: Duration = Duration::from_secs(10);
 /// The most bytes of an app's error that are passed on.
@@ -95,19 +99,19 @@ any_case! {
 impl Config<'_> {
     fn types(&self) -> Types {
         let settings = |name: &String| {
-            let own = self
+            let of_type = self
                 .by_type
                 .iter()
                 .flatten()
                 .rfind(|config| config.entities.iter().flatten().any(|entity| entity == name));
-            (name.clone(), own.unwrap_or(self).settings(self))
+            (name.clone(), of_type.unwrap_or(self).settings(self))
         };
         self.entities.iter().flatten().map(settings).collect()
     }
 
-    fn settings(&self, all: &Self) -> TypeSettings {
-        let time = |given: &Option<Value>| {
-            let text = given.as_ref()?.as_str().filter(|text| !text.is_empty())?;
+    fn settings(&self, general: &Self) -> TypeSettings {
+        let time = |value: &Option<Value>| {
+            let text = value.as_ref()?.as_str().filter(|text| !text.is_empty())?;
             duration(text)
                 .inspect_err(
                     |error| tracing::warn!(%error, "a setting of the app's actors is ignored"),
@@ -115,16 +119,18 @@ impl Config<'_> {
                 .ok()
         };
         // The Go SDK always says `false`, with an empty timeout.
-        let drains =
-            |of: &Self| of.drains.filter(|_| of.drain.as_ref().is_none_or(|drain| drain != ""));
-        let drain = time(&self.drain).or_else(|| time(&all.drain));
+        let drains = |config: &Self| match &config.drain {
+            Some(timeout) if timeout == "" => None,
+            _ => config.drains,
+        };
+        let drain = time(&self.drain).or_else(|| time(&general.drain));
         let reentrancy =
             self.reentrancy.as_ref().filter(|reentrancy| reentrancy.enabled == Some(true));
         TypeSettings {
             idle: time(&self.idle)
                 .filter(|idle| !idle.is_zero())
                 .unwrap_or(TypeSettings::default().idle),
-            drain: if drains(self).or(drains(all)) == Some(false) {
+            drain: if drains(self).or(drains(general)) == Some(false) {
                 Some(Duration::ZERO)
             } else {
                 drain
@@ -175,7 +181,10 @@ impl HttpApp {
         health: HealthWatch,
         store: &Arc<UsedStore>,
     ) -> Option<Arc<Self>> {
-        let channel = host.app.clone().filter(|_| Self::is_asked(host))?;
+        if !Self::is_asked(host) {
+            return None;
+        }
+        let channel = host.app.clone()?;
         Some(Arc::new(Self {
             store: Arc::clone(store),
             host: Arc::downgrade(host),
@@ -194,9 +203,9 @@ impl HttpApp {
         )
     }
 
-    /// Waits until the app is healthy and has named its types. One that answers anything else has none. While it fails, `known` is
+    /// Waits until the app is healthy and has named its types. One that answers anything else has none. While it fails, `published` is
     /// that it has none, unless it has named some before.
-    pub(super) async fn until_configured(&self, known: &watch::Sender<Option<Types>>) -> Types {
+    pub(super) async fn until_configured(&self, published: &watch::Sender<Option<Types>>) -> Types {
         let Some(host) = self.host.upgrade() else { return pending().await };
         let mut failures = 0;
         loop {
@@ -212,9 +221,9 @@ impl HttpApp {
                 }
                 Some(Ok((status, _))) if is_conclusive(status) => return Types::new(),
                 Some(Err(CallError::Connect { .. })) => {
-                    self.channel.wait_until_open(PROBE_INTERVALS.0).await
+                    self.channel.wait_until_open(CLOSED_PROBE_INTERVAL).await
                 }
-                _ if failures == CONFIG.1 => {
+                _ if failures == CONFIG_RETRIES => {
                     tracing::warn!(
                         "the app has not answered /dapr/config, so it hosts no actors until it does"
                     );
@@ -223,12 +232,12 @@ impl HttpApp {
                 }
                 _ => {
                     failures += 1;
-                    known.send_modify(|known| _ = known.get_or_insert_default());
+                    published.send_modify(|published| _ = published.get_or_insert_default());
                 }
             }
             host.world
                 .sleep(
-                    outrigger_work::LoopBackoff::new(PROBE_INTERVALS.0, Duration::MAX)
+                    outrigger_work::LoopBackoff::new(CLOSED_PROBE_INTERVAL, Duration::MAX)
                         .after(failures + 1),
                 )
                 .await;
@@ -237,7 +246,7 @@ impl HttpApp {
 
     /// `None` if the app does not answer in time.
     async fn ask_config(&self, host: &Host) -> Option<Result<(StatusCode, Bytes), CallError>> {
-        let due = Deadline::after(&*host.world, CONFIG.0);
+        let due = Deadline::after(&*host.world, CONFIG_TIMEOUT);
         let asking = async {
             let request = http::Request::get("/dapr/config").header(names::APP_ID, &*host.app_id);
             let request = request.body(body::empty()).unwrap_or_default();
@@ -270,12 +279,13 @@ impl HttpApp {
         if self.is_config_failing.swap(false, Relaxed) && types.is_empty() {
             return self.until_recovered().await;
         }
-        let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) else {
+        if types.is_empty() {
             return pending().await;
-        };
+        }
+        let Some(host) = self.host.upgrade() else { return pending().await };
         let mut was_silent = false;
         for count in 1_u64.. {
-            host.world.sleep(PROBE_INTERVALS.1).await;
+            host.world.sleep(HOSTING_PROBE_INTERVAL).await;
             if self.channel.refuses_connections().await {
                 return;
             } else if !self.has_failed.swap(false, Relaxed)

@@ -10,10 +10,10 @@ use super::{
     names::check_type,
     operation::{self, recoded},
     problems::stored_types,
-    service::{find, open_state, parts_of},
+    service::{MemberName, find, open_state},
     times,
 };
-use crate::{Actors, Reminder, ports::Report};
+use crate::{Actors, Reminder, ReminderPage, ports::Report};
 use futures_util::future::{join_all, try_join_all};
 use outrigger_coordination::MemberStatus;
 use outrigger_kernel::{Deadline, within};
@@ -95,26 +95,27 @@ async fn types(
 ) -> Result<Json<ActorHosts>, Fault> {
     let actors = &find(x.host)?.actors;
     let namespace = &actors.shared.stored("");
-    let own = |name: String| {
+    let in_namespace = |name: &str| {
         name.strip_prefix(namespace).filter(|rest| !rest.contains('/')).map(str::to_owned)
     };
     let stored = stored_types(&actors.shared.space, None).await.map_err(failed)?.into_iter();
-    let apps: BTreeMap<_, _> =
-        stored.filter_map(|(app, actor_type)| own(actor_type).zip(own(app))).collect();
-    let hosts = |(actor_type, app): (String, String)| async move {
+    let apps: BTreeMap<_, _> = stored
+        .filter_map(|(app, actor_type)| in_namespace(&actor_type).zip(in_namespace(&app)))
+        .collect();
+    let hosts = |(actor_type, app_id): (String, String)| async move {
         let host = |(member, report): (MemberStatus, Option<Report>)| {
-            let [process, app, _] = parts_of(&member.name).map(str::to_owned);
+            let name = MemberName::parse(&member.name);
             ActorHost {
                 actor_type: actor_type.clone(),
-                app,
-                host: Some(process),
+                app: name.app_id.to_owned(),
+                host: Some(name.process.to_owned()),
                 slots: member.slots,
                 active: report.map(|report| report.active),
             }
         };
         let hosts: Vec<_> = reports(actors, &actor_type, 0).await?.into_iter().map(host).collect();
         Ok::<_, Fault>(if hosts.is_empty() {
-            vec![ActorHost { actor_type, app, host: None, slots: 0, active: Some(0) }]
+            vec![ActorHost { actor_type, app: app_id, host: None, slots: 0, active: Some(0) }]
         } else {
             hosts
         })
@@ -132,7 +133,7 @@ async fn active(
     let mut all = ActiveActors::default();
     check_type(&actor_type)?;
     for (member, report) in reports(&find(x.host)?.actors, &actor_type, LISTED_MAX).await? {
-        let host = parts_of(&member.name)[0];
+        let host = MemberName::parse(&member.name).process;
         let Some(report) = report else {
             all.unanswered.push(host.to_owned());
             continue;
@@ -160,11 +161,12 @@ async fn reminders(
     let [actor_type] = request.path()?;
     let ReminderSelection { id, after } = request.query();
     let actors = &operation::hosting(x.host, &actor_type, &codes::LIST).await?.actors;
-    let (found, has_more) = actors
+    let ReminderPage { reminders, has_more } = actors
         .reminders(&actor_type, id.get(), after.get().and_then(|after| after.split_once('/')))
         .await
         .map_err(failed)?;
-    let next = found.last().filter(|_| has_more).map(|last| format!("{}/{}", last.id, last.name));
+    let last = if has_more { reminders.last() } else { None };
+    let next = last.map(|last| format!("{}/{}", last.id, last.name));
     let described = |Reminder { id, name, job }| ActorReminder {
         name: Some(name),
         next_time: job.next_time().map(rfc3339),
@@ -172,7 +174,7 @@ async fn reminders(
         last_failure: job.last.as_ref().and_then(|last| last.failure.clone()),
         ..times::described((&actor_type, &id), &job)
     };
-    Ok(Json(ActorReminderPage { reminders: found.into_iter().map(described).collect(), next }))
+    Ok(Json(ActorReminderPage { reminders: reminders.into_iter().map(described).collect(), next }))
 }
 
 async fn state(

@@ -1,9 +1,9 @@
 //! Turns that hang, reminders that fail or are overdue, and the backlog of reminders.
 
-use super::service::{Service, parts_of};
+use super::service::{MemberName, Service};
 use crate::tables::{DUE, DueKey, FAILING, REMINDERS, SLOTS, STORE, TYPES};
 use futures_util::future::try_join_all;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     Host,
@@ -24,9 +24,9 @@ const FAILURES_MIN: u32 = 3;
 /// The types that `app` has hosted, or any app, each after its app.
 pub(super) async fn stored_types(
     space: &Space,
-    app: Option<&str>,
-) -> Result<Vec<(String, String)>, StoreFault> {
-    let range = app.map_or_else(|| TYPES.range(&()), |app| TYPES.range(&(app.to_owned(),)));
+    app: Option<&StorageName>,
+) -> Result<Vec<(StorageName, String)>, StoreFault> {
+    let range = app.map_or_else(|| TYPES.range(&()), |app| TYPES.range(&(app.clone(),)));
     let rows = Scan::new(&*space.snapshot(Level::Linearizable).await?, &TYPES, range)
         .limit(INSPECTED_MAX)
         .rows()
@@ -35,7 +35,7 @@ pub(super) async fn stored_types(
 }
 
 pub(crate) fn hanging_turns(host: &Host, service: &Service) -> Vec<ListedProblem> {
-    let app = host.storage_name();
+    let app = host.typed_storage_name();
     let now = host.world.wall();
     let mut problems = Vec::new();
     for (actor_type, report) in service.reports(INSPECTED_MAX.rows) {
@@ -72,9 +72,10 @@ pub(crate) async fn problems(
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let name = stored.rsplit('/').next().unwrap_or_default();
         let members = Slots::new(space, STORE, stored, SLOTS).status().await?.members;
-        let hosts: BTreeSet<_> = members.iter().map(|member| parts_of(&member.name)[1]).collect();
+        let hosts: BTreeSet<_> =
+            members.iter().map(|member| MemberName::parse(&member.name).app_id).collect();
         // The type has gone to another app.
-        if !hosts.is_empty() && !hosts.contains(app.rsplit('/').next().unwrap_or_default()) {
+        if !hosts.is_empty() && !hosts.contains(app.name().id()) {
             continue;
         } else if hosts.len() > 1 {
             let what = format!(
@@ -102,7 +103,7 @@ pub(crate) async fn problems(
             late.into_iter().filter(is_overdue).min_by_key(|key| key.2)
         {
             let cause = match members.is_empty() {
-                true if !running.contains(app) => "the app does not run",
+                true if !running.contains(app.as_str()) => "the app does not run",
                 true => "the app is not ready, or no longer hosts the type",
                 false => "its turn or an earlier one has not ended, or the app does not keep up",
             };
@@ -116,7 +117,7 @@ pub(crate) async fn problems(
             ));
         }
         let next = |id: &str| {
-            if running.contains(app) {
+            if running.contains(app.as_str()) {
                 command_line("actor reminders", &[name, id], Some(app))
             } else {
                 "outrigger list".to_owned()
@@ -132,7 +133,7 @@ pub(crate) async fn problems(
 /// The problems of the failing reminders of a type, each after the id of its actor.
 async fn failing(
     snapshot: &dyn Snapshot,
-    app: &str,
+    app: &StorageName,
     (stored, name): (&str, &str),
 ) -> Result<Vec<(String, ListedProblem)>, StoreFault> {
     let mut found = Vec::new();
@@ -164,7 +165,7 @@ async fn failing(
 }
 
 /// How many reminders of `app` are due; `None` if it has hosted no actors.
-pub(crate) async fn backlog(space: &Space, app: &str) -> Result<Option<u64>, StoreFault> {
+pub(crate) async fn backlog(space: &Space, app: &StorageName) -> Result<Option<u64>, StoreFault> {
     let mut count = None;
     for (_, stored) in stored_types(space, Some(app)).await? {
         let due = due_by(

@@ -52,10 +52,20 @@ pub(crate) struct Service {
     host: Weak<Host>,
 }
 
-/// The process and the app in the name of a member, and the name of its service in that process.
-pub(super) fn parts_of(member: &str) -> [&str; 3] {
-    let mut parts = member.splitn(3, ' ');
-    [(); 3].map(|()| parts.next().unwrap_or_default())
+/// The parts of the name by which a host is a member of the groups.
+pub(super) struct MemberName<'a> {
+    pub(super) process: &'a str,
+    pub(super) app_id: &'a str,
+    /// The name of its service in that process.
+    service: &'a str,
+}
+
+impl<'a> MemberName<'a> {
+    pub(super) fn parse(member: &'a str) -> Self {
+        let mut parts = member.splitn(3, ' ');
+        let mut next = || parts.next().unwrap_or_default();
+        Self { process: next(), app_id: next(), service: next() }
+    }
 }
 
 /// Those of an app's types that can be hosted.
@@ -84,7 +94,7 @@ impl Service {
         );
         let mut actors = Actors::new(
             space,
-            (&host.namespace, &host.app_id),
+            host.name(),
             (member, Arc::new(Runtimes(Arc::downgrade(host)))),
             LEASE,
         );
@@ -124,8 +134,9 @@ impl Service {
         let shared = &self.actors.shared;
         for r#type in types {
             let members = shared.slots(&r#type).status().await.unwrap_or_default().members;
-            let mut apps = members.iter().map(|member| parts_of(&member.name)[1]);
-            if let Some(other) = apps.find(|app| *app != parts_of(&shared.member)[1]) {
+            let own_id = MemberName::parse(&shared.member).app_id;
+            let mut app_ids = members.iter().map(|member| MemberName::parse(&member.name).app_id);
+            if let Some(other) = app_ids.find(|app_id| *app_id != own_id) {
                 tracing::warn!(
                     r#type,
                     other,
@@ -161,15 +172,17 @@ impl Service {
 
     /// Hosts the actors of the app's latest stream, for as long as `app` is one of its streams.
     pub(super) fn add_stream(self: &Arc<Self>, app: Arc<StreamApp>, types: Types) {
-        self.streams.send_modify(|all| all.push((Arc::clone(&app), types.clone())));
+        self.streams.send_modify(|streams| streams.push((Arc::clone(&app), types.clone())));
         let this = Arc::clone(self);
         let stop = self.leaving.child_token();
         self.actors.shared.spawn("actors", async move {
             let until_latest_is = async |wanted: bool| {
-                let is_latest = |all: &Vec<(Arc<StreamApp>, Types)>| {
-                    all.last().is_some_and(|(last, _)| Arc::ptr_eq(last, &app))
+                let is_latest = |streams: &Vec<(Arc<StreamApp>, Types)>| {
+                    streams.last().is_some_and(|(last, _)| Arc::ptr_eq(last, &app))
                 };
-                drop(this.streams.subscribe().wait_for(|all| is_latest(all) == wanted).await);
+                drop(
+                    this.streams.subscribe().wait_for(|streams| is_latest(streams) == wanted).await,
+                );
             };
             let is_ready = async || {
                 until_latest_is(true).await;
@@ -300,7 +313,7 @@ impl Peers for Runtimes {
     ) -> BoxFuture<'a, Result<Response, ActorError>> {
         Box::pin(async move {
             let host = self.0.upgrade().ok_or_else(ActorError::moved)?;
-            let [process, _, service] = parts_of(member);
+            let MemberName { process, service, .. } = MemberName::parse(member);
             let answer = host
                 .directory
                 .ask(process, service, message.encode_to_vec().into())
@@ -314,9 +327,11 @@ impl Peers for Runtimes {
     }
 
     fn is_silent(&self, member: &str) -> bool {
-        let (Some(host), [process, ..]) = (self.0.upgrade(), parts_of(member)) else { return true };
-        let is_own =
-            Service::of(&host).is_some_and(|own| parts_of(&own.actors.shared.member)[0] == process);
+        let Some(host) = self.0.upgrade() else { return true };
+        let process = MemberName::parse(member).process;
+        let is_own = Service::of(&host).is_some_and(|service| {
+            MemberName::parse(&service.actors.shared.member).process == process
+        });
         let other = other_processes(&host).into_iter().find(|node| node.instance.id == process);
         !is_own
             && other

@@ -5,7 +5,7 @@ use crate::{
     ActorError, Actors, Cause, Request,
     tables::{STORES, StoreName},
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, StorageName};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_server::{
     Host,
@@ -42,8 +42,8 @@ fn location(host: &Host, name: &str) -> Option<String> {
 }
 
 /// 0.3 recorded no location.
-fn is_other_store(before: &StoreName, own: &StoreName) -> bool {
-    before.text != own.text || before.location.is_some() && before.location != own.location
+fn is_other_store(before: &StoreName, current: &StoreName) -> bool {
+    before.text != current.text || before.location.is_some() && before.location != current.location
 }
 
 impl UsedStore {
@@ -76,15 +76,15 @@ impl UsedStore {
         let store =
             format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
         let key = &(shared.app.clone(),);
-        let own = &StoreName { text: store.clone(), location: location(host, &name) };
+        let current = &StoreName { text: store.clone(), location: location(host, &name) };
         let swap = |tx: Tx| async move {
             let before = tx.get(&STORES, key).await?.map(|(recorded, _)| recorded);
-            if before.as_ref() != Some(own) {
-                tx.put(&STORES, key, own, None);
+            if before.as_ref() != Some(current) {
+                tx.put(&STORES, key, current, None);
                 tx.making_room();
             }
             Ok::<_, TransactError<StoreFault>>(
-                before.filter(|recorded| is_other_store(recorded, own)),
+                before.filter(|recorded| is_other_store(recorded, current)),
             )
         };
         // New pods rely on the record, so no actor runs before it is written, and a full store takes it too.
@@ -92,7 +92,7 @@ impl UsedStore {
         let before = until_done(&*host.world, "store of actors", record).await.0?;
         tracing::warn!(
             store,
-            location = own.location.as_deref(),
+            location = current.location.as_deref(),
             before = before.text,
             location_before = before.location.as_deref(),
             "an earlier instance has used another state store for actors, whose state they do not find here unless it was copied or has become a shard"
@@ -145,19 +145,19 @@ impl UsedStore {
             }
             Err(_) => settings(host, &name).is_some(),
         };
-        answers.then_some(()).ok_or_else(|| Cause::Full.because("the state store is away"))
+        if answers { Ok(()) } else { Err(Cause::Full.because("the state store is away")) }
     }
 
     /// Follows a reload of the components.
     pub(super) fn follow(&self, host: &Host, actors: &Actors) {
-        let Some((used, known)) = &mut *self.0.lock() else { return };
+        let Some((used, used_settings)) = &mut *self.0.lock() else { return };
         let Some(settings) = settings(host, used) else {
             return tracing::warn!(
                 "actors have no state until their store {used} is back, or until a restart"
             );
         };
         // It may be another server now, with other values than those that the app has in memory.
-        if std::mem::replace(known, settings) != settings {
+        if std::mem::replace(used_settings, settings) != settings {
             actors.mark_all_stale();
         }
         let named = named(host);
@@ -169,12 +169,15 @@ impl UsedStore {
     }
 }
 
-/// The name of the store with which an instance last began to host actors. `app` is the app's storage name.
+/// The name of the store with which an instance last began to host actors for `app`.
 ///
 /// # Errors
 /// If the record cannot be read.
-pub async fn recorded_store(space: &Space, app: &str) -> Result<Option<String>, StoreFault> {
-    let key = STORES.key(&(app.to_owned(),));
+pub async fn recorded_store(
+    space: &Space,
+    app: &StorageName,
+) -> Result<Option<String>, StoreFault> {
+    let key = STORES.key(&(app.clone(),));
     let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
     let record = value.map(|row| STORES.decode(row.bytes)).transpose()?;
     // The text is `NAME (TYPE)`.
@@ -185,8 +188,8 @@ pub async fn recorded_store(space: &Space, app: &str) -> Result<Option<String>, 
 ///
 /// # Errors
 /// If that cannot be committed.
-pub async fn forget_store(space: &Space, app: &str) -> Result<(), StoreFault> {
-    let key = STORES.key(&(app.to_owned(),));
+pub async fn forget_store(space: &Space, app: &StorageName) -> Result<(), StoreFault> {
+    let key = STORES.key(&(app.clone(),));
     space.write_making_room(vec![Write::Delete { key }]).await?;
     Ok(())
 }

@@ -133,9 +133,9 @@ impl StreamApp {
                 Err(result_too_large(host))
             }
             Some(FromApp::InvokeResponse(mut response)) => {
-                response
-                    .metadata
-                    .extend(response.error.then(|| (ERROR_HEADER.to_owned(), "true".to_owned())));
+                if response.error {
+                    response.metadata.insert(ERROR_HEADER.to_owned(), "true".to_owned());
+                }
                 let headers = response.metadata.into_iter().map(|(name, value)| Header {
                     name: name.to_ascii_lowercase(),
                     value: value.into(),

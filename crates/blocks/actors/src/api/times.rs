@@ -1,10 +1,10 @@
 //! The times and data of reminders and timers, as clients write them and get them back.
 
 use super::messages::ActorReminder;
-use outrigger_jobs::{FailurePolicy, Job, NewJob, WrittenTimes, api::timed};
+use outrigger_jobs::{FailurePolicy, Job, JobError, NewJob, WrittenTimes, api::timed};
 use outrigger_kernel::Wall;
-use outrigger_resources::spellings::duration;
-use outrigger_server::clock::rfc3339;
+use outrigger_resources::spellings::{Misspelt, duration};
+use outrigger_server::{clock::rfc3339, errors::Fault};
 use serde_json::value::RawValue;
 use std::time::Duration;
 
@@ -22,13 +22,30 @@ pub(super) struct Written {
     pub(super) failure_policy: Option<FailurePolicy>,
 }
 
+/// Why the times of a reminder or a timer cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TimesError {
+    #[error("a time has at most {TEXT_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the ttl is negative")]
+    NegativeTtl,
+    /// The due time or the ttl is no time. Only the first sentence of the fault is shown.
+    #[error("{}", .0.message().split(". ").next().unwrap_or_default())]
+    Time(Fault),
+    #[error("the period {period:?} cannot be used: the number of repetitions must be 1 or more")]
+    Repetitions { period: String },
+    #[error("the period {period:?} cannot be used: {source}")]
+    Interval { period: String, source: Misspelt },
+    #[error(transparent)]
+    Job(#[from] JobError),
+}
+
 impl Written {
-    /// The error is in words.
-    pub(super) fn planned(self, now: Wall) -> Result<Job, String> {
+    pub(super) fn planned(self, now: Wall) -> Result<Job, TimesError> {
         if [&self.due, &self.period, &self.ends].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
-            return Err(format!("a time has at most {TEXT_BYTES_MAX} bytes"));
+            return Err(TimesError::TooLong);
         }
-        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         let (schedule, repeats) = schedule(self.period.trim())?;
         // Zero and minus one millisecond mean "never" to some SDKs.
         let is_never = |text: &String| {
@@ -36,16 +53,14 @@ impl Written {
                 length.is_zero() || text.starts_with('-') && length.as_millis() == 1
             })
         };
-        let ends = given(self.ends).filter(|text| !is_never(text));
+        let ends = non_empty(self.ends).filter(|text| !is_never(text));
         if ends.as_deref().is_some_and(is_zero_or_negative) {
-            return Err("the ttl is negative".to_owned());
+            return Err(TimesError::NegativeTtl);
         }
-        let due = given(self.due).map(|due| {
+        let due = non_empty(self.due).map(|due| {
             if due.starts_with('-') && is_zero_or_negative(&due) { "0s".to_owned() } else { due }
         });
-        let times = timed(now, WrittenTimes { due, ends });
-        let times = times
-            .map_err(|fault| fault.message().split(". ").next().unwrap_or_default().to_owned())?;
+        let times = timed(now, WrittenTimes { due, ends }).map_err(TimesError::Time)?;
         let is_cron = schedule.as_ref().is_some_and(|schedule| !schedule.starts_with("@every"));
         let due = times.due.or((!is_cron).then_some(now));
         // There is no call at the very end, unless it is the first.
@@ -61,7 +76,7 @@ impl Written {
             failure_policy: self.failure_policy,
             ..times
         };
-        Job::planned(new, now).map_err(|error| error.to_string())
+        Ok(Job::planned(new, now)?)
     }
 }
 
@@ -70,23 +85,18 @@ fn is_zero_or_negative(text: &str) -> bool {
 }
 
 /// The schedule of a period, and the most calls.
-fn schedule(period: &str) -> Result<(Option<String>, Option<u32>), String> {
-    let wrong =
-        |why: &dyn std::fmt::Display| format!("the period {period:?} cannot be used: {why}");
-    let (repeats, interval) = match period
-        .strip_prefix(['R', 'r'])
-        .and_then(|rest| rest.split_once('/'))
-    {
-        Some(("", interval)) => (None, interval),
-        Some((count, interval)) => {
-            let count = count.parse().ok().filter(|count: &u32| *count > 0);
-            (
-                Some(count.ok_or_else(|| wrong(&"the number of repetitions must be 1 or more"))?),
-                interval,
-            )
-        }
-        None => (None, period),
-    };
+fn schedule(period: &str) -> Result<(Option<String>, Option<u32>), TimesError> {
+    let (repeats, interval) =
+        match period.strip_prefix(['R', 'r']).and_then(|rest| rest.split_once('/')) {
+            Some(("", interval)) => (None, interval),
+            Some((count, interval)) => {
+                let count = count.parse().ok().filter(|count: &u32| *count > 0);
+                let count =
+                    count.ok_or_else(|| TimesError::Repetitions { period: period.to_owned() })?;
+                (Some(count), interval)
+            }
+            None => (None, period),
+        };
     match duration(interval) {
         Ok(interval) if !interval.is_zero() || repeats.is_some() => {
             Ok((Some(format!("@every {}", shown(interval.max(Duration::from_millis(1))))), repeats))
@@ -96,7 +106,7 @@ fn schedule(period: &str) -> Result<(Option<String>, Option<u32>), String> {
         Err(_) if interval.starts_with('@') || interval.split_whitespace().count() >= 5 => {
             Ok((Some(interval.to_owned()), repeats))
         }
-        Err(error) => Err(wrong(&error)),
+        Err(source) => Err(TimesError::Interval { period: period.to_owned(), source }),
     }
 }
 
@@ -143,6 +153,7 @@ fn times_as_the_sdks_write_them() {
         };
         written
             .planned(Wall(1_000))
+            .map_err(|error| error.to_string())
             .map(|job| (job.next_ms, job.schedule, job.repeats, job.ends_ms))
     };
     for (due, period, ends, (next, schedule, repeats, end)) in [
