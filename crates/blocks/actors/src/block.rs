@@ -75,12 +75,16 @@ impl Lifecycle for ActorsBlock {
     }
 
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
-        Service::of(host).into_iter().for_each(|service| service.detach());
+        if let Some(service) = Service::of(host) {
+            service.detach();
+        }
         Box::pin(async {})
     }
 
     fn withdraw(&self, host: &Host) {
-        Service::of(host).into_iter().for_each(|service| service.leaving.cancel());
+        if let Some(service) = Service::of(host) {
+            service.leaving.cancel();
+        }
     }
 
     fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {

@@ -64,7 +64,9 @@ impl Actors {
                     .entry(name)
                     .or_insert_with_key(|name| ActorType::new(shared, name)),
             );
-            self.standby.iter().for_each(|standby| of.slots.follow_standby(standby.clone()));
+            if let Some(standby) = &self.standby {
+                of.slots.follow_standby(standby.clone());
+            }
             let app = Arc::clone(&app);
             let instance = instance.clone();
             let stop = stop.clone();
@@ -296,7 +298,9 @@ impl ActorType {
                     let ends = done.clone().drop_guard();
                     self.shared.spawn("idle actor", async move {
                         turn.visit.with(|actor| {
-                            actor.rare.iter_mut().for_each(|rare| rare.timers.clear())
+                            if let Some(rare) = &mut actor.rare {
+                                rare.timers.clear();
+                            }
                         });
                         if turn.visit.with(|actor| actor.is_known) {
                             turn.deactivate(false).await;

@@ -107,7 +107,7 @@ impl Actor {
     }
 
     pub(crate) fn is_of(&self, tenure: &Arc<Tenure>) -> bool {
-        self.tenure.as_ref().is_some_and(|own| Arc::ptr_eq(own, tenure))
+        self.tenure.as_ref().is_some_and(|current| Arc::ptr_eq(current, tenure))
     }
 }
 

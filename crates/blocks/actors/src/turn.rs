@@ -128,9 +128,9 @@ impl Drop for RunningTurn<'_> {
 }
 
 /// Counts a visitor as waiting.
-struct Waiting<'a>(&'a Visit);
+struct WaitGuard<'a>(&'a Visit);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.with(|actor| actor.busy().waiting -= 1);
     }
@@ -211,7 +211,7 @@ impl Visit {
             actor.busy().waiting += 1;
             actor.busy().waiting
         });
-        let _waiting = Waiting(self);
+        let _waiting = WaitGuard(self);
         let mut free = pin!(tenure.closed.run_until_cancelled(async {
             let lock = lock.lock_owned().await;
             if let Some((_, ended)) = tenure.inherited(&self.id) {
@@ -345,10 +345,9 @@ impl Turn {
         }
         self.visit.with(|actor| {
             actor.confirmed = 0;
-            actor
-                .rare
-                .iter_mut()
-                .for_each(|rare| rare.timers.retain(|name, _| !is_unnamed(id, name)));
+            if let Some(rare) = &mut actor.rare {
+                rare.timers.retain(|name, _| !is_unnamed(id, name));
+            }
         });
         match result {
             // Another try would end the next process of the app as well.

@@ -12,14 +12,14 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedMutexGuard;
 
 /// A write that counts as failed when it is dropped with its visit.
-struct Writing {
+struct WriteGuard {
     visit: Option<Visit>,
     /// The actor's lock, while the write may take effect.
     uncertain: Option<OwnedMutexGuard<()>>,
     arrives_within: Duration,
 }
 
-impl Drop for Writing {
+impl Drop for WriteGuard {
     fn drop(&mut self) {
         let Some(visit) = self.visit.take() else { return };
         visit.with(|actor| actor.is_stale = true);
@@ -85,24 +85,24 @@ impl Actors {
                     .and_then(|rare| rare.cut_off_at)
                     .is_some_and(|at| now.since(at) < ABANDONED_FOR)
         });
-        let mut writing = Writing { visit: Some(visit), uncertain: None, arrives_within };
+        let mut guard = WriteGuard { visit: Some(visit), uncertain: None, arrives_within };
         if is_orphan {
             return Err(Cause::NotActive.because("the actor has no turn: the one that saves was cut off, or its runtime has restarted"));
         }
         let lock = lock.lock_owned().await;
         let (ownership, _stays) = tenure.ownership(id).await;
-        if !writing.visit.as_ref().is_some_and(|visit| visit.with(|actor| actor.is_of(&tenure))) {
+        if !guard.visit.as_ref().is_some_and(|visit| visit.with(|actor| actor.is_of(&tenure))) {
             return Err(missing());
         }
-        writing.uncertain = Some(lock);
+        guard.uncertain = Some(lock);
         let result = commit(ownership).await;
         match &result {
-            Ok(()) => writing.visit = None,
+            Ok(()) => guard.visit = None,
             Err(error) if is_uncertain(error) => {}
             Err(_) => {
                 // The actor is marked before the next turn can have the lock.
-                let _lock = writing.uncertain.take();
-                drop(writing);
+                let _lock = guard.uncertain.take();
+                drop(guard);
             }
         }
         Ok(result)

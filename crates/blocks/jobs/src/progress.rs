@@ -69,7 +69,9 @@ impl Job {
             return None;
         }
         // This host may lack the schedule's time zone. Without a next time the job would end after the call.
-        if let (false, Err(why)) = (self.schedule.is_empty(), Schedule::parse(&self.schedule)) {
+        if !self.schedule.is_empty()
+            && let Err(why) = Schedule::parse(&self.schedule)
+        {
             let failure = Some(format!("the schedule cannot be read on this host: {why}"));
             let last = Some(LastCall { ended_ms: now, failure, ..LastCall::default() });
             return Some(Self { next_ms: now + UNREADABLE_PAUSE_MS, last, ..self });
@@ -147,7 +149,8 @@ impl Job {
             return Some(Self { next_ms: retry_ms, run, ..job });
         }
         if Bug::IntervalFromEnd.is_planted() {
-            (run.due_ms, run.started_ms) = (now.0, now.0);
+            run.due_ms = now.0;
+            run.started_ms = now.0;
         }
         let called = job.called.saturating_add(1);
         Some(Self { next_ms: job.next_run(run, called)?, called, run: None, ..job })

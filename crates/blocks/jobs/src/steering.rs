@@ -59,8 +59,8 @@ impl Steering {
 
     /// A time of the schedule of `job`.
     pub(crate) fn known_time(&self, job: &Job) -> Wall {
-        let own = self.parked_of(job).unwrap_or_else(|| job.position());
-        Wall(own.run.map_or(own.next_ms, |run| run.due_ms))
+        let own_position = self.parked_of(job).unwrap_or_else(|| job.position());
+        Wall(own_position.run.map_or(own_position.next_ms, |run| run.due_ms))
     }
 
     /// When `job` is called next for its own schedule.
@@ -68,7 +68,8 @@ impl Steering {
         if self.controls.paused().is_some() {
             return None;
         }
-        self.parked_of(job).map_or_else(|| job.next_time(), |own| Some(Wall(own.next_ms)))
+        self.parked_of(job)
+            .map_or_else(|| job.next_time(), |own_position| Some(Wall(own_position.next_ms)))
     }
 
     /// The same, and the times after that: at most `max` in all.
@@ -127,8 +128,8 @@ impl Steering {
         }
         let postponed = self.postponed.take();
         let begun = self.extra_of(&job).map(|_| job.position()).or(postponed);
-        if let Some(own) = self.parked_of(&job) {
-            job = job.at(own);
+        if let Some(own_position) = self.parked_of(&job) {
+            job = job.at(own_position);
         }
         let is_paused = self.controls.paused().is_some();
         if !is_paused {

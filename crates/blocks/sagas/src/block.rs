@@ -73,7 +73,9 @@ impl Lifecycle for SagasBlock {
     }
 
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        Duties::of(host).into_iter().for_each(|duties| duties.sagas.close());
+        if let Some(duties) = Duties::of(host) {
+            duties.sagas.close();
+        }
         Box::pin(async {})
     }
 }

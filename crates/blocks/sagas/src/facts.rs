@@ -30,7 +30,7 @@ pub(crate) struct Facts {
     /// By the name of their action.
     pub(crate) tries: BTreeMap<String, Vec<Try>>,
     pub(crate) timers: BTreeMap<String, Timer>,
-    pub(crate) events: Vec<Raised>,
+    pub(crate) events: Vec<RaisedEvent>,
 }
 
 /// An attempt that was scheduled.
@@ -62,11 +62,19 @@ pub(crate) struct Timer {
 
 /// A signal, a reply, or an operator's command.
 #[derive(Debug)]
-pub(crate) struct Raised {
+pub(crate) struct RaisedEvent {
     pub(crate) position: usize,
     pub(crate) at_us: u64,
     pub(crate) name: String,
     pub(crate) data: Option<String>,
+}
+
+/// An order of an operator in the history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OperatorCommand<'a> {
+    /// `retry`, `skip`, `fail` or `cancel`.
+    pub(crate) word: &'a str,
+    pub(crate) position: usize,
 }
 
 /// A payload as JSON.
@@ -76,8 +84,8 @@ pub(crate) fn parsed(text: Option<&String>) -> Json {
 
 impl Facts {
     pub(crate) fn of<'a>(history: impl IntoIterator<Item = &'a Bytes>) -> Self {
-        // The name, and the index among its attempts, of each task and timer by number.
         let mut facts = Self::default();
+        // The name, and the index among its attempts, of each task and timer by number.
         let mut numbered = BTreeMap::new();
         let events =
             history.into_iter().filter_map(|encoded| HistoryEvent::decode(encoded.clone()).ok());
@@ -113,17 +121,20 @@ impl Facts {
             Some(EventType::WorkflowStarted(_)) => self.now_us = self.now_us.max(at_us),
             Some(EventType::ExecutionStarted(started)) => {
                 let instance = started.workflow_instance.unwrap_or_default();
-                (self.id, self.run) =
-                    (instance.instance_id, instance.execution_id.unwrap_or_default());
-                (self.name, self.version, self.input) =
-                    (started.name, started.version.unwrap_or_default(), started.input);
+                self.id = instance.instance_id;
+                self.run = instance.execution_id.unwrap_or_default();
+                self.name = started.name;
+                self.version = started.version.unwrap_or_default();
+                self.input = started.input;
             }
-            Some(EventType::TaskScheduled(task)) => {
-                self.first_undo = self.first_undo.or(task.name.ends_with(UNDO).then_some(position));
-                let tries = self.tries.entry(task.name.clone()).or_default();
-                numbered.insert(event.event_id, (task.name, tries.len()));
-                let key = task.task_execution_id;
-                let task = task.input.unwrap_or_default();
+            Some(EventType::TaskScheduled(scheduled)) => {
+                if scheduled.name.ends_with(UNDO) {
+                    self.first_undo.get_or_insert(position);
+                }
+                let tries = self.tries.entry(scheduled.name.clone()).or_default();
+                numbered.insert(event.event_id, (scheduled.name, tries.len()));
+                let key = scheduled.task_execution_id;
+                let task = scheduled.input.unwrap_or_default();
                 tries.push(Try { position, at_us, key, task, end: None });
             }
             Some(EventType::TimerCreated(created)) => {
@@ -136,11 +147,17 @@ impl Facts {
                 let timer =
                     numbered.get(&fired.timer_id).and_then(|(name, _)| self.timers.get_mut(name));
                 if let Some(timer) = timer {
-                    (timer.fired, timer.seen_us) = (Some(position), self.now_us.max(at_us));
+                    timer.fired = Some(position);
+                    timer.seen_us = self.now_us.max(at_us);
                 }
             }
             Some(EventType::EventRaised(raised)) => {
-                self.events.push(Raised { position, at_us, name: raised.name, data: raised.input });
+                self.events.push(RaisedEvent {
+                    position,
+                    at_us,
+                    name: raised.name,
+                    data: raised.input,
+                });
             }
             Some(EventType::ExecutionResumed(resumed)) => {
                 if let Some(by_us) = moved_by(&resumed) {
@@ -157,7 +174,9 @@ impl Facts {
         let shift = |time_us: &mut u64| *time_us = moved(*time_us, by_us);
         for attempt in self.tries.values_mut().flatten() {
             shift(&mut attempt.at_us);
-            attempt.end.iter_mut().for_each(|end| shift(&mut end.at_us));
+            if let Some(end) = &mut attempt.end {
+                shift(&mut end.at_us);
+            }
             // A retry copies the task of the last attempt.
             if let Ok(mut task) = serde_json::from_str::<Task>(&attempt.task) {
                 task.until_ms =
@@ -189,15 +208,27 @@ impl Facts {
     }
 
     /// The first `retry` or `fail` of an operator who has seen the failure of the attempt `number` at the action `name`.
-    pub(crate) fn verdict(&self, name: &str, number: usize) -> Option<(&str, usize)> {
-        self.commands(&format!("{name}#{number}")).find(|(word, _)| *word != "cancel")
+    pub(crate) fn verdict(&self, name: &str, number: usize) -> Option<OperatorCommand<'_>> {
+        self.commands(&format!("{name}#{number}")).find(|command| command.word != "cancel")
     }
 
-    /// The commands of operators, each with its word and position. All but `cancel` are for the action `name` only.
+    /// The position of the first `cancel`.
+    pub(crate) fn cancelled_at(&self) -> Option<usize> {
+        let cancel = self.commands("").find(|command| command.word == "cancel");
+        cancel.map(|command| command.position)
+    }
+
+    /// The position of the first `skip` of the action `name`.
+    pub(crate) fn skipped_at(&self, name: &str) -> Option<usize> {
+        let skip = self.commands(name).find(|command| command.word == "skip");
+        skip.map(|command| command.position)
+    }
+
+    /// The commands of operators. All but `cancel` are for the action `name` only.
     pub(crate) fn commands<'a, 'n>(
         &'a self,
         name: &'n str,
-    ) -> impl Iterator<Item = (&'a str, usize)> + use<'a, 'n> {
+    ) -> impl Iterator<Item = OperatorCommand<'a>> + use<'a, 'n> {
         self.events.iter().filter_map(move |event| {
             let word = event.name.strip_prefix(COMMAND_PREFIX)?;
             // A `skip` that gives a result has an object, and the others only the name.
@@ -206,7 +237,7 @@ impl Facts {
                 data => data,
             };
             let is_meant = word == "cancel" || action.into_text() == name;
-            is_meant.then_some((word, event.position))
+            is_meant.then_some(OperatorCommand { word, position: event.position })
         })
     }
 }

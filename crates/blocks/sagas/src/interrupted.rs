@@ -3,7 +3,7 @@
 //! So the saga keeps asking with the same key, also while it is listed for an operator, and once more after an operator's `retry`.
 
 use crate::{
-    facts::{Facts, Try},
+    facts::{Facts, OperatorCommand, Try},
     task::{Failure, FailureKind},
 };
 use outrigger_server::errors::catalogue;
@@ -17,7 +17,8 @@ const PAUSE_DIVISOR: u64 = 4;
 impl Failure {
     /// Whether the target has reported the key as interrupted. A history has that only in the response which the reason quotes.
     pub(crate) fn is_interruption(&self) -> bool {
-        self.0 == FailureKind::Unknown && self.1.contains(catalogue::IDEMPOTENCY_INTERRUPTED.code)
+        self.kind() == FailureKind::Unknown
+            && self.why().contains(catalogue::IDEMPOTENCY_INTERRUPTED.code)
     }
 }
 
@@ -49,12 +50,12 @@ impl Interruption {
                     number,
                     position: attempt.position,
                     at_us,
-                    why: failure.1.clone(),
+                    why: failure.why().to_owned(),
                     key: attempt.key.clone(),
                 })
             });
         }
-        match failure.0 {
+        match failure.kind() {
             FailureKind::Unavailable | FailureKind::UnderWay | FailureKind::Denied => before,
             _ => None,
         }
@@ -70,7 +71,7 @@ impl Interruption {
         facts: &'a Facts,
         name: &str,
         count: usize,
-    ) -> Option<(&'a str, usize)> {
+    ) -> Option<OperatorCommand<'a>> {
         (self.number..=count).rev().find_map(|number| facts.verdict(name, number))
     }
 

@@ -153,6 +153,14 @@ pub(crate) const PENDING_FOR: &str = "a key is pending for";
 const ASKS_FOR: &str = "; Retry-After: ";
 
 impl Failure {
+    pub(crate) fn kind(&self) -> FailureKind {
+        self.0
+    }
+
+    pub(crate) fn why(&self) -> &str {
+        &self.1
+    }
+
     pub(crate) fn asking_for(self, pause: Duration) -> Self {
         Self(self.0, format!("{}{ASKS_FOR}{}", self.1, pause.as_secs()))
     }

@@ -44,17 +44,18 @@ pub(super) async fn before_read(
     let Some(visit) = find(host)?.actors.hosted(actor.0).map(|hosted| hosted.visit(actor.1)) else {
         return Ok(());
     };
-    let state = || {
+    let unfenced_activation = || {
         visit.with(|actor| {
-            (actor.tenure.is_some() && actor.fencing == Fencing::Due, actor.activations)
+            let is_due = actor.tenure.is_some() && actor.fencing == Fencing::Due;
+            is_due.then_some(actor.activations)
         })
     };
-    if !state().0 {
+    if unfenced_activation().is_none() {
         return Ok(());
     }
     // Another read or a save of the same turn may be under way.
     let _writing = visit.with(|actor| actor.busy().write_lock.clone()).lock_owned().await;
-    let (true, activation) = state() else { return Ok(()) };
+    let Some(activation) = unfenced_activation() else { return Ok(()) };
     let open = || open_state(host, trace, actor);
     // A retry policy does not repeat a write whose outcome is unknown, but a read under it outlasts the outage.
     let is_written = write(open()?, deadline).await

@@ -99,8 +99,10 @@ pub(super) async fn call(
     let timeout = sent
         .deadline
         .map_or(host.settings.request_timeout, |deadline| deadline.remaining(world.mono()));
-    let deadline = sent.deadline.or((host.settings.call_timeout < Duration::MAX)
-        .then(|| Deadline::after(world, host.settings.call_timeout)));
+    let mut deadline = sent.deadline;
+    if deadline.is_none() && host.settings.call_timeout < Duration::MAX {
+        deadline = Some(Deadline::after(world, host.settings.call_timeout));
+    }
     let call = Call {
         method,
         query: sent.query.to_owned(),
@@ -202,7 +204,9 @@ pub(super) fn is_upsert(operation: &str, key: &str) -> Result<bool, Fault> {
 
 /// Passes on why a save is refused early. An SDK may have taken its changes for saved.
 pub(super) fn refused_save(host: &Host, actor: Actor<'_>, fault: Fault) -> Fault {
-    Service::of(host).into_iter().for_each(|service| service.actors.note_refused_write(actor));
+    if let Some(service) = Service::of(host) {
+        service.actors.note_refused_write(actor);
+    }
     fault
 }
 
@@ -261,7 +265,10 @@ pub(super) async fn save(
         let (slot, unchanged) = match &ownership {
             // Another system cannot check the condition in its commit.
             _ if !scope.is_in(space) => {
-                is_owned().await?.then(Default::default).ok_or_else(replaced)?
+                if !is_owned().await? {
+                    return Err(replaced());
+                }
+                (None, None)
             }
             Ownership::Slot(fence) => (Some(Fence::clone(fence)), None),
             Ownership::Claim(key, revision) => (None, Some((key.clone(), *revision))),
@@ -404,16 +411,18 @@ pub(super) async fn set_timer(
 ) -> Result<(), Fault> {
     check(actor).and_then(|()| check_name("timer name", name))?;
     let mut timer = Timer { name: name.to_owned(), ..Timer::default() };
-    let mut failure = (&codes::TIMER_DELETE, "deleting");
+    let (entry, doing) = match new {
+        Some(_) => (&codes::TIMER_CREATE, "creating"),
+        None => (&codes::TIMER_DELETE, "deleting"),
+    };
     if let Some((written, callback)) = new {
-        failure = (&codes::TIMER_CREATE, "creating");
         timer = Timer {
             callback,
             period: written.period.clone(),
-            job: Some(planned(host, written, failure.0, "timer")?),
+            job: Some(planned(host, written, entry, "timer")?),
             ..timer
         };
     }
     let set = Box::pin(find(host)?.actors.set_timer(actor, timer)).await;
-    set.map_err(|error| Fault::new(failure.0, format!("error {} actor timer: {error}", failure.1)))
+    set.map_err(|error| Fault::new(entry, format!("error {doing} actor timer: {error}")))
 }

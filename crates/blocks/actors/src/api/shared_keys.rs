@@ -55,13 +55,13 @@ impl SharedKeys {
             return Ok(());
         }
         let shared = &find(host)?.actors.shared;
-        let own = &KeyOwner { actor_type: actor_type.to_owned(), id: id.to_owned() };
+        let claimant = &KeyOwner { actor_type: actor_type.to_owned(), id: id.to_owned() };
         let claim = async |tx: Tx| {
             let mut missing = Vec::new();
             for (hash, access) in &self.0 {
                 let key = (shared.app.clone(), hash.clone());
                 let found = tx.get(&KEY_OWNERS, &key).await?;
-                if found.as_ref().is_some_and(|(owner, _)| owner != own) {
+                if found.as_ref().is_some_and(|(owner, _)| owner != claimant) {
                     return Ok(false);
                 }
                 let Access::Set(ttl) = access else { continue };
@@ -72,7 +72,7 @@ impl SharedKeys {
             }
             missing
                 .into_iter()
-                .for_each(|(key, expires_at)| tx.put(&KEY_OWNERS, &key, own, expires_at));
+                .for_each(|(key, expires_at)| tx.put(&KEY_OWNERS, &key, claimant, expires_at));
             Ok::<_, TransactError<StoreFault>>(true)
         };
         match Box::pin(shared.space.transact(deadline, claim)).await {

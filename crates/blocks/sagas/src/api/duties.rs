@@ -89,17 +89,19 @@ impl Duties {
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         for document in documents {
             let policies = document.options().schedules;
-            duties.extend(document.triggers.iter().enumerate().map(|(index, (own, trigger))| {
-                let is_schedule = matches!(trigger, Trigger::Schedule { .. });
-                let policy = if is_schedule { policies.get(own) } else { None };
-                Duty::Trigger {
-                    name: document.head.name.clone(),
-                    suffix: trigger_suffix(own),
-                    trigger: trigger.clone().into(),
-                    reads_history: document.reads_history(index),
-                    policy: policy.copied().unwrap_or_default(),
-                }
-            }));
+            duties.extend(document.triggers.iter().enumerate().map(
+                |(index, (trigger_name, trigger))| {
+                    let is_schedule = matches!(trigger, Trigger::Schedule { .. });
+                    let policy = if is_schedule { policies.get(trigger_name) } else { None };
+                    Duty::Trigger {
+                        name: document.head.name.clone(),
+                        suffix: trigger_suffix(trigger_name),
+                        trigger: trigger.clone().into(),
+                        reads_history: document.reads_history(index),
+                        policy: policy.copied().unwrap_or_default(),
+                    }
+                },
+            ));
         }
         duties
     }

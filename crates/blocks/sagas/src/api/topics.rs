@@ -174,12 +174,14 @@ async fn subscribe(
         AnyBroker::External(_) => None,
     };
     // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
-    let own = &component.consumer_group;
+    let consumer_id = &component.consumer_group;
     let stable_name = stable_group(app_id, purpose);
-    let mut group = if own == app_id || embedded.is_some_and(|broker| broker.is_temporary(own)) {
+    let mut group = if consumer_id == app_id
+        || embedded.is_some_and(|broker| broker.is_temporary(consumer_id))
+    {
         stable_name.clone()
     } else {
-        format!("{own}--{stable_name}")
+        format!("{consumer_id}--{stable_name}")
     };
     if let (Some(broker), Duty::Trigger { reads_history, .. }) = (embedded, &reader.duty) {
         // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy. It keeps its group, with the failed events.
@@ -342,10 +344,17 @@ impl Reader {
 
 /// The tags by which an instance names the event that has started it.
 fn tags_of(event: &Json) -> BTreeMap<String, String> {
-    [(names::CORRELATION_ID, names::CORRELATION_ID), (names::CAUSATION_ID, "id")]
-        .into_iter()
-        .filter(|(_, attribute)| !event[*attribute].is_null())
-        .map(|(tag, attribute)| (tag.to_owned(), event[attribute].clone().into_text()))
-        .filter(|(_, id)| id.len() <= ID_BYTES_MAX)
-        .collect()
+    let mut tags = BTreeMap::new();
+    for (tag, attribute) in
+        [(names::CORRELATION_ID, names::CORRELATION_ID), (names::CAUSATION_ID, "id")]
+    {
+        if event[attribute].is_null() {
+            continue;
+        }
+        let id = event[attribute].clone().into_text();
+        if id.len() <= ID_BYTES_MAX {
+            tags.insert(tag.to_owned(), id);
+        }
+    }
+    tags
 }

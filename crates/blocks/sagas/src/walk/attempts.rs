@@ -38,9 +38,9 @@ impl Walk<'_> {
                     && interruption.is_of(attempt)
                     && interruption.verdict(facts, act.name, index).is_none()
                 {
-                    self.note(act.name, &interruption.why, interruption.at_us, true);
+                    self.call_operator(act.name, &interruption.why, interruption.at_us);
                 }
-                let cancelled = is_abandoned.then(|| self.cancelled()).flatten();
+                let cancelled = if is_abandoned { self.cancelled() } else { None };
                 return (cancelled.unwrap_or(Progress::Waiting), tally);
             };
             let failure = match end.result {
@@ -54,7 +54,7 @@ impl Walk<'_> {
                 ),
                 Err(failure) => failure,
             };
-            tally.add(failure.0, end.at_us);
+            tally.add(failure.kind(), end.at_us);
             tally.interruption = Interruption::after(
                 tally.interruption.take(),
                 index + 1,
@@ -81,7 +81,7 @@ impl Walk<'_> {
                 tally.failures = 0;
             }
             if act.is_required(&tally) {
-                self.note(act.name, &failure.1, end.at_us, false);
+                self.note_failure(act.name, failure.why(), end.at_us);
             }
         }
         (self.begin(act, work, (due_us, timeout_us)), tally)
@@ -135,8 +135,7 @@ impl Walk<'_> {
         };
         let name = reply_name(&attempt.key);
         // A reply counts after its timeout too, until the saga has gone on without it.
-        let skip = facts.commands(act.name).find(|(word, _)| *word == "skip");
-        let horizon = skip.map_or(self.horizon, |(_, at)| at.min(self.horizon));
+        let horizon = facts.skipped_at(act.name).map_or(self.horizon, |at| at.min(self.horizon));
         for reply in
             facts.events.iter().filter(|event| event.name == name && event.position < horizon)
         {

@@ -33,7 +33,7 @@ use outrigger_resources::{
 };
 use outrigger_server::{clock, names};
 use serde_json::json;
-use state::{Begun, NEVER_US, Progress, Setback, Walk, in_micros};
+use state::{Compensable, NEVER_US, Progress, Setback, Walk, in_micros};
 use std::time::Duration;
 
 /// How long a step waits for keys that another saga has marked, by default.
@@ -50,7 +50,7 @@ pub(crate) struct Decision {
     pub(crate) is_compensating: bool,
 }
 
-fn own_key(step: &Step) -> Option<&Template> {
+fn declared_key(step: &Step) -> Option<&Template> {
     let StepKind::Act(action) = &step.kind else { return None };
     let Target::Call { headers, .. } = &action.target else { return None };
     let mut keys =
@@ -132,10 +132,11 @@ impl<'a> Walk<'a> {
             };
             steps.iter().flat_map(of_step).collect()
         }
-        let own = Json::from(json!({ "saga": { "id": self.facts.id, "name": self.facts.name } }));
+        let variables =
+            Json::from(json!({ "saga": { "id": self.facts.id, "name": self.facts.name } }));
         let steps = Json::Object(names(&saga.steps).into_iter().collect());
         let place = Place { prefix, scope: self.scopes.len(), limit_us };
-        self.scopes.push(own.with("input", input).with("steps", steps));
+        self.scopes.push(variables.with("input", input).with("steps", steps));
         match (self.sequence(&saga.steps, place), &saga.output) {
             (Progress::Done(_), None) => Progress::Done(self.scopes[place.scope]["steps"].clone()),
             (Progress::Done(_), Some(output)) => match output.value(&self.scopes[place.scope]) {
@@ -164,10 +165,9 @@ impl<'a> Walk<'a> {
             let name = format!("{name}:lock");
             let timeout = locks.wait.or(Some(LOCK_WAIT));
             let act = Act { timeout, ..self.plain(&name, place) };
-            if let stop @ (Progress::Waiting | Progress::Failed) =
-                self.act(&act, &|scope| Work::lock(locks, scope)).0
-            {
-                return stop;
+            let (locking, _) = self.act(&act, &|scope| Work::lock(locks, scope));
+            if matches!(locking, Progress::Waiting | Progress::Failed) {
+                return locking;
             }
         }
         let before = self.begun.len();
@@ -199,17 +199,17 @@ impl<'a> Walk<'a> {
             may_have_effect = true;
             if let Json::Object(scope) = &mut self.scopes[place.scope]
                 && let Some(Json::Object(outputs)) = scope.get_mut("steps")
-                && let Some(own) = outputs.get_mut(&step.name)
+                && let Some(variable) = outputs.get_mut(&step.name)
             {
-                own.clone_from(output);
+                variable.clone_from(output);
             }
         }
         if may_have_effect && let Some(compensation) = &step.compensation {
             // It stands for the compensations of the steps inside.
             self.begun.truncate(before);
-            self.begun.push(Begun {
+            self.begun.push(Compensable {
                 name: name.clone(),
-                key: own_key(step),
+                key: declared_key(step),
                 compensation,
                 scope: place.scope,
             });
@@ -250,8 +250,9 @@ impl<'a> Walk<'a> {
                 }
             }
             StepKind::Parallel(steps) => {
-                let all: Vec<_> = steps.iter().map(|step| self.step(step, place)).collect();
-                all.into_iter()
+                let branches: Vec<_> = steps.iter().map(|step| self.step(step, place)).collect();
+                branches
+                    .into_iter()
                     .find(|progress| !matches!(progress, Progress::Done(_)))
                     .unwrap_or(Progress::Done(Json::NULL))
             }
@@ -296,9 +297,9 @@ impl<'a> Walk<'a> {
         for event in
             facts.events.iter().filter(|event| event.position < before && is_meant(&event.name))
         {
-            let cancel = facts.commands("").find(|(word, _)| *word == "cancel");
-            let is_late = cancel.is_some_and(|(_, at)| at < event.position.max(self.reached));
-            if let Some(cancelled) = is_late.then(|| self.cancelled()).flatten() {
+            let is_late =
+                facts.cancelled_at().is_some_and(|at| at < event.position.max(self.reached));
+            if is_late && let Some(cancelled) = self.cancelled() {
                 return cancelled;
             }
             match judged(fails_if, || self.scopes[place.scope].clone(), parsed(event.data.as_ref()))
@@ -323,10 +324,10 @@ impl<'a> Walk<'a> {
             return timed_out.or_else(|| self.cancelled()).unwrap_or(Progress::Waiting);
         }
         if let Some((why, at_us)) = failure.or_else(|| fired.map(|_| (late(), due_us))) {
-            if let Some((_, at)) = facts.commands(name).find(|(word, _)| *word == "skip") {
+            if let Some(at) = facts.skipped_at(name) {
                 return self.done(name, at, facts.given_output(at));
             }
-            self.note(name, &why, at_us, true);
+            self.call_operator(name, &why, at_us);
         }
         Progress::Waiting
     }
@@ -344,7 +345,7 @@ impl<'a> Walk<'a> {
 
     fn compensate(&mut self, setback: Setback) {
         let mut report = setback.why;
-        for Begun { name, key, compensation, scope } in
+        for Compensable { name, key, compensation, scope } in
             std::mem::take(&mut self.begun).into_iter().rev()
         {
             let undone = self.facts.tries.get(&name).and_then(|tries| tries.last());

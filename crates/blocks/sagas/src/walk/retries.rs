@@ -5,7 +5,7 @@ use super::{
     state::{Progress, Walk, in_micros},
 };
 use crate::{
-    facts::Try,
+    facts::{OperatorCommand, Try},
     task::{Failure, FailureKind, Task, Work, asked_pause},
 };
 use outrigger_calls::identity;
@@ -31,19 +31,19 @@ impl LastAttempt<'_> {
     /// Whether no further attempt is made unasked.
     fn is_final(&self, act: &Act<'_>, tally: &Tally) -> bool {
         let by_default = if act.is_required(tally) { REQUIRED_ATTEMPTS } else { ATTEMPTS };
-        matches!(self.failure.0, FailureKind::Unknown | FailureKind::Invalid)
+        matches!(self.failure.kind(), FailureKind::Unknown | FailureKind::Invalid)
             || tally.failures >= act.retries().attempts.unwrap_or(by_default)
     }
 
     fn backoff_us(&self, act: &Act<'_>, tally: &Tally) -> u64 {
         tally
             .backoff_us(&act.retries(), act.action.is_none(), self.at_us)
-            .max(in_micros(asked_pause(&self.failure.1)))
+            .max(in_micros(asked_pause(self.failure.why())))
     }
 
     /// A key whose response is settled would get that response again.
     fn next_key(&self) -> NextKey {
-        let is_settled = matches!(self.failure.0, FailureKind::Refused | FailureKind::Unknown);
+        let is_settled = matches!(self.failure.kind(), FailureKind::Refused | FailureKind::Unknown);
         if is_settled || Bug::ChangeSagaKeys.is_planted() { NextKey::New } else { NextKey::Same }
     }
 }
@@ -86,23 +86,28 @@ impl Walk<'_> {
         tally: &mut Tally,
     ) -> Progress {
         let facts = self.facts;
-        let why = &last.failure.1;
+        let why = last.failure.why();
         let (seen_from, verdict) = match &tally.interruption {
             Some(interruption) => {
                 (interruption.position, interruption.verdict(facts, act.name, last.count))
             }
             None => (last.attempt.position, facts.verdict(act.name, last.count)),
         };
-        let skip = facts.commands(act.name).find(|(word, at)| *word == "skip" && *at > seen_from);
+        let skip = facts
+            .commands(act.name)
+            .find(|command| command.word == "skip" && command.position > seen_from);
         // A retry that has been followed by an attempt is no longer ahead of a skip.
-        let is_spent = |(word, at): &(&str, usize)| *word == "retry" && *at < last.attempt.position;
-        let order = skip.into_iter().chain(verdict).min_by_key(|order| (is_spent(order), order.1));
+        let is_spent = |command: &OperatorCommand<'_>| {
+            command.word == "retry" && command.position < last.attempt.position
+        };
+        let order =
+            skip.into_iter().chain(verdict).min_by_key(|order| (is_spent(order), order.position));
         match (order, &tally.interruption) {
-            (Some(("skip", at)), _) => {
+            (Some(OperatorCommand { word: "skip", position: at }), _) => {
                 tally.is_skipped = true;
                 self.done(act.name, at, facts.given_output(at))
             }
-            (Some(("fail", at)), _) => self.fail(
+            (Some(OperatorCommand { word: "fail", position: at }), _) => self.fail(
                 at,
                 format!("the step {} was given up by an operator after: {why}", act.name),
             ),
@@ -115,17 +120,17 @@ impl Walk<'_> {
                 self.retry(act, last, tally, NextKey::New)
             }
             (None, Some(interruption)) => {
-                self.note(act.name, &interruption.why, interruption.at_us, true);
+                self.call_operator(act.name, &interruption.why, interruption.at_us);
                 interruption.pause_us(facts.now_us).map_or(Progress::Waiting, |backoff_us| {
                     self.retry_after(act, last, tally, NextKey::Same, backoff_us)
                 })
             }
             _ if order.is_none() && last.is_final(act, tally) => {
-                self.note(act.name, why, last.at_us, true);
+                self.call_operator(act.name, why, last.at_us);
                 Progress::Waiting
             }
             _ => {
-                self.note(act.name, why, last.at_us, false);
+                self.note_failure(act.name, why, last.at_us);
                 self.retry_after(act, last, tally, last.next_key(), last.backoff_us(act, tally))
             }
         }
@@ -165,7 +170,7 @@ impl Walk<'_> {
             task.until_ms = task.until_ms.and(Some(due_us.div_ceil(1_000)));
             if let Work::Call { headers, .. } = &mut task.work {
                 // After an attempt that does not count, the number would stand still, perhaps at a turn of the new version.
-                let number = if last.failure.0.counts() {
+                let number = if last.failure.kind().counts() {
                     u64::from(tally.failures.max(1)) + 1
                 } else {
                     identity::ATTEMPT_FOR_OLD
@@ -174,7 +179,9 @@ impl Walk<'_> {
                 let first = tries.iter().find(|tried| tried.key == last.attempt.key);
                 if key == NextKey::New {
                     headers.remove(identity::FIRST_SENT);
-                } else if let (Some(first), Some(_)) = (first, &tally.interruption) {
+                } else if let Some(first) = first
+                    && tally.interruption.is_some()
+                {
                     headers
                         .insert(identity::FIRST_SENT.to_owned(), (first.at_us / 1_000).to_string());
                 }

@@ -1,7 +1,7 @@
 //! [`Walk`]: how far a walk has come and what it asks for.
 
 use crate::facts::{Facts, UNDO};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_micros};
 use outrigger_proto::workflows::{
     self as pb, ScheduleTaskAction, create_timer_action::Origin,
     workflow_action::WorkflowActionType,
@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(super) const NEVER_US: u64 = 253_402_300_799_000_000;
 
 pub(super) fn in_micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(NEVER_US).min(NEVER_US)
+    whole_micros(duration).min(NEVER_US)
 }
 
 /// The custom status of a saga that is in trouble.
@@ -56,7 +56,7 @@ pub(super) struct Setback {
 }
 
 /// A step that has to be compensated if the saga fails.
-pub(super) struct Begun<'a> {
+pub(super) struct Compensable<'a> {
     pub(super) name: String,
     /// The idempotency key that the document gives its call.
     pub(super) key: Option<&'a Template>,
@@ -79,7 +79,7 @@ pub(super) struct Walk<'a> {
     pub(super) reached: usize,
     /// The first failure.
     pub(super) failure: Option<Setback>,
-    pub(super) begun: Vec<Begun<'a>>,
+    pub(super) begun: Vec<Compensable<'a>>,
     pub(super) status: Status,
 }
 
@@ -110,7 +110,7 @@ impl Walk<'_> {
 
     /// Fails if an operator has cancelled the saga, and it can still be undone.
     pub(super) fn cancelled(&mut self) -> Option<Progress> {
-        let (_, position) = self.facts.commands("").find(|(word, _)| *word == "cancel")?;
+        let position = self.facts.cancelled_at()?;
         (!self.is_past_pivot).then(|| self.refuse(position, "the saga was cancelled".to_owned()))
     }
 
@@ -122,16 +122,21 @@ impl Walk<'_> {
         })
     }
 
-    /// Sets the status to a failure of an action that cannot be given up. One that needs an operator comes first.
-    pub(super) fn note(&mut self, name: &str, why: &str, at_us: u64, needs_operator: bool) {
+    /// Sets the status to a failure of an action that cannot be given up, and is still tried. One that needs an operator comes first.
+    pub(super) fn note_failure(&mut self, name: &str, why: &str, at_us: u64) {
         if !self.status.needs_operator {
             let step = name.to_owned();
             let cause = why.to_owned();
             let since = clock::rfc3339(Wall(at_us / 1_000));
             let is_pivot = !self.is_past_pivot && !name.ends_with(UNDO);
-            self.status =
-                Status { step, cause, needs_operator, is_pivot, is_overdue: false, since };
+            self.status = Status { step, cause, is_pivot, since, ..Status::default() };
         }
+    }
+
+    /// The same for an action that waits for an operator.
+    pub(super) fn call_operator(&mut self, name: &str, why: &str, at_us: u64) {
+        self.note_failure(name, why, at_us);
+        self.status.needs_operator = true;
     }
 
     /// The position at which a timer has fired.

@@ -17,9 +17,11 @@ pub(crate) fn add(host: &Host, metadata: &mut pb::GetMetadataResponse) {
         return;
     }
     // Dapr runs workflows as actors of these types, and clients wait for them to be listed. Retention needs no worker here.
-    let (instances, activities) = workflows.hub().workers.in_flight();
+    let load = workflows.hub().workers.load();
     let namespace = host.name().namespace();
-    for (kind, active) in [("workflow", instances), ("activity", activities), ("retentioner", 0)] {
+    for (kind, active) in
+        [("workflow", load.instances), ("activity", load.activities), ("retentioner", 0)]
+    {
         let r#type = format!("dapr.internal.{namespace}.{}.{kind}", host.app_id);
         metadata.active_actors_count.push(pb::ActiveActorsCount { r#type, count: count(active) });
     }

@@ -38,8 +38,8 @@ impl Activities {
     /// The numbers of the run's activities that are in flight.
     pub(crate) fn in_flight(&self, instance: &str, run: &str) -> BTreeSet<i32> {
         let in_flight = self.in_flight.lock();
-        let all = in_flight.get(instance).into_iter().flatten();
-        all.filter(|(of, _)| of == run).map(|(_, number)| *number).collect()
+        let of_instance = in_flight.get(instance).into_iter().flatten();
+        of_instance.filter(|(of, _)| of == run).map(|(_, number)| *number).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -55,10 +55,10 @@ impl Activities {
     pub(crate) fn reported(&self, instance: &str, report: &Report) {
         let mut in_flight = self.in_flight.lock();
         if !report.is_late
-            && let Some(all) = in_flight.get_mut(instance)
+            && let Some(of_instance) = in_flight.get_mut(instance)
         {
-            all.remove(&(report.run.clone(), report.number));
-            if all.is_empty() {
+            of_instance.remove(&(report.run.clone(), report.number));
+            if of_instance.is_empty() {
                 in_flight.remove(instance);
             }
         }

@@ -37,7 +37,10 @@ struct Names {
 
 impl Names {
     fn first<'a>(&'a self, name: &'a str) -> &'a str {
-        self.first_names.as_ref().and_then(|all| all.get(name)).map_or(name, String::as_str)
+        self.first_names
+            .as_ref()
+            .and_then(|first_names| first_names.get(name))
+            .map_or(name, String::as_str)
     }
 
     /// The options by current and by former names.
@@ -63,7 +66,7 @@ impl Names {
 
     /// Whether the document `name` may turn out to continue another one.
     fn lacks_first_name(&self, name: &str) -> bool {
-        self.first_names.as_ref().is_some_and(|all| !all.contains_key(name))
+        self.first_names.as_ref().is_some_and(|first_names| !first_names.contains_key(name))
             && self.loaded.as_ref().is_some_and(|loaded| loaded.contains_key(name))
     }
 }
@@ -88,8 +91,8 @@ impl Documents {
         self.options.lock().clone_from(&options);
 
         let mut rules = BTreeMap::new();
-        for (name, own) in &options {
-            if let Some(flow) = &own.flow {
+        for (name, of_workflow) in &options {
+            if let Some(flow) = &of_workflow.flow {
                 let first_name = names.former_name(&options, name);
                 rules.insert(name.clone(), Rule { flow: Arc::new(flow.clone()), first_name });
             }

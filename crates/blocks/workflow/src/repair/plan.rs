@@ -85,10 +85,10 @@ impl Past {
     /// The plan for going on from the step `from`.
     pub(super) fn plan_from(&self, from: u32) -> Result<Plan, RetryError> {
         let steps = &self.steps.by_number;
-        let given = i32::try_from(from).ok().filter(|number| steps.contains_key(number));
-        let given = given.ok_or(RetryError::NoStep(from))?;
+        let attempt = i32::try_from(from).ok().filter(|number| steps.contains_key(number));
+        let attempt = attempt.ok_or(RetryError::NoStep(from))?;
         // Each attempt has a number of its own, and any of them means the step.
-        let chosen = self.steps.last_attempt(given);
+        let chosen = self.steps.last_attempt(attempt);
         let step = &steps[&chosen];
         let next = step.outcome.and_then(|outcome| self.steps.advance_after(outcome));
         let first_dependent = next.into_iter().chain(step.retried_at).min();

@@ -41,7 +41,7 @@ pub(super) struct Steps {
 
 /// The failed steps that have had no further attempt so far.
 #[derive(Default)]
-struct Failed<'a> {
+struct UnretriedFailures<'a> {
     /// By the hash of their name and input.
     by_call: HashMap<u64, Vec<i32>>,
     /// By their task execution id, or the id of the child.
@@ -51,7 +51,7 @@ struct Failed<'a> {
 impl Steps {
     pub(super) fn of(events: &[HistoryEvent]) -> Self {
         let mut steps = Self::default();
-        let mut failed = Failed::default();
+        let mut failed = UnretriedFailures::default();
         let mut unexplained_timers = Vec::new();
         for (position, event) in events.iter().enumerate() {
             if let Some((number, failure)) = outcome_of(event) {
@@ -113,7 +113,7 @@ impl Steps {
     /// Returns whether the timer at `position` is the pause before a further attempt, and notes that for the failed attempt.
     fn link_pause(
         &mut self,
-        failed: &Failed<'_>,
+        failed: &UnretriedFailures<'_>,
         origin: Option<&Origin>,
         position: usize,
     ) -> bool {
@@ -133,16 +133,16 @@ impl Steps {
     /// The same for a step that repeats the name and the input of one that has failed. Returns where it has [begun](Step::began).
     fn link_attempt(
         &mut self,
-        failed: &mut Failed<'_>,
+        failed: &mut UnretriedFailures<'_>,
         events: &[HistoryEvent],
         position: usize,
     ) -> Option<usize> {
         let event = &events[position];
         let same = failed.by_call.get_mut(&call_of(event)?)?;
         // The branches of a fan-out may all have one name and one input.
-        let own = failed.by_id.get(id_of(event));
+        let with_same_id = failed.by_id.get(id_of(event));
         let has_pause = |number: &i32| self.by_number[number].retried_at.is_some();
-        let at = same.iter().rposition(|number| Some(number) == own);
+        let at = same.iter().rposition(|number| Some(number) == with_same_id);
         let at = at.or_else(|| same.iter().position(has_pause)).or(same.len().checked_sub(1));
         let step = self.by_number.get_mut(&same.remove(at?))?;
         let began = if step.retried_at.is_some() { step.began } else { position };

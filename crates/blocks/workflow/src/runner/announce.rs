@@ -44,5 +44,10 @@ pub(super) fn announce(hub: &Hub, id: &str, record: &mut Instance, is_first: boo
         value: Announcement { id: id.to_owned(), instance }.encode_record(),
         expires_at: None,
     };
-    is_first.then_some(started).into_iter().chain(ended).map(write).collect()
+    let mut writes = Vec::new();
+    if is_first {
+        writes.push(write(started));
+    }
+    writes.extend(ended.map(write));
+    writes
 }

@@ -192,9 +192,8 @@ impl Runner {
 
     /// The writes that store the start event and the timers of a new instance, for a commit without its first turn.
     fn creation_writes(&self, record: &Instance) -> Vec<Write> {
-        let start =
-            self.loaded.iter().flat_map(|loaded| &loaded.events).flat_map(|events| &events.start);
-        let events = start.map(|event| event.encode_to_vec().into()).collect();
+        let start = self.events().map_or(&[][..], |events| &events.start);
+        let events = start.iter().map(|event| event.encode_to_vec().into()).collect();
         let timers = record.timers.iter().map(|timer| self.keys.timer_write(*timer));
         timers.chain([put(self.keys.start(), &Batch { events })]).collect()
     }
@@ -216,7 +215,7 @@ impl Runner {
         if let Some((row, expected)) = &commit.required
             && revision(row)
                 .await?
-                .is_none_or(|found| expected.is_some_and(|expected| expected != found))
+                .is_none_or(|stored| expected.is_some_and(|expected| expected != stored))
         {
             return changed();
         }

@@ -57,7 +57,7 @@ impl Events {
     pub(super) fn push(&mut self, event: &HistoryEvent, encoded: Bytes) {
         self.bytes += encoded.len();
         let is_remote = event.router.as_ref().is_some_and(|router| router.target_app_id.is_some());
-        if let (Some(EventType::TaskScheduled(task)), false) = (&event.event_type, is_remote) {
+        if !is_remote && let Some(EventType::TaskScheduled(task)) = &event.event_type {
             let propagates = task.history_propagation_scope.unwrap_or_default() > 0;
             let bytes = if propagates { self.bytes } else { encoded.len() };
             let scheduled =

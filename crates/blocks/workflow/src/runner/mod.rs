@@ -161,7 +161,7 @@ impl Runner {
         let world = Arc::clone(self.hub.world());
         let goes_on = self.record().is_some_and(|record| !record.has_ended()) && self.is_owner();
         let cached =
-            goes_on.then(|| self.hub.cache.try_take(RUNNER_BYTES + self.bytes())).flatten();
+            if goes_on { self.hub.cache.try_take(RUNNER_BYTES + self.bytes()) } else { None };
         let mut until = cached.as_ref().map(|_| Deadline::after(&*world, LINGER));
         if goes_on && let Some(reconnected) = self.reconnects_until() {
             // The runner stays, so that the worker's reconnection does not count as a new worker.

@@ -32,12 +32,9 @@ impl Runner {
             self.detach_activities(*run, &events, &mut commit)?;
         }
         let is_first = self.record().is_some_and(|before| before.started_us < record.started_us);
-        let past = self
-            .loaded
-            .iter()
-            .filter(|loaded| !loaded.record.is_new)
-            .flat_map(|loaded| &loaded.events);
-        let bytes = past.map(|events| events.bytes).chain(encoded.iter().map(Bytes::len)).sum();
+        let is_new = self.record().is_none_or(|before| before.is_new);
+        let past_bytes = if is_new { 0 } else { self.events().map_or(0, |events| events.bytes) };
+        let bytes = past_bytes + encoded.iter().map(Bytes::len).sum::<usize>();
         if is_first && record.derived_tags.is_empty() {
             // The process that has created the instance may have had no document for it.
             self.hub.documents.derive_tags(&mut record, &events);
@@ -54,8 +51,9 @@ impl Runner {
             && let Some(kept) = self.hub.retention_for(record.state())
         {
             let due_us = record.ended_us.saturating_add(kept.as_micros() as u64);
-            timers.push(PendingTimer { number: PURGE_TIMER, due_us });
-            record.timers.extend(timers.last());
+            let purge = PendingTimer { number: PURGE_TIMER, due_us };
+            timers.push(purge);
+            record.timers.push(purge);
         }
         let deleted = cleared.iter().map(|timer| Write::Delete { key: self.keys.timer(*timer) });
         commit

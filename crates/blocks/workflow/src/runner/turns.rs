@@ -58,10 +58,9 @@ async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
 impl Runner {
     /// Runs the next turn; `None` if none is due, or the instance has been queued for it.
     pub(super) async fn turn(&mut self) -> Result<Option<Next>, StoreFault> {
-        let Some(name) =
-            self.record().filter(|record| self.has_turn(record)).map(|record| record.name.clone())
-        else {
-            return Ok(None);
+        let name = match self.record() {
+            Some(record) if self.has_turn(record) => record.name.clone(),
+            _ => return Ok(None),
         };
         // A first ticket before the history is read, so that a queued instance reads none.
         let sent = self.tickets.iter().position(|ticket| ticket.class.kind == Kind::Turn);

@@ -12,9 +12,9 @@ use outrigger_proto::workflows::{
 };
 
 impl Instance {
-    /// The task execution id of the activity that the SDK knows by the id `given`.
-    pub(super) fn execution_id<'a>(&'a self, given: &'a str) -> &'a str {
-        self.execution_ids.get(given).map_or(given, String::as_str)
+    /// The task execution id of the activity that the SDK knows by the id `sdk_id`.
+    pub(super) fn execution_id<'a>(&'a self, sdk_id: &'a str) -> &'a str {
+        self.execution_ids.get(sdk_id).map_or(sdk_id, String::as_str)
     }
 
     /// Has all further attempts of the activity with the task execution id `used` get the id `new`.
@@ -45,9 +45,9 @@ impl Instance {
             if step.attempt.is_none()
                 && call_hash(name, input.as_deref()) == step.asked
                 && let Some(Ok(first)) = past.get(step.position as usize).map(decoded)
-                && let Some((_, given)) = step_of(&first)
+                && let Some((_, replaced)) = step_of(&first)
             {
-                *input = given.map(str::to_owned);
+                *input = replaced.map(str::to_owned);
                 step.attempt = Some(action.id);
             }
         }
@@ -63,21 +63,21 @@ impl Instance {
     ) {
         let mut failed: Vec<&str> = new.iter().filter_map(failure).collect();
         let mut unknown = Vec::new();
-        for given in actions.iter().filter_map(retry) {
-            match failed.iter().position(|id| *id == self.execution_id(given)) {
+        for sdk_id in actions.iter().filter_map(retry) {
+            match failed.iter().position(|id| *id == self.execution_id(sdk_id)) {
                 Some(at) => drop(failed.remove(at)),
-                None => unknown.push(given),
+                None => unknown.push(sdk_id),
             }
         }
         if unknown.is_empty() || failed.is_empty() {
             return;
         }
         for event in past.iter().filter_map(|event| decoded(event).ok()) {
-            unknown.retain(|given| failure(&event) != Some(self.execution_id(given)));
+            unknown.retain(|sdk_id| failure(&event) != Some(self.execution_id(sdk_id)));
         }
         if unknown.len() == failed.len() {
             let pairs = unknown.into_iter().zip(failed);
-            self.execution_ids.extend(pairs.map(|(given, id)| (given.to_owned(), id.to_owned())));
+            self.execution_ids.extend(pairs.map(|(sdk_id, id)| (sdk_id.to_owned(), id.to_owned())));
         }
     }
 }
@@ -131,7 +131,7 @@ mod tests {
         let actions: Vec<_> = retried.iter().map(timer).collect();
         let mut record = Instance::default();
         record.link_retries(&past, &new, &actions);
-        record.execution_ids.iter().map(|(given, id)| format!("{given}={id}")).collect()
+        record.execution_ids.iter().map(|(sdk_id, id)| format!("{sdk_id}={id}")).collect()
     }
 
     #[test]

@@ -38,7 +38,7 @@ struct PermitSession {
 }
 
 /// Permits under one session, released on drop.
-struct Held {
+struct HeldPermits {
     locks: Locks,
     world: Arc<dyn World>,
     owner: String,
@@ -122,10 +122,14 @@ impl PermitSource {
     }
 
     /// Acquires a permit of each of `locks`, given with its number of permits.
-    async fn acquire(&self, session: Arc<RenewedSession>, locks: &[(String, u32)]) -> Option<Held> {
+    async fn acquire(
+        &self,
+        session: Arc<RenewedSession>,
+        locks: &[(String, u32)],
+    ) -> Option<HeldPermits> {
         let world = Arc::clone(&self.world);
         let owner = new_id(&*world);
-        let mut permits = Held {
+        let mut permits = HeldPermits {
             locks: self.locks.clone(),
             world,
             owner,
@@ -158,16 +162,16 @@ impl PermitSource {
     async fn permit_session(&self) -> Option<PermitSession> {
         let world = &*self.world;
         let lease = self.lease;
-        let mut known = self.session.lock().await;
-        if !known.as_ref().is_some_and(|known| known.session.is_alive()) {
+        let mut current = self.session.lock().await;
+        if !current.as_ref().is_some_and(|current| current.session.is_alive()) {
             let renewer = SessionRenewer::new(self.locks.sessions().clone());
             let opening = renewer.open(&self.member, lease, Deadline::after(world, lease));
             let session = Arc::new(opening.await.ok()?);
             let reserved =
-                Deadline::after(world, if known.is_some() { lease } else { Duration::ZERO });
-            *known = Some(PermitSession { session, reserved });
+                Deadline::after(world, if current.is_some() { lease } else { Duration::ZERO });
+            *current = Some(PermitSession { session, reserved });
         }
-        known.clone()
+        current.clone()
     }
 
     /// Frees all permits of this process.
@@ -180,7 +184,7 @@ impl PermitSource {
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldPermits {
     fn drop(&mut self) {
         let locks = self.locks.clone();
         let world = Arc::clone(&self.world);

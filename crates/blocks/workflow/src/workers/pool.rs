@@ -54,8 +54,13 @@ struct State {
     unsent: [usize; 2],
 }
 
-/// What a response is about: an instance, and for an activity its number.
-type Subject = (String, Option<i32>);
+/// What a response is about.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Subject {
+    instance: String,
+    /// The number of the activity; `None` for a turn.
+    activity: Option<i32>,
+}
 
 struct Worker {
     number: u64,
@@ -81,6 +86,13 @@ struct InFlight {
     is_overdue: bool,
     response: oneshot::Sender<Response>,
     on_disconnect: Option<oneshot::Sender<Disconnect>>,
+}
+
+/// What the workers have in flight.
+pub(crate) struct Load {
+    /// How many instances they have a turn or an activity of.
+    pub(crate) instances: usize,
+    pub(crate) activities: usize,
 }
 
 /// A worker's response to a work item.
@@ -195,7 +207,7 @@ impl State {
         if self.tokens.get(&item.subject) == Some(&token) {
             self.tokens.remove(&item.subject);
         }
-        let kind = if item.subject.1.is_some() { Kind::Activity } else { Kind::Turn };
+        let kind = if item.subject.activity.is_some() { Kind::Activity } else { Kind::Turn };
         self.reserved[kind as usize] -= usize::from(item.is_overdue);
         if let Some(worker) = self.worker(item.worker) {
             worker.in_flight[kind as usize] -= 1;
@@ -221,12 +233,12 @@ impl Workers {
         self.state.lock().worker(worker).is_some()
     }
 
-    /// How many instances the workers have a turn or an activity of, and how many activities they have.
-    pub(crate) fn in_flight(&self) -> (usize, usize) {
+    pub(crate) fn load(&self) -> Load {
         let state = self.state.lock();
         let subjects = || state.in_flight.values().map(|item| &item.subject);
-        let instances: HashSet<_> = subjects().map(|(instance, _)| instance).collect();
-        (instances.len(), subjects().filter(|(_, activity)| activity.is_some()).count())
+        let instances: HashSet<_> = subjects().map(|subject| &subject.instance).collect();
+        let activities = subjects().filter(|subject| subject.activity.is_some()).count();
+        Load { instances: instances.len(), activities }
     }
 
     /// Whether room is reserved for an activity that has not been sent yet.
@@ -286,7 +298,7 @@ impl Workers {
         task: &Task,
         recipient: Recipient<'_>,
     ) -> Option<Sent> {
-        let subject = (task.request.instance_id.clone(), None);
+        let subject = Subject { instance: task.request.instance_id.clone(), activity: None };
         let send = || {
             let mut state = self.state.lock();
             if !state.workers.iter().any(|worker| recipient.admits(worker)) {
@@ -317,10 +329,11 @@ impl Workers {
         let mut state = self.state.lock();
         let instance = request.workflow_instance.clone().unwrap_or_default();
         let run = instance.execution_id.unwrap_or_default();
-        let mut subject = (instance.instance_id, Some(request.task_id));
+        let mut subject =
+            Subject { instance: instance.instance_id, activity: Some(request.task_id) };
         while state.in_flight_for(&subject).is_some_and(|earlier| earlier.run != run) {
             request.task_id = request.task_id.wrapping_add(NUMBER_OFFSET);
-            subject.1 = Some(request.task_id);
+            subject.activity = Some(request.task_id);
         }
         let worker = state.choose(&ticket.class, Recipient::ANY)?;
         let work = (Work::Activity(request), ticket.memory.take());
@@ -373,12 +386,13 @@ impl Workers {
 
     /// Accepts a worker's response. Returns `false` if nobody waits for it.
     pub(crate) fn respond(&self, response: Response) -> bool {
-        let (subject, token) = match &response {
-            Response::Turn(turn) => ((turn.instance_id.clone(), None), &turn.completion_token),
+        let (instance, activity, token) = match &response {
+            Response::Turn(turn) => (&turn.instance_id, None, &turn.completion_token),
             Response::Activity(activity) => {
-                ((activity.instance_id.clone(), Some(activity.task_id)), &activity.completion_token)
+                (&activity.instance_id, Some(activity.task_id), &activity.completion_token)
             }
         };
+        let subject = Subject { instance: instance.clone(), activity };
         let mut state = self.state.lock();
         let returned = u64::from_str_radix(token, 16).ok();
         let token = returned.or_else(|| state.tokens.get(&subject).copied());
@@ -395,7 +409,7 @@ impl Workers {
             };
             // A worker drops its cached history when the run ends.
             if matches!(&response, Response::Turn(turn) if turn.actions.iter().any(is_end)) {
-                worker.cached.remove(&subject.0);
+                worker.cached.remove(&subject.instance);
             }
         }
         drop(state);
