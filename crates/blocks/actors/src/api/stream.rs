@@ -45,11 +45,14 @@ pub(super) fn any(job: &Job) -> Option<prost_types::Any> {
 }
 
 /// Forgets a request when its turn no longer waits for the answer.
-struct Open<'a>(&'a StreamApp, String);
+struct RequestGuard<'a> {
+    app: &'a StreamApp,
+    id: String,
+}
 
-impl Drop for Open<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        self.0.open.lock().remove(&self.1);
+        self.app.open.lock().remove(&self.id);
     }
 }
 
@@ -98,7 +101,9 @@ impl StreamApp {
                 FromApp::RequestFailed(failure) => &failure.id,
             };
             let waiting = self.open.lock().remove(id);
-            drop(waiting.map(|caller| caller.send(answer)));
+            if let Some(caller) = waiting {
+                drop(caller.send(answer));
+            }
         }
         self.ended.cancel();
     }
@@ -121,7 +126,7 @@ impl StreamApp {
 
         let (sender, answer) = oneshot::channel();
         self.open.lock().insert(id.clone(), sender);
-        let _open = Open(self, id);
+        let _guard = RequestGuard { app: self, id };
         let sent = self.ended.run_until_cancelled(self.outgoing.send(message)).await;
         sent.and_then(Result::ok)
             .ok_or_else(|| Cause::Moved.because("the app's stream has ended"))?;

@@ -84,7 +84,8 @@ impl Telemetry {
         took: Duration,
     ) {
         metrics::activity_ended(&self.metrics, &request.name, failure.is_none(), took);
-        let instance = request.workflow_instance.as_ref().map_or("", |one| &one.instance_id);
+        let instance =
+            request.workflow_instance.as_ref().map_or("", |instance| &instance.instance_id);
         self.metrics.observe(&Observation {
             trace: context(request.parent_trace_context.as_ref()),
             subject: instance,
@@ -144,17 +145,21 @@ impl Telemetry {
     }
 }
 
-/// The trace of the span that starts an instance. It continues `given`, the context in the request's message, if that
+/// The trace of the span that starts an instance. It continues `in_message`, the context in the request's message, if that
 /// is valid, and otherwise the trace of the request.
-pub(super) fn start_trace(host: &Host, request: &Trace, given: Option<&pb::TraceContext>) -> Trace {
-    let continued = given.and_then(|given| {
-        let parent = match given.trace_parent.as_str() {
+pub(super) fn start_trace(
+    host: &Host,
+    request: &Trace,
+    in_message: Option<&pb::TraceContext>,
+) -> Trace {
+    let continued = in_message.and_then(|in_message| {
+        let parent = match in_message.trace_parent.as_str() {
             // The Go SDK sends the trace id and the span id apart, without flags.
-            id if !id.contains('-') => format!("00-{id}-{}-01", given.span_id),
+            id if !id.contains('-') => format!("00-{id}-{}-01", in_message.span_id),
             whole => whole.to_owned(),
         };
         TraceContext::parse(&parent)?;
-        let state = given.trace_state.as_deref().filter(|state| !state.is_empty());
+        let state = in_message.trace_state.as_deref().filter(|state| !state.is_empty());
         let sampling = host.settings.sampling_rate.get();
         Some(Trace::from_event(&*host.world, Some(&parent), state, sampling))
     });
@@ -171,9 +176,9 @@ pub(super) fn below(
     parent: TraceContext,
     state: Option<String>,
 ) -> pb::TraceContext {
-    let own = parent.child(world);
+    let span = parent.child(world);
     let span_id = format!("{:016x}", parent.span_id);
-    pb::TraceContext { trace_parent: own.to_string(), span_id, trace_state: state }
+    pb::TraceContext { trace_parent: span.to_string(), span_id, trace_state: state }
 }
 
 /// The context of a stored span.

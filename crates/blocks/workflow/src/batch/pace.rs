@@ -135,10 +135,12 @@ async fn with_children(
         }
         let unfinished = |keys, child: Instance| ready(Ok((!child.has_ended()).then_some(keys)));
         let engine = workflows.stored_as(&keys.engine);
-        let found =
+        let visiting =
             visit_descendants(engine.hub(), (&keys.instance, &parent), Action::Get, unfinished);
         // Those of an app that does not show them are not waited for.
-        children.extend(found.await.into_iter().flatten().flatten());
+        if let Ok(descendants) = visiting.await {
+            children.extend(descendants.into_iter().flatten());
+        }
     }
     children.truncate(CHILDREN_MAX);
     page.append(&mut children);

@@ -275,9 +275,9 @@ impl Profile {
     }
 
     fn measure(&mut self, place: u64, value: f64) {
-        if let Some(known) = self.measures.iter_mut().find(|measure| measure.place == place) {
-            known.least = known.least.min(value);
-            known.greatest = known.greatest.max(value);
+        if let Some(measure) = self.measures.iter_mut().find(|measure| measure.place == place) {
+            measure.least = measure.least.min(value);
+            measure.greatest = measure.greatest.max(value);
         } else if self.measures.len() < MEASURES_MAX {
             self.measures.push(Measure { place, least: value, greatest: value });
         }

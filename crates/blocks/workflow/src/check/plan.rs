@@ -28,7 +28,7 @@ const EVERY_TURN_MAX: usize = 32;
 
 /// A step, with what the SDKs for Python and Go say about a timer.
 #[derive(Clone, Debug)]
-struct Numbered {
+struct NumberedStep {
     number: i32,
     step: Step,
     purpose: Purpose,
@@ -45,7 +45,7 @@ enum Purpose {
     },
 }
 
-impl Numbered {
+impl NumberedStep {
     fn stored(event: &HistoryEvent) -> Option<Self> {
         let event_type = event.event_type.as_ref()?;
         let purpose = match event_type {
@@ -102,7 +102,7 @@ impl Purpose {
     }
 }
 
-impl fmt::Display for Numbered {
+impl fmt::Display for NumberedStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.purpose {
             Purpose::Event { name, .. } => write!(f, "the wait for the event {name:.200}"),
@@ -131,7 +131,7 @@ pub(super) struct Cut {
 pub(super) struct Plan<'a> {
     recording: &'a Recording,
     /// In the order of the history.
-    steps: Vec<Numbered>,
+    steps: Vec<NumberedStep>,
     pub(super) cuts: Vec<Cut>,
     /// Whether the history stops before the code does, as that of a rerun may.
     is_open_ended: bool,
@@ -152,7 +152,7 @@ impl<'a> Plan<'a> {
                 version = turn.version.clone().unwrap_or(version);
                 turn_has_steps = false;
             }
-            let Some(step) = Numbered::stored(event) else { continue };
+            let Some(step) = NumberedStep::stored(event) else { continue };
             match cuts.last_mut() {
                 Some(cut) if turn_has_steps => cut.steps += 1,
                 _ => cuts.push(Cut {
@@ -210,7 +210,7 @@ impl<'a> Plan<'a> {
 
     fn wrong_step(&self, cut: &Cut, response: &pb::WorkflowResponse) -> Option<Divergence> {
         // Go's SDK sends its actions in any order, and they are stored like that.
-        let mut asked = Vec::from_iter(response.actions.iter().filter_map(Numbered::asked));
+        let mut asked = Vec::from_iter(response.actions.iter().filter_map(NumberedStep::asked));
         asked.sort_by_key(|step| step.number);
         // A step that the code asks for now may have been stored only in a later turn, after a rerun or an earlier deploy.
         let mut stored = Vec::from_iter(&self.steps[cut.steps_before..]);
@@ -261,7 +261,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-impl Numbered {
+impl NumberedStep {
     fn diverges(&self, reason: String) -> Divergence {
         let place = format!("at step {} ({self})", self.number);
         Divergence { kind: DivergenceKind::Changed, step: Some(self.number), place, reason }
@@ -280,12 +280,12 @@ fn begins_rerun(event: &HistoryEvent) -> bool {
 }
 
 /// Marks the late turns whose steps have followed the same step before. The last turn is never one.
-fn mark_repetitions(cuts: &mut [Cut], steps: &[Numbered]) {
+fn mark_repetitions(cuts: &mut [Cut], steps: &[NumberedStep]) {
     let mut seen = HashSet::new();
     let last = cuts.len().saturating_sub(1);
     for (at, cut) in cuts[..last].iter_mut().enumerate() {
         let around = &steps[cut.steps_before.saturating_sub(1)..cut.steps_before + cut.steps];
-        let is_new = seen.insert(Vec::from_iter(around.iter().map(Numbered::to_string)));
+        let is_new = seen.insert(Vec::from_iter(around.iter().map(NumberedStep::to_string)));
         cut.is_repetition = at >= EVERY_TURN_MAX && !is_new;
     }
 }

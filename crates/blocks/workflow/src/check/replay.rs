@@ -95,8 +95,8 @@ impl Replay<'_> {
             if cut.is_repetition {
                 continue;
             }
-            if let Some(found) = self.at(cut).await {
-                return Some(self.earliest(&self.plan.cuts[unchecked..at], found).await);
+            if let Some(divergence) = self.at(cut).await {
+                return Some(self.earliest(&self.plan.cuts[unchecked..at], divergence).await);
             }
             unchecked = at + 1;
         }
@@ -104,17 +104,17 @@ impl Replay<'_> {
     }
 
     /// Bisects the cuts that were `skipped` before the one at which the code has diverged.
-    async fn earliest(&self, mut skipped: &[Cut], mut found: Divergence) -> Divergence {
-        while !skipped.is_empty() && !found.is_fatal() {
+    async fn earliest(&self, mut skipped: &[Cut], mut divergence: Divergence) -> Divergence {
+        while !skipped.is_empty() && !divergence.is_fatal() {
             let middle = skipped.len() / 2;
             if let Some(earlier) = self.at(&skipped[middle]).await {
-                found = earlier;
+                divergence = earlier;
                 skipped = &skipped[..middle];
             } else {
                 skipped = &skipped[middle + 1..];
             }
         }
-        found
+        divergence
     }
 
     async fn at(&self, cut: &Cut) -> Option<Divergence> {

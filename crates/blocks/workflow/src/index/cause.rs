@@ -88,20 +88,20 @@ impl Instance {
     }
 
     fn error_of<'a>(&'a self, failure: &'a TaskFailureDetails) -> InstanceError<'a> {
-        let known = self.summary.as_ref().and_then(|summary| summary.diagnosis.as_ref());
+        let diagnosis = self.summary.as_ref().and_then(|summary| summary.diagnosis.as_ref());
         InstanceError {
-            cause: CauseId(known.map_or_else(
+            cause: CauseId(diagnosis.map_or_else(
                 || diagnose(self, failure, &[], None).cause,
                 |diagnosis| diagnosis.cause,
             )),
-            error_type: known
+            error_type: diagnosis
                 .and_then(|diagnosis| diagnosis.error_type.as_deref())
                 .unwrap_or(&failure.error_type),
             raised_type: &failure.error_type,
-            step: known.and_then(|diagnosis| diagnosis.step.as_deref()),
+            step: diagnosis.and_then(|diagnosis| diagnosis.step.as_deref()),
             message: &failure.error_message,
             at_us: self.halted_us().unwrap_or(self.updated_us),
-            is_declined: known.is_some_and(|diagnosis| diagnosis.is_declined),
+            is_declined: diagnosis.is_some_and(|diagnosis| diagnosis.is_declined),
         }
     }
 
@@ -152,13 +152,15 @@ pub(super) fn diagnose(
     for event in history {
         if let Some(EventType::ExecutionStarted(started)) = &event.event_type {
             data.add_json(started.input.as_deref().unwrap_or_default());
-            started.workflow_instance.iter().for_each(|instance| data.add(&instance.instance_id));
+            if let Some(instance) = &started.workflow_instance {
+                data.add(&instance.instance_id);
+            }
         }
     }
     instance.tags.values().for_each(|value| data.add(value));
 
     let of_step = failed.map(|(_, details)| details);
-    let own = passed_on.is_none().then_some(failure);
+    let own_failure = passed_on.is_none().then_some(failure);
     let fingerprint = |details: &TaskFailureDetails| {
         let message = unwrapped(&details.error_message).lines().next().unwrap_or_default();
         let place =
@@ -166,7 +168,7 @@ pub(super) fn diagnose(
         format!("{}\n{}\n{place}", details.error_type, data.pattern(message))
     };
     let [of_step_print, own_print] =
-        [of_step, own].map(|text| text.map(fingerprint).unwrap_or_default());
+        [of_step, own_failure].map(|details| details.map(fingerprint).unwrap_or_default());
     let step = waiting_at.or(step.map(|(name, _)| name));
     let is_refusal = is_declined(failure) || passed_on.is_some_and(|(_, cause)| is_declined(cause));
     let shortened = |name: &str| format!("{name:.NAME_CHARS_MAX$}");

@@ -25,7 +25,7 @@ const DEPLOY_MAX_US: u64 = 60 * 60 * 1_000_000;
 const BATCH_ROWS: usize = 64;
 
 /// A run whose tags differ from those that the document derives from its input.
-struct Outdated {
+struct OutdatedRun {
     keys: Keys,
     run: String,
     input: Option<String>,
@@ -49,7 +49,8 @@ impl Workflows {
             let mut documents = engine.hub().documents.all_options();
             documents.retain(|name, _| filter.name.as_ref().is_none_or(|wanted| wanted == name));
             for (name, options) in &documents {
-                let is_derived = |tag: &&String| options.tags.iter().any(|(name, _)| name == *tag);
+                let is_derived =
+                    |tag: &&String| options.tags.iter().any(|(derived, _)| derived == *tag);
                 if let Some(tag) = filter.tags.keys().find(is_derived)
                     && !Box::pin(engine.has_caught_up(name, options)).await?
                 {
@@ -96,7 +97,7 @@ impl Workflows {
         &self,
         options: &Options,
         instances: Vec<(String, Instance)>,
-    ) -> Result<Vec<Outdated>, StoreFault> {
+    ) -> Result<Vec<OutdatedRun>, StoreFault> {
         let mut outdated = Vec::new();
         for (id, mut instance) in instances {
             // Only a missing tag is a reason to download a history.
@@ -117,7 +118,7 @@ impl Workflows {
             let before = instance.tags.clone();
             instance.derive_tags(options, input.as_deref());
             if instance.tags != before {
-                outdated.push(Outdated { keys, run: instance.run, input });
+                outdated.push(OutdatedRun { keys, run: instance.run, input });
             }
         }
         Ok(outdated)
@@ -181,7 +182,7 @@ impl Workflows {
         }
         let body = async |tx: Tx| {
             tx.relaxed();
-            for Outdated { keys, run, input } in &changed {
+            for OutdatedRun { keys, run, input } in &changed {
                 let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
                 // A later run has derived its tags itself.
                 let Some(mut instance) = found.filter(|instance| instance.run == *run) else {

@@ -51,14 +51,14 @@ pub(crate) async fn run(workflows: Workflows) {
 
 async fn work(workflows: Workflows) {
     let vault = &workflows.hub().vault;
-    let _owner = Owner(vault);
+    let _guard = TaskGuard(vault);
     tokio::join!(biased; Box::pin(keep_archiving(&workflows)), Box::pin(keep_deleting(vault)));
 }
 
 /// Forgets the failures when the task ends, since its next owner reports its own.
-struct Owner<'a>(&'a Vault);
+struct TaskGuard<'a>(&'a Vault);
 
-impl Drop for Owner<'_> {
+impl Drop for TaskGuard<'_> {
     fn drop(&mut self) {
         self.0.bucket.forget_failures();
     }

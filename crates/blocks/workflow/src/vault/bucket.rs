@@ -95,7 +95,9 @@ impl Instance {
         if let Some(failure) = &mut self.failure {
             failure.stack_trace = object.stack_trace;
         }
-        self.archived.iter_mut().for_each(|archived| archived.has_details = false);
+        if let Some(archived) = &mut self.archived {
+            archived.has_details = false;
+        }
         Ok(())
     }
 

@@ -183,7 +183,7 @@ pub struct RequestedRun {
 }
 
 /// A schedule in the documents of this runtime.
-struct Declared {
+struct DeclaredSchedule {
     name: String,
     workflow: String,
     text: String,
@@ -197,7 +197,7 @@ fn store_fault(fault: StoreFault) -> Fault {
 }
 
 /// The app's schedules, by name.
-async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<Declared>, Fault> {
+async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<DeclaredSchedule>, Fault> {
     // Other routes of workflows reach the app that this names. Ignoring it would steer the wrong app's schedule.
     if app_id
         .get()
@@ -210,12 +210,12 @@ async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<Declared>, Faul
     let components = host.components.load_full();
     let names = Names::preview(space, &host.typed_storage_name(), &components.workflows).await;
     let names = names.map_err(store_fault)?;
-    let mut all = Vec::new();
+    let mut schedules = Vec::new();
     for duty in duties.wanted(host) {
         if let Duty::Trigger { name, suffix, trigger, policy, .. } = duty
             && let Trigger::Schedule { schedule: text, .. } = *trigger
         {
-            all.push(Declared {
+            schedules.push(DeclaredSchedule {
                 name: format!("{name}{suffix}"),
                 identity: Identity::new(host, names.first(&name), &suffix),
                 workflow: name,
@@ -225,20 +225,21 @@ async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<Declared>, Faul
             });
         }
     }
-    all.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(all)
+    schedules.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(schedules)
 }
 
-async fn find(host: &Host, app_id: &Parameter, name: &str) -> Result<Declared, Fault> {
-    let mut all = declared(host, app_id).await?;
-    if let Some(at) = all.iter().position(|schedule| schedule.name == name) {
-        return Ok(all.swap_remove(at));
+async fn find(host: &Host, app_id: &Parameter, name: &str) -> Result<DeclaredSchedule, Fault> {
+    let mut schedules = declared(host, app_id).await?;
+    if let Some(at) = schedules.iter().position(|schedule| schedule.name == name) {
+        return Ok(schedules.swap_remove(at));
     }
     // The schedules of a workflow with that name come first.
-    all.sort_by_key(|schedule| schedule.workflow != name);
-    let names = Vec::from_iter(all.iter().take(NAMED_MAX).map(|schedule| schedule.name.as_str()))
-        .join(", ");
-    let others = match all.len() {
+    schedules.sort_by_key(|schedule| schedule.workflow != name);
+    let names =
+        Vec::from_iter(schedules.iter().take(NAMED_MAX).map(|schedule| schedule.name.as_str()))
+            .join(", ");
+    let others = match schedules.len() {
         0 => String::new(),
         1..=NAMED_MAX => format!(", but {names}"),
         count => format!(", but {names} and {} more", count - NAMED_MAX),
@@ -247,7 +248,7 @@ async fn find(host: &Host, app_id: &Parameter, name: &str) -> Result<Declared, F
     Err(Fault::new(&codes::SCHEDULE_NOT_FOUND, message))
 }
 
-impl Declared {
+impl DeclaredSchedule {
     /// Its ledger, and its stored next time.
     async fn read(&self) -> Result<(Ledger, Option<Wall>), StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
@@ -271,8 +272,8 @@ impl Declared {
             }
             Ok::<_, TransactError<StoreFault>>(obeyed.map(|()| ledger))
         };
-        let given = self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await;
-        given.map_err(|error| store_fault(error.into_error()))?.0.map_err(refusal)
+        let committed = self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await;
+        committed.map_err(|error| store_fault(error.into_error()))?.0.map_err(refusal)
     }
 
     fn scheduled(&self, time: Wall, instance: Option<&Instance>) -> ScheduledInstance {
@@ -411,8 +412,9 @@ async fn backfill(
     }
     let range = body.range(&*x.host.world, &schedule.text)?;
     let (_, due) = schedule.read().await.map_err(store_fault)?;
-    let known = due.unwrap_or_else(|| x.host.world.wall());
-    let backfill = Backfill::plan(&schedule.text, known, &range, concurrency).map_err(refusal)?;
+    let known_time = due.unwrap_or_else(|| x.host.world.wall());
+    let backfill =
+        Backfill::plan(&schedule.text, known_time, &range, concurrency).map_err(refusal)?;
     if body.dry_run == Some(true) {
         let mut shown = schedule.shown(x.host).await?;
         shown.controls.show_plan(&backfill);
