@@ -311,7 +311,7 @@ impl FailingActivity {
     fn obstacle(&self, events: &[HistoryEvent]) -> Option<Obstacle> {
         let Self { name, times, error, .. } = self.clone();
         let has_succeeded = outcomes(events.iter())
-            .any(|(activity, failure)| activity == name && failure.is_none());
+            .any(|(activity, failure, _)| activity == name && failure.is_none());
         (!has_succeeded).then_some(Obstacle::Failing { activity: name, times, error })
     }
 }

@@ -165,7 +165,7 @@ async fn activities_that_queue_at_a_full_process_run_once_at_an_idle_one() {
     assert_eq!(count_unfinished(&idle).await, 1);
     assert!((3 * 699..3 * 700).contains(&runs(&setup)), "{}", runs(&setup));
     assert_eq!(setup.log.applied.lock().len(), runs(&setup));
-    assert!(crate::sync::full.hub().ownership.offered.lock().is_empty());
+    assert!(full.hub().ownership.offered.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,7 +181,7 @@ async fn activities_for_another_app_leave_a_full_process_too() {
     }
     setup.pass(3).await;
     assert_eq!((count_unfinished(&shop).await, ran.lock().len()), (1, 19));
-    assert!(crate::sync::full.hub().ownership.offered.lock().is_empty());
+    assert!(full.hub().ownership.offered.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     Rerun, Retention, Retry, Until, Workflows,
     client::PurgeMode,
+    names::EngineName,
     tables::Keys,
     vault::{Archive, Lack, Storage},
 };
@@ -271,7 +272,10 @@ async fn an_archived_instance_gets_a_new_tag_and_does_not_hide_that_its_output_h
     assert!(is_archived(&shop, "a").await);
     super::search::tags::load_document(&shop);
     setup.pass(15).await;
-    let mut bare = crate::read::record(shop.space(), "shop", "a").await.unwrap().unwrap();
+    let mut bare = crate::read::record(shop.space(), &EngineName::from_text("shop"), "a")
+        .await
+        .unwrap()
+        .unwrap();
     assert!(bare.tags.contains_key("customer"));
     assert!(bare.whole_output().is_err());
     let snapshot = shop.space().snapshot(Level::Linearizable).await.unwrap();

@@ -4,6 +4,7 @@ use super::{Setup, end, start};
 use crate::{
     Destination, Instance, Order, Until, WorkflowBlock, WorkflowError, Workflows,
     client::PurgeMode,
+    names::EngineName,
     read,
     restored::{rule, unfinished_of},
     tables::{Batch, Keys, put},
@@ -281,9 +282,18 @@ async fn a_record_is_indexed_alike_with_and_without_its_key() {
     shop.hub().space.write(vec![put(Keys::from_text("shop", "a").record, &record)]).await.unwrap();
     assert!(!setup.shows_secret().await);
 
-    assert_eq!(read::record(&shop.hub().space, "shop", "a").await.unwrap().unwrap(), record);
+    assert_eq!(
+        read::record(&shop.hub().space, &EngineName::from_text("shop"), "a")
+            .await
+            .unwrap()
+            .unwrap(),
+        record
+    );
     let outside = setup.app("web");
-    let without_key = read::record(&outside.hub().space, "shop", "a").await.unwrap().unwrap();
+    let without_key = read::record(&outside.hub().space, &EngineName::from_text("shop"), "a")
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(without_key.custom_status, None);
     assert_eq!(without_key.indexed(), record.indexed());
 }

@@ -6,6 +6,7 @@ use crate::{
     api::problems::{backlog, gauges, problems},
     client::PurgeMode,
     flow::tables::{GATES, PLACES, QUEUED},
+    names::EngineName,
     read::record,
     restored::rule,
     tables::{Keys, MARKS, put, slot_of},
@@ -156,9 +157,9 @@ async fn a_rate_holds_for_each_key_and_starts_an_app_without_workers() {
     setup.pass(5).await;
     assert_eq!(running(&setup, &workflows).await, ["a1", "a2", "a3", "a4", "b1"]);
     workflows.close().await;
-    assert_eq!(backlog(&workflows, "shop").await, Ok(0));
+    assert_eq!(backlog(&workflows, &EngineName::from_text("shop")).await, Ok(0));
     setup.pass(70).await;
-    assert_ne!(backlog(&workflows, "shop").await, Ok(0));
+    assert_ne!(backlog(&workflows, &EngineName::from_text("shop")).await, Ok(0));
     let found = problems(&workflows, &Apps::default(), &[].into()).await.unwrap();
     assert_eq!(found[0].kind, "workflow-queue-blocked");
     let next = process(&setup, &[("event", flow)]);
@@ -321,7 +322,10 @@ async fn rows_that_an_old_runtime_has_left_are_removed() {
     start_all(&workflows, &["a1", "a2", "a3"]).await;
     setup.pass(5).await;
     for id in ["a1", "a2"] {
-        let stored = record(&workflows.hub().space, "shop", id).await.unwrap().unwrap();
+        let stored = record(&workflows.hub().space, &EngineName::from_text("shop"), id)
+            .await
+            .unwrap()
+            .unwrap();
         let ended = Instance { flow: None, ended_us: 1, ..stored };
         workflows
             .hub()

@@ -4,6 +4,7 @@ use super::{Setup, end, scripted::decoded, start};
 use crate::{
     Work, Workflows,
     api::problems::{backlog, gauges, hanging_turns, problems},
+    names::EngineName,
 };
 use futures_util::StreamExt;
 use outrigger_kernel::{StorageName, World};
@@ -38,7 +39,10 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
     tokio::join!(workflows.start(start("a", "sequence", "1")), schedule).0.unwrap();
     let _activity = items.next().await.unwrap();
     setup.pass(100).await;
-    assert_eq!((found().await, backlog(&other, "shop").await), (Vec::new(), Ok(1)));
+    assert_eq!(
+        (found().await, backlog(&other, &EngineName::from_text("shop")).await),
+        (Vec::new(), Ok(1))
+    );
     assert_eq!(
         gauges(&other, &Apps::default(), [].into()).await.unwrap()[0].value.to_string(),
         "1"
@@ -51,7 +55,7 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
 
     workflows.suspend("a", None).await.unwrap();
     setup.pass(1).await;
-    assert_eq!(backlog(&other, "shop").await, Ok(1));
+    assert_eq!(backlog(&other, &EngineName::from_text("shop")).await, Ok(1));
     workflows.resume("a", None).await.unwrap();
 
     drop(items);
@@ -60,14 +64,20 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
     assert_eq!((&*stuck.kind, stuck.severity), ("workflow-stuck", Severity::Error));
     workflows.suspend("a", None).await.unwrap();
     setup.pass(1).await;
-    assert_eq!((found().await, backlog(&other, "shop").await), (Vec::new(), Ok(0)));
+    assert_eq!(
+        (found().await, backlog(&other, &EngineName::from_text("shop")).await),
+        (Vec::new(), Ok(0))
+    );
 
     workflows.resume("a", None).await.unwrap();
     setup.add_worker(&workflows);
     end(&workflows, "a").await;
     workflows.start(start("b", "event", "1")).await.unwrap();
     setup.pass(100).await;
-    assert_eq!((found().await, backlog(&other, "shop").await), (Vec::new(), Ok(0)));
+    assert_eq!(
+        (found().await, backlog(&other, &EngineName::from_text("shop")).await),
+        (Vec::new(), Ok(0))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,7 +94,13 @@ async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
     };
     shop.start(start("a", "order", "activity:pay:charge")).await.unwrap();
     assert_eq!(after(10).await, ["pay: the workflow a of shop is stuck"]);
-    assert_eq!([backlog(&shop, "shop").await, backlog(&shop, "pay").await], [Ok(0), Ok(1)]);
+    assert_eq!(
+        [
+            backlog(&shop, &EngineName::from_text("shop")).await,
+            backlog(&shop, &EngineName::from_text("pay")).await
+        ],
+        [Ok(0), Ok(1)]
+    );
     shop.terminate("a", None, true).await.unwrap();
     assert_eq!(after(1).await, [""; 0]);
 

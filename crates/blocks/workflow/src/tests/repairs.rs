@@ -407,7 +407,10 @@ async fn a_parent_gets_the_result_of_a_child_that_it_cannot_read() {
         shop.code.fix();
         pay.retry("a:0000", Retry { is_alone: true, ..Retry::default() }).await.unwrap();
         shop.setup.pass(10).await;
-        let bare = crate::read::record(shop.workflows.space(), "pay", "a:0000").await.unwrap();
+        let bare =
+            crate::read::record(shop.workflows.space(), &EngineName::from_text("pay"), "a:0000")
+                .await
+                .unwrap();
         assert!(bare.unwrap().whole_output().is_err());
         if is_purged {
             pay.purge("a:0000", PurgeMode { recurse: false, force: false }).await.unwrap();

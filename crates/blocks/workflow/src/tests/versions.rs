@@ -1,7 +1,7 @@
 //! Two versions of an app, each with a runtime of its own.
 
 use super::{Setup, end, fake_worker, start};
-use crate::{WORKER_CONCURRENCY, Work, Workflows, events::failure};
+use crate::{WORKER_CONCURRENCY, Work, Workflows, events::failure, names::EngineName};
 use futures_util::StreamExt;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{
@@ -138,7 +138,9 @@ async fn what_no_process_knows_fails_also_if_one_leaves_without_having_tried() {
         drop(silent);
         setup.pass(40).await;
         for id in IDS {
-            let found = crate::read::record(&processes[0].hub().space, "shop", id).await;
+            let found =
+                crate::read::record(&processes[0].hub().space, &EngineName::from_text("shop"), id)
+                    .await;
             let instance = found.unwrap().unwrap();
             assert_eq!((instance.offers.len(), instance.activities.len()), (0, 0), "{instance:?}");
             let has_failed = instance.status() == OrchestrationStatus::Failed;

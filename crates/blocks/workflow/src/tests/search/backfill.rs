@@ -18,7 +18,7 @@ async fn as_of_earlier_release(workflows: &Workflows, ids: &[&str]) {
     let mut writes = Vec::new();
     for id in ids {
         let keys = Keys::from_text("shop", id);
-        let mut stored = record(space, "shop", id).await.unwrap().unwrap();
+        let mut stored = record(space, &EngineName::from_text("shop"), id).await.unwrap().unwrap();
         let rows = keys.index_writes(Some(stored.indexed()), None).into_iter();
         let is_term = |write: &Write| matches!(write, Write::Delete { key } if TERMS.range(&()).contains(key));
         writes.extend(rows.filter(is_term));
@@ -26,7 +26,7 @@ async fn as_of_earlier_release(workflows: &Workflows, ids: &[&str]) {
         writes.push(put(keys.record, &stored));
     }
     let keys = Keys::from_text("shop", "gone");
-    let gone = record(space, "shop", "gone").await.unwrap().unwrap();
+    let gone = record(space, &EngineName::from_text("shop"), "gone").await.unwrap().unwrap();
     writes.extend(keys.listing_writes(Some(&gone.indexed()), None));
     writes.push(Write::Delete { key: keys.record });
     space.write(writes).await.unwrap();
