@@ -58,7 +58,7 @@ fn must_wait(host: &Host) -> bool {
     let mut destinations =
         components.workflows.iter().flat_map(|workflow| &workflow.announce).peekable();
     destinations.peek().is_some()
-        && destinations.range(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
+        && destinations.all(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
 }
 
 async fn page(space: &Space, range: &KeyRange) -> Vec<AnnouncementRow> {
