@@ -6,6 +6,7 @@ use crate::{
     http::{Response, send},
     node::{Node, NodeOptions, world},
 };
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_proto::workflows::{self as pb, task_hub_sidecar_service_client as tasks};
 use outrigger_resources::{Head, WorkflowAccessPolicy, WorkflowAccessRule};
@@ -101,8 +102,11 @@ async fn the_token_does_not_reach_an_app() {
 async fn over_grpc_another_apps_instance_is_changed_only_with_the_token_or_by_its_policy() {
     let node = node("right", NodeOptions::default()).await;
     let space = Space::new(Memory::new(Arc::clone(&node.world)), Arc::clone(&node.world));
-    let own = node.host.part().get_or_init(|| Workflows::new(space.clone(), "compat"));
-    let other = Workflows::new(space, "other");
+    let own = node
+        .host
+        .part()
+        .get_or_init(|| Workflows::new(space.clone(), &StorageName::from_text("compat")));
+    let other = Workflows::new(space, &StorageName::from_text("other"));
     for workflows in [own, &other] {
         let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
         workflows.start(start).await.unwrap();

@@ -5,7 +5,7 @@ use crate::{
     http::send,
     node::{Node, NodeOptions},
 };
-use outrigger_kernel::TraceContext;
+use outrigger_kernel::{StorageName, TraceContext};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_proto::workflows::{
     self as pb, task_hub_sidecar_service_client::TaskHubSidecarServiceClient as Client,
@@ -26,7 +26,8 @@ fn assert_unexpected(status: &Status) {
 async fn a_wrong_or_repeated_response_is_refused_and_writes_no_history() {
     let node = Node::start(NodeOptions::default()).await;
     let space = Space::new(Memory::new(Arc::clone(&node.world)), Arc::clone(&node.world));
-    let workflows = node.host.part().get_or_init(|| Workflows::new(space, "compat"));
+    let workflows =
+        node.host.part().get_or_init(|| Workflows::new(space, &StorageName::from_text("compat")));
     let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
     workflows.start(start).await.unwrap();
     let mut client = Client::new(channel(&node).await);

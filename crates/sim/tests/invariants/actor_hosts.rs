@@ -2,7 +2,7 @@
 
 use crate::cluster::locked;
 use outrigger_actors::{ActorError, Actors, Cause, Message, Peers, Response};
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_kernel::{AppName, BoxFuture, World};
 use outrigger_keyspace::Space;
 use outrigger_sim::simulation::Process;
 use std::{
@@ -25,7 +25,7 @@ impl Hosts {
         let mut all = locked(&self.0);
         let actors = Arc::new(Actors::new(
             space,
-            ("", "shop"),
+            AppName::new("", "shop"),
             (all.len().to_string(), Arc::clone(self) as _),
             lease,
         ));

@@ -12,7 +12,7 @@ use crate::{
     seeds::{self, Invariant},
     swarm::Swarm,
 };
-use outrigger_kernel::World;
+use outrigger_kernel::{StorageName, World};
 use outrigger_sim::Stream;
 use outrigger_workflow::{Start, Until, WorkflowError};
 use std::{
@@ -91,7 +91,7 @@ impl Invariant for Ends {
     }
 
     async fn work(self: Arc<Self>, member: Member) {
-        let workflows = Workflows::new(member.space.clone(), "shop");
+        let workflows = Workflows::new(member.space.clone(), &StorageName::from_text("shop"));
         let world = Arc::clone(&member.process) as Arc<dyn World>;
         fake_worker::worker(&workflows, &world, &self.activity_log);
         loop {

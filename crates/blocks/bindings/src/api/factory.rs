@@ -53,8 +53,8 @@ impl Factory for BindingFactory {
 
 fn cron(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Binding, Failure> {
     let Spec { name, ref settings, .. } = *spec;
-    let owner = format!("{}/bindings/{name}", assembly.typed_storage_name());
-    let jobs = Jobs::new(assembly.runtime.space(Backend::Engine)?, &owner);
+    let space = assembly.runtime.space(Backend::Engine)?;
+    let jobs = Jobs::of_binding(space, &assembly.typed_storage_name(), name);
     let cron = Cron::new(jobs, name, settings.required("schedule")?, assembly.world())
         .map_err(|why| settings.malformed("schedule", &format!("a schedule ({why})")))?;
     let is_added =

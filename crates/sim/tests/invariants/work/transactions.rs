@@ -9,14 +9,16 @@ use super::{
     plan::{MILLI, SECOND},
 };
 use crate::cluster::locked;
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, Wall, World};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Space, Status, Watch,
     memory::Memory,
 };
 use outrigger_resources::json::Json;
 use outrigger_sim::simulation::Simulation;
-use outrigger_transactions::{Branch, Coordinator, Decision, No, Participants, Party, Proposal};
+use outrigger_transactions::{
+    Branch, Coordinator, Decision, No, ParticipantError, Participants, Party, Proposal,
+};
 use outrigger_work::{
     LEASE,
     planted::{Bug, PLANTED},
@@ -143,7 +145,7 @@ impl Participants for Reach {
         &'a self,
         Branch { name, party, .. }: Branch<'a>,
         commits: bool,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), ParticipantError>> {
         let apply = async move || match locked(&self.0.branches).entry(name.to_owned()) {
             std::collections::btree_map::Entry::Occupied(mut held)
                 if held.get().1 == State::Prepared =>
@@ -155,9 +157,12 @@ impl Participants for Reach {
             }
             _ => {}
         };
-        Box::pin(
-            async move { self.0.send(apply, drop).await.ok_or_else(|| "no answer".to_owned()) },
-        )
+        Box::pin(async move {
+            self.0
+                .send(apply, drop)
+                .await
+                .ok_or_else(|| ParticipantError::Failed("no answer".to_owned()))
+        })
     }
 
     fn prepared<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Vec<(String, String)>> {
@@ -255,14 +260,15 @@ fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usiz
         let open = Arc::new(Mutex::new(None));
         let listed = Arc::clone(&open);
         let serving = async move {
-            let coordinator = Coordinator::new(&space, "bank", LEASE, reach);
+            let coordinator =
+                Coordinator::new(&space, &StorageName::from_text("bank"), LEASE, reach);
             if let Some(request) = request {
                 locked(&answered).2 = Decision::Undecided;
                 let decision = coordinator.run(request).await.map(|it| it.decision());
                 locked(&answered).2 = decision.unwrap_or(Decision::Undecided);
             }
             space.world().sleep(35 * SECOND).await;
-            let count = coordinator.open("bank").await.unwrap().len();
+            let count = coordinator.open(&StorageName::from_text("bank")).await.unwrap().len();
             *locked(&listed) = Some(count);
         };
         drop(process.spawn("serve", Box::pin(serving)));
@@ -313,7 +319,12 @@ fn a_copy_of_the_store_leaves_the_transactions_of_the_original_alone() {
     let state = Arc::new(Mutex::new(None));
     let found = Arc::clone(&state);
     let serving = async move {
-        let copy = Coordinator::new(&space, "bank", LEASE, Box::new(Reach(Arc::clone(&own))));
+        let copy = Coordinator::new(
+            &space,
+            &StorageName::from_text("bank"),
+            LEASE,
+            Box::new(Reach(Arc::clone(&own))),
+        );
         let branch = format!("{}:1:later", copy.run(proposal("t", 3)).await.unwrap().name);
         own.prepare(NAMES[1], &branch);
         space.world().sleep(35 * SECOND).await;
@@ -394,8 +405,12 @@ impl Block for Transfers {
     }
 
     async fn serve(self: Arc<Self>, host: Host) {
-        let coordinator =
-            Coordinator::new(&host.space, "bank", LEASE, Box::new(Reach(Arc::clone(&self.bank))));
+        let coordinator = Coordinator::new(
+            &host.space,
+            &StorageName::from_text("bank"),
+            LEASE,
+            Box::new(Reach(Arc::clone(&self.bank))),
+        );
         self.servers.serve(&host, coordinator.clone()).await;
         coordinator.close(2 * SECOND).await;
     }

@@ -4,7 +4,7 @@ use super::Cron;
 use crate::{Event, Handler, Input, IsWanted};
 use bytes::Bytes;
 use outrigger_jobs::Jobs;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, StorageName, TaskHandle, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::{BreakerSettings, Class, Policy, PolicyState};
 use outrigger_sim::SimWorld;
@@ -55,7 +55,7 @@ impl App {
     }
 
     fn cron(&self, schedule: &str) -> Cron {
-        let jobs = Jobs::new(self.space.clone(), "app/clock");
+        let jobs = Jobs::new(self.space.clone(), &StorageName::from_text("app/clock"));
         Cron::new(jobs, "clock", schedule, Arc::clone(self.space.world())).unwrap()
     }
 

@@ -11,6 +11,7 @@ use super::{
 use crate::cluster::locked;
 use app::App;
 use outrigger_jobs::{FailurePolicy, Job, JobError, Jobs, Missed, NewJob};
+use outrigger_kernel::StorageName;
 use outrigger_work::planted::Bug;
 use std::{
     collections::BTreeMap,
@@ -156,7 +157,8 @@ impl Block for Scheduler {
 
     async fn serve(self: Arc<Self>, host: Host) {
         let model = &self.model;
-        let jobs = Jobs::new(host.space.clone(), APP).with_lease(model.plan.lease);
+        let jobs = Jobs::new(host.space.clone(), &StorageName::from_text(APP))
+            .with_lease(model.plan.lease);
         let scheduler = Arc::clone(&self);
         let is_there = watch::Sender::new(false);
         let app =
@@ -193,7 +195,7 @@ impl Scheduler {
     }
 
     async fn stored(&self, name: &str) -> Option<Job> {
-        Jobs::new(self.model.space.clone(), APP).get(name).await.ok()
+        Jobs::new(self.model.space.clone(), &StorageName::from_text(APP)).get(name).await.ok()
     }
 
     /// Adds, overwrites and deletes the jobs of one name, until the outcome of a request is unknown.

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::cluster::locked;
 use document::Document;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::Level;
 use outrigger_sagas::{Order, Sagas, Status};
 use outrigger_work::planted::Bug;
@@ -78,7 +79,7 @@ impl Orders {
     /// Starts an instance, sends its signals, and is its operator until it has ended.
     async fn live(self: Arc<Self>, id: String) {
         let model = &self.model;
-        let engine = Workflows::new(self.model.space.clone(), APP);
+        let engine = Workflows::new(self.model.space.clone(), &StorageName::from_text(APP));
         let start = Start { id: id.clone(), name: "order".to_owned(), ..Start::default() };
         self.insist("start", |workflows, _| {
             let start = start.clone();
@@ -193,7 +194,11 @@ impl Block for Orders {
     }
 
     async fn serve(self: Arc<Self>, host: Host) {
-        let workflows = Workflows::with_lease(host.space.clone(), APP, self.model.plan.lease);
+        let workflows = Workflows::with_lease(
+            host.space.clone(),
+            &StorageName::from_text(APP),
+            self.model.plan.lease,
+        );
         let sagas = Sagas::new(
             &host.space,
             &workflows,

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::cluster::locked;
 use outrigger_proto::workflows::OrchestrationStatus as Status;
-use outrigger_workflow::{Obstacle, Start, WorkflowError, Workflows, timestamp};
+use outrigger_workflow::{Obstacle, PurgeMode, Start, WorkflowError, Workflows, timestamp};
 use std::{sync::Arc, time::Duration};
 
 /// How long an app may be without workers before its instances must be listed as stuck.
@@ -141,8 +141,12 @@ impl Shop {
                 Kind::Suspend => workflows.set_suspended(&id, true, recurse).await,
                 Kind::Resume => workflows.set_suspended(&id, false, recurse).await,
                 Kind::Terminate => workflows.terminate(&id, None, recurse).await,
-                Kind::Purge => workflows.purge(&id, recurse, false).await.map(drop),
-                Kind::ForcePurge => workflows.purge(&id, recurse, true).await.map(drop),
+                Kind::Purge => {
+                    workflows.purge(&id, PurgeMode { recurse, force: false }).await.map(drop)
+                }
+                Kind::ForcePurge => {
+                    workflows.purge(&id, PurgeMode { recurse, force: true }).await.map(drop)
+                }
             }
         };
 

@@ -7,6 +7,7 @@ use super::{
     script::{APPS, Code, Step},
 };
 use crate::cluster::locked;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::KeyRange;
 use outrigger_proto::workflows::OrchestrationStatus as Status;
 use outrigger_workflow::{Found, Until, Workflows};
@@ -65,7 +66,7 @@ impl Shop {
     pub(super) async fn follow(self: Arc<Self>) {
         let space = &self.model.space;
         let mut changes = space.watch(KeyRange::prefix(TABLES));
-        let apps = APPS.map(|app| Workflows::new(space.clone(), app));
+        let apps = APPS.map(|app| Workflows::new(space.clone(), &StorageName::from_text(app)));
         let mut ids: BTreeMap<_, Option<Found>> =
             self.flows.iter().map(|flow| ((flow.app, &flow.id), None)).collect();
         loop {

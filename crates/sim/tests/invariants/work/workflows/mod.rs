@@ -23,7 +23,7 @@ use crate::cluster::locked;
 use clients::Request;
 use futures_util::future::join_all;
 use lives::Life;
-use outrigger_kernel::World;
+use outrigger_kernel::{StorageName, World};
 use outrigger_work::planted::Bug;
 use outrigger_workflow::{Limit, Limits, Obstacle, WORKER_CONCURRENCY, Workflows};
 use script::{APPS, Activity, Author, Code, Flow, LIMITED, TIMED};
@@ -165,7 +165,13 @@ impl Block for Shop {
 
     async fn serve(self: Arc<Self>, host: Host) {
         let model = &self.model;
-        let open = |app: &&str| Workflows::with_lease(host.space.clone(), app, model.plan.lease);
+        let open = |app: &&str| {
+            Workflows::with_lease(
+                host.space.clone(),
+                &StorageName::from_text(*app),
+                model.plan.lease,
+            )
+        };
         let apps: Vec<Workflows> = APPS[..self.apps].iter().map(open).collect();
         for (app, workflows) in apps.iter().enumerate() {
             workflows.set_limits(self.limits.clone());
@@ -215,8 +221,11 @@ impl Shop {
 
     /// The instances of an app that are listed as stuck, by id.
     async fn stuck(&self, app: usize) -> BTreeMap<String, Obstacle> {
-        let listed = Workflows::new(self.model.space.clone(), APPS[app]).stuck().await;
-        listed.unwrap_or_default().0.into_iter().map(|stuck| (stuck.id, stuck.why)).collect()
+        let listed = Workflows::new(self.model.space.clone(), &StorageName::from_text(APPS[app]))
+            .stuck()
+            .await;
+        let stuck = listed.map(|findings| findings.items).unwrap_or_default();
+        stuck.into_iter().map(|stuck| (stuck.id, stuck.why)).collect()
     }
 
     /// The excuse that a slow turn is in the way of a flow: of its own id, or under a limit any.
