@@ -110,7 +110,7 @@ impl Facts {
         };
         match event.event_type {
             Some(EventType::TaskCompleted(completed)) => {
-                drop(end(completed.task_scheduled_id, Ok(completed.result)))
+                end(completed.task_scheduled_id, Ok(completed.result));
             }
             Some(EventType::TaskFailed(failed)) => {
                 let details = failed.failure_details.unwrap_or_default();
