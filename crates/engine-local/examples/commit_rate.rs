@@ -20,12 +20,13 @@ use outrigger_engine_local::{EngineStats, Local, Options};
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::{CommitError, KeySpace, Transaction, Write};
 use outrigger_sim::SimWorld;
+use parking_lot::Mutex;
 use std::{
     error::Error,
     fs::File,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -129,7 +130,7 @@ async fn run(
         let done = done.clone();
         let task = async move {
             let found = write(&engine, &world_of_task, until).await;
-            let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = all.lock();
             match (&mut *all, found) {
                 (Ok(all), Ok(found)) => all.extend(found),
                 (all, Err(error)) => *all = Err(error),
@@ -144,8 +145,7 @@ async fn run(
     let _ended: Option<()> = finished.recv().await;
     let seconds = world.mono().since(began).as_secs_f64();
     let after = engine.stats();
-    let found =
-        std::mem::replace(&mut *all.lock().unwrap_or_else(PoisonError::into_inner), Ok(Vec::new()));
+    let found = std::mem::replace(&mut *all.lock(), Ok(Vec::new()));
     let mut latencies = found?;
     latencies.sort_unstable();
     let at = |percent: usize| latencies.get(latencies.len() * percent / 100).copied().unwrap_or(0);

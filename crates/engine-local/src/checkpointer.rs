@@ -21,9 +21,10 @@ use crate::{
     store,
 };
 use outrigger_keyspace::ReadError;
+use parking_lot::{Condvar, Mutex};
 use std::{
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -101,39 +102,35 @@ impl Checkpointer {
         }
     }
 
-    fn tasks(&self) -> MutexGuard<'_, Tasks> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Submits a layer whose frames end at `position` and are on disk. `is_store_idle` says that little or nothing
     /// was written for a while.
     pub(crate) fn submit(&self, sealed: Sealed, position: Position, is_store_idle: bool) {
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         (tasks.job, tasks.is_store_idle) = (Some((sealed, position)), is_store_idle);
         drop(tasks);
         self.wakeup.notify_one();
     }
 
     pub(crate) fn request_compaction(&self) {
-        self.tasks().needs_compaction = true;
+        self.tasks.lock().needs_compaction = true;
         self.wakeup.notify_one();
     }
 
     pub(crate) fn request_lookup(&self, wanted: WantedExpiries) {
-        self.tasks().wanted = Some(Arc::new(wanted));
+        self.tasks.lock().wanted = Some(Arc::new(wanted));
         self.wakeup.notify_one();
     }
 
     /// Runs the pending expiry lookup; returns whether there was one.
     fn look_up(&self, engine: &Engine) -> bool {
-        let lookup_lock = self.lookup_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(wanted) = self.tasks().wanted.clone() else { return false };
+        let lookup_lock = self.lookup_lock.lock();
+        let Some(wanted) = self.tasks.lock().wanted.clone() else { return false };
         let found = match expiry_lookup::find(&wanted, &mut || self.do_urgent_work(engine)) {
             Ok(found) => found,
             Err(ReadError::Unavailable(reason)) => {
                 tracing::warn!(reason, "the expiry times of keys cannot be read now; retrying");
                 let pauses = |tasks: &mut Tasks| tasks.job.is_none() && !tasks.is_stopped;
-                drop(self.wakeup.wait_timeout_while(self.tasks(), LOOKUP_RETRY_DELAY, pauses));
+                self.wakeup.wait_while_for(&mut self.tasks.lock(), pauses, LOOKUP_RETRY_DELAY);
                 Some(wanted.nothing())
             }
             Err(error @ ReadError::Damaged(_)) => {
@@ -144,7 +141,7 @@ impl Checkpointer {
                 Some(FoundExpiries { expiries: Vec::new(), horizon: None })
             }
         };
-        self.tasks().wanted = None;
+        self.tasks.lock().wanted = None;
         drop(lookup_lock);
         if let Some(found) = found {
             engine.pipeline.offer_expiries(found);
@@ -155,7 +152,7 @@ impl Checkpointer {
     /// Does the work that cannot wait for the end of an expiry lookup; returns `false` if the lookup should be
     /// cancelled.
     fn do_urgent_work(&self, engine: &Engine) -> bool {
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         let retired = std::mem::take(&mut tasks.retired);
         let has_job = tasks.job.is_some() && !tasks.lacks_room;
         let is_stopped = tasks.is_stopped;
@@ -168,31 +165,28 @@ impl Checkpointer {
     }
 
     pub(crate) fn retire(&self, layer: Layer) {
-        self.tasks().retired.push(layer);
+        self.tasks.lock().retired.push(layer);
         self.wakeup.notify_one();
     }
 
     /// The thread's loop; runs until `end` is called.
     pub(crate) fn run(&self, engine: &Engine) {
         loop {
-            let mut tasks = self.tasks();
+            let mut tasks = self.tasks.lock();
             while tasks.is_idle() {
                 if !tasks.depends_on_readers {
-                    tasks = self.wakeup.wait(tasks).unwrap_or_else(PoisonError::into_inner);
+                    self.wakeup.wait(&mut tasks);
                     continue;
                 }
-                let waited =
-                    self.wakeup.wait_timeout_while(tasks, LOOK_INTERVAL, |tasks| tasks.is_idle());
-                let timed_out;
-                (tasks, timed_out) = waited.unwrap_or_else(PoisonError::into_inner);
-                tasks.needs_compaction |= timed_out.timed_out();
+                self.wakeup.wait_while_for(&mut tasks, |tasks| tasks.is_idle(), LOOK_INTERVAL);
+                if tasks.is_idle() {
+                    // The interval has passed, and readers may have given the index work meanwhile.
+                    tasks.needs_compaction = true;
+                }
             }
             if std::mem::take(&mut tasks.lacks_room) {
                 let is_running = |tasks: &mut Tasks| !tasks.is_stopped;
-                (tasks, _) = self
-                    .wakeup
-                    .wait_timeout_while(tasks, DISK_FULL_RETRY_DELAY, is_running)
-                    .unwrap_or_else(PoisonError::into_inner);
+                self.wakeup.wait_while_for(&mut tasks, is_running, DISK_FULL_RETRY_DELAY);
             }
             if tasks.is_stopped {
                 return;
@@ -209,15 +203,15 @@ impl Checkpointer {
 
     /// Writes the sealed layer, or waits until another thread has. Returns whether there was a layer, and space for it.
     pub(crate) fn write(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
-        let mut index = self.index();
-        let job = self.tasks().job.take();
+        let mut index = self.index.lock();
+        let job = self.tasks.lock().job.take();
         match (&mut *index, job) {
             (Some(index), Some((sealed, position))) => {
                 let unwritten = self.checkpoint(index, sealed, position, engine, pace);
                 let is_written = unwritten.is_none();
                 if let Some(sealed) = unwritten {
                     // Put the job back only on failure: after a success the next layer may have been submitted already.
-                    let mut tasks = self.tasks();
+                    let mut tasks = self.tasks.lock();
                     (tasks.job, tasks.lacks_room) = (Some((sealed, position)), true);
                 }
                 is_written
@@ -235,14 +229,14 @@ impl Checkpointer {
     /// Runs the pending expiry lookup and one step of compaction, if requested. Returns whether there was any work.
     pub(crate) fn maintain_step(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
         let looked_up = self.look_up(engine);
-        let mut index = self.index();
-        let asked = std::mem::take(&mut self.tasks().needs_compaction);
+        let mut index = self.index.lock();
+        let asked = std::mem::take(&mut self.tasks.lock().needs_compaction);
         let Some(index) = index.as_mut().filter(|_| asked) else { return looked_up };
         let before = index.view();
         match index.maintain(pace) {
             Ok(more) => {
                 let after = index.view();
-                let mut tasks = self.tasks();
+                let mut tasks = self.tasks.lock();
                 tasks.needs_compaction |= more;
                 tasks.depends_on_readers = !more && (index.has_obsolete() || index.has_many_runs());
                 drop(tasks);
@@ -270,14 +264,10 @@ impl Checkpointer {
     /// Sleeps briefly so that others can use the disk, unless a commit or other work is waiting.
     fn pause(&self, engine: &Engine) {
         let asked = |tasks: &Tasks| tasks.job.is_some() || tasks.wanted.is_some();
-        let waits = || engine.pipeline.is_held() || asked(&self.tasks());
+        let waits = || engine.pipeline.is_held() || asked(&self.tasks.lock());
         if !self.is_urgent.load(Ordering::Relaxed) && !waits() {
             thread::sleep(PAUSE);
         }
-    }
-
-    fn index(&self) -> MutexGuard<'_, Option<Index>> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writes a layer into the index. Returns the layer if the disk has no space for it.
@@ -299,9 +289,9 @@ impl Checkpointer {
             Ok(view) => {
                 self.release(index, engine);
                 let log_bytes = store::bytes(&*engine.disk, log::owns);
-                index.set_idle(self.tasks().is_store_idle.then_some(log_bytes));
+                index.set_idle(self.tasks.lock().is_store_idle.then_some(log_bytes));
                 engine.shared.statistics.note_checkpoint(engine.world.mono());
-                self.tasks().needs_compaction = true;
+                self.tasks.lock().needs_compaction = true;
                 engine.pipeline.offer_index(NewIndex { index: view, holds_sealed: true });
             }
             Err(IndexError::Full(_)) => {
@@ -335,11 +325,11 @@ impl Checkpointer {
 
     /// Stops the thread, and drops the index once no lookup reads it.
     pub(crate) fn end(&self) {
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         (tasks.is_stopped, tasks.wanted) = (true, None);
         drop(tasks);
         self.wakeup.notify_all();
-        drop(self.lookup_lock.lock().unwrap_or_else(PoisonError::into_inner));
-        drop(self.index().take());
+        drop(self.lookup_lock.lock());
+        drop(self.index.lock().take());
     }
 }

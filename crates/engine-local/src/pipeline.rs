@@ -23,10 +23,8 @@ use crate::{
     publisher::Publisher,
     writer::Writer,
 };
-use std::{
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
 /// The idle time after which unflushed writes are flushed. Half the delay that relaxed commits are promised, since the
@@ -187,10 +185,6 @@ impl Pipeline {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, PipelineState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     // === for callers ===
 
     /// Waits until the queue has capacity for a commit of `bytes`, and reserves it.
@@ -209,7 +203,7 @@ impl Pipeline {
 
     /// Puts a commit into its lane; the capacity must have been reserved.
     pub(crate) fn push(&self, bytes: usize, queued: Queued) -> Result<(), Refused> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.phase != Phase::Open {
             return Err(Refused);
         }
@@ -220,7 +214,7 @@ impl Pipeline {
 
     /// Allows callers to run their own commits inline when commits arrive one at a time.
     pub(crate) fn allow_inline(&self) {
-        self.state().allows_inline = true;
+        self.state.lock().allows_inline = true;
     }
 
     /// Returns the committer to a caller whose small commit is alone: no other commit or busy worker, now or lately.
@@ -233,7 +227,7 @@ impl Pipeline {
         load: &mut Load,
         input: &mut CommitterInput,
     ) -> Result<Box<Committer>, Queued> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.is_idle() || Lane::of(bytes) == Lane::Bulk {
             return Err(queued);
         }
@@ -251,7 +245,7 @@ impl Pipeline {
 
     /// Requests a time step. Returns the request's number, which [`Pipeline::stepped`] reaches once the step is done.
     pub(crate) fn request_step(&self) -> Result<u64, Refused> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.phase != Phase::Open {
             return Err(Refused);
         }
@@ -267,7 +261,7 @@ impl Pipeline {
 
     /// Rejects new commits; the workers serve the queued commits and then close the store.
     pub(crate) fn close(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.phase == Phase::Open {
             state.phase = Phase::Closing;
             self.wake_worker(state);
@@ -282,14 +276,14 @@ impl Pipeline {
 
     /// The total size of the queued commits.
     pub(crate) fn bytes(&self) -> usize {
-        self.state().lanes.bytes()
+        self.state.lock().lanes.bytes()
     }
 
     // === for the workers ===
 
     /// Waits until there is something to do. Commits are put into `input`, which must be empty.
     pub(crate) fn begin(&self, load: &mut Load, input: &mut CommitterInput) -> WorkerTask {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         loop {
             if state.phase == Phase::Over {
                 return WorkerTask::Over;
@@ -307,8 +301,13 @@ impl Pipeline {
             };
             let before = (state.begun, state.idle_stage);
             state.idle += 1;
-            let elapsed;
-            (state, elapsed) = wait(&self.work, state, timeout);
+            let elapsed = match timeout {
+                Some(timeout) => self.work.wait_for(&mut state, timeout).timed_out(),
+                None => {
+                    self.work.wait(&mut state);
+                    false
+                }
+            };
             state.idle -= 1;
             state.is_notified = false;
             if elapsed && before == (state.begun, state.idle_stage) {
@@ -331,17 +330,17 @@ impl Pipeline {
         load: &mut Load,
         input: &mut CommitterInput,
     ) -> Option<Box<Committer>> {
-        self.state().begin(load, input)
+        self.state.lock().begin(load, input)
     }
 
     /// Takes the stages, if all of them are free and the store is to be closed.
     pub(crate) fn try_close(&self) -> Option<Stages> {
-        self.state().begin_close()
+        self.state.lock().begin_close()
     }
 
     /// Waits until there is more input for the batch, or the writer is free.
     pub(crate) fn next(&self, load: &mut Load, input: &mut CommitterInput) -> Next {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         loop {
             if state.phase == Phase::Over {
                 return Next::Over;
@@ -359,12 +358,12 @@ impl Pipeline {
             if !is_early && let Some(writer) = state.writer.take() {
                 return Next::Write(writer);
             }
-            state = self.wait_for_stage(state);
+            self.wait_for_stage(&mut state);
         }
     }
 
     pub(crate) fn return_committer(&self, committer: Box<Committer>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.held = if state.is_backpressure_off { Held::Nothing } else { committer.held() };
         state.committer = Some(committer);
         if state.has_work() {
@@ -373,21 +372,21 @@ impl Pipeline {
     }
 
     pub(crate) fn try_writer(&self) -> Option<Box<Writer>> {
-        self.state().writer.take()
+        self.state.lock().writer.take()
     }
 
     pub(crate) fn return_writer(&self, writer: Box<Writer>) {
-        self.state().writer = Some(writer);
+        self.state.lock().writer = Some(writer);
     }
 
     pub(crate) fn try_publisher(&self) -> Option<Publisher> {
-        self.state().publisher.take()
+        self.state.lock().publisher.take()
     }
 
     /// Waits for the publisher, and only then returns the writer: otherwise the next batch might be published before
     /// this batch. `commits` is the number of commits in the batch to be published.
     pub(crate) fn exchange(&self, writer: Box<Writer>, commits: usize) -> Option<Publisher> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         loop {
             if state.phase == Phase::Over {
                 return None;
@@ -404,12 +403,12 @@ impl Pipeline {
                 self.wake_stage_waiters(&state);
                 return Some(publisher);
             }
-            state = self.wait_for_stage(state);
+            self.wait_for_stage(&mut state);
         }
     }
 
     pub(crate) fn return_publisher(&self, publisher: Publisher) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.publisher = Some(publisher);
         state.publishing_commits = 0;
         // An inline caller had all the stages, so either it is returning this stage or there is no such caller.
@@ -442,7 +441,7 @@ impl Pipeline {
 
     /// Hands a newer index to the committer.
     pub(crate) fn offer_index(&self, mut new_index: NewIndex) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         new_index.holds_sealed |=
             state.new_index.as_ref().is_some_and(|before| before.holds_sealed);
         state.new_index = Some(new_index);
@@ -451,40 +450,40 @@ impl Pipeline {
 
     /// Hands over expiries that were looked up.
     pub(crate) fn offer_expiries(&self, found: FoundExpiries) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.found = Some(found);
         self.wake_worker(state);
     }
 
     pub(crate) fn take_new_index(&self) -> Option<NewIndex> {
-        self.state().new_index.take()
+        self.state.lock().new_index.take()
     }
 
     /// Whether all commits wait for the index.
     pub(crate) fn is_held(&self) -> bool {
-        self.state().held == Held::All
+        self.state.lock().held == Held::All
     }
 
     pub(crate) fn is_closing(&self) -> bool {
-        self.state().phase != Phase::Open
+        self.state.lock().phase != Phase::Open
     }
 
     pub(crate) fn request(&self, idle_task: IdleTask) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.idle_task = Some(idle_task);
         self.wake_worker(state);
     }
 
     /// Ends backpressure for good: a commit that waits for memory would wait forever.
     pub(crate) fn release(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.held, state.is_backpressure_off) = (Held::Nothing, true);
         self.wake_worker(state);
     }
 
     /// Shuts the pipeline down, because the store is closed or no worker is left. Queued commits get no result.
     pub(crate) fn end(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.phase = Phase::Over;
         state.lanes = Lanes::new(state.lanes.bounds());
         (state.committer, state.writer, state.publisher) = (None, None, None);
@@ -519,14 +518,10 @@ impl Pipeline {
         }
     }
 
-    fn wait_for_stage<'a>(
-        &self,
-        mut state: MutexGuard<'a, PipelineState>,
-    ) -> MutexGuard<'a, PipelineState> {
+    fn wait_for_stage(&self, state: &mut MutexGuard<'_, PipelineState>) {
         state.stage_waiters += 1;
-        let (mut state, _) = wait(&self.stage, state, None);
+        self.stage.wait(state);
         state.stage_waiters -= 1;
-        state
     }
 }
 
@@ -597,20 +592,5 @@ impl PipelineState {
         input.found = self.found.take();
         input.idle_task = self.idle_task.take();
         !input.is_empty()
-    }
-}
-
-fn wait<'a>(
-    condition: &Condvar,
-    state: MutexGuard<'a, PipelineState>,
-    timeout: Option<Duration>,
-) -> (MutexGuard<'a, PipelineState>, bool) {
-    match timeout {
-        None => (condition.wait(state).unwrap_or_else(PoisonError::into_inner), false),
-        Some(timeout) => {
-            let (state, elapsed) =
-                condition.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner);
-            (state, elapsed.timed_out())
-        }
     }
 }

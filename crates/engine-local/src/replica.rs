@@ -25,11 +25,12 @@ use outrigger_keyspace::{
     },
     sequencer::{Latest, Plan},
 };
+use parking_lot::Mutex;
 use std::{
     fs, io, mem,
     path::Path,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -168,15 +169,11 @@ struct MapState {
 }
 
 impl Map {
-    fn state(&self) -> MutexGuard<'_, MapState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Switches reads to the current index, and applies `change` in the same step.
     fn take_index(&self, change: impl FnOnce(&mut MapState)) {
         let view = self.index.view();
         self.history.release(&view.checkpoint().log, 0);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.stack.index = view;
         state.generation += 1;
         change(&mut state);
@@ -185,7 +182,7 @@ impl Map {
 
 impl ReplicaMap for Map {
     fn view(&self) -> Arc<dyn ReplicaView> {
-        let MapState { stack, last, generation, .. } = &*self.state();
+        let MapState { stack, last, generation, .. } = &*self.state.lock();
         let state = NextState {
             last: *last,
             next_due: None,
@@ -197,7 +194,7 @@ impl ReplicaMap for Map {
 
     fn apply(&self, plans: &[Plan]) {
         self.commits.fetch_add(plans.len() as u64, Relaxed);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(empty_range) = self.hints.take(state.generation) {
             state.stack.active.fold(&empty_range.0);
         }
@@ -208,18 +205,18 @@ impl ReplicaMap for Map {
     }
 
     fn recent_bytes(&self) -> usize {
-        self.state().stack.active.bytes()
+        self.state.lock().stack.active.bytes()
     }
 
     fn seal(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.stack.sealed = Some(mem::take(&mut state.stack.active));
         state.sealed = state.last;
         state.generation += 1;
     }
 
     fn checkpoint(&self, from: LogPosition, ids: CommitIds, is_idle: bool) -> io::Result<()> {
-        let state = self.state();
+        let state = self.state.lock();
         let layer = state.stack.sealed.clone().unwrap_or_default();
         let committed = state.sealed;
         drop(state);
@@ -260,10 +257,7 @@ impl ReplicaMap for Map {
     }
 
     fn lacks_room(&self, bytes: usize, makes_room: bool, now: Mono) -> Option<String> {
-        self.headroom
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .check_free_space(bytes, makes_room, now)
+        self.headroom.lock().check_free_space(bytes, makes_room, now)
     }
 
     fn disk_bytes(&self) -> (u64, u64) {

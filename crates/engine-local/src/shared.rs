@@ -2,7 +2,8 @@
 
 use crate::{log::Frame, stack::EmptyRange, stats::EngineCounters, time::Time, view::View};
 use outrigger_keyspace::watch::Registry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 pub(crate) struct Shared {
@@ -25,12 +26,12 @@ impl FramePool {
     const KEPT_MAX: usize = 3;
 
     pub(crate) fn take(&self) -> Frame {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
+        self.0.lock().pop().unwrap_or_default()
     }
 
     pub(crate) fn put_back(&self, mut frame: Frame) {
         frame.clear();
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         if kept.len() < Self::KEPT_MAX {
             kept.push(frame);
         }
@@ -80,19 +81,15 @@ impl Failure {
 pub(crate) struct Hints(Mutex<Option<(u64, EmptyRange)>>);
 
 impl Hints {
-    fn hint(&self) -> MutexGuard<'_, Option<(u64, EmptyRange)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records an empty range found in the stack of `generation`.
     pub(crate) fn report(&self, generation: u64, empty_range: EmptyRange) {
-        *self.hint() = Some((generation, empty_range));
+        *self.0.lock() = Some((generation, empty_range));
     }
 
     /// Takes the hint for the stack of `generation`, and discards a hint for an earlier stack.
     pub(crate) fn take(&self, generation: u64) -> Option<EmptyRange> {
         // A hint cannot be newer: readers see only stacks that the committer has passed on.
-        let (hint_generation, empty_range) = self.hint().take()?;
+        let (hint_generation, empty_range) = self.0.lock().take()?;
         (hint_generation == generation).then_some(empty_range)
     }
 }

@@ -14,12 +14,10 @@
 
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::clock::SteadyClock;
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 use tokio::sync::watch;
 
@@ -63,35 +61,31 @@ impl Time {
         self.clock.now(world)
     }
 
-    fn reached(&self) -> MutexGuard<'_, TimeState> {
-        self.reached.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The latest time that a reader has seen. Commits sequenced at a later time may not be visible yet.
     pub(crate) fn shown(&self) -> Wall {
-        self.reached().shown
+        self.reached.lock().shown
     }
 
     /// The time to count a lifetime from, given that the clock says [`wall`](Time::wall).
     pub(crate) fn now(&self, wall: Wall) -> Wall {
-        wall.max(self.reached().time)
+        wall.max(self.reached.lock().time)
     }
 
     /// How far towards `wall` time can advance now.
     pub(crate) fn reachable(&self, wall: Wall) -> Wall {
-        let reached = self.reached();
+        let reached = self.reached.lock();
         wall.min(reached.ceiling).max(reached.time)
     }
 
     /// Whether time cannot reach `wall` until more expiries have been looked up.
     pub(crate) fn is_held(&self, wall: Wall) -> bool {
-        let reached = self.reached();
+        let reached = self.reached.lock();
         reached.ceiling < wall.max(reached.time)
     }
 
     /// Expiries at `horizon` or later are unknown, so time stops before it.
     pub(crate) fn set_horizon(&self, horizon: Option<Wall>) {
-        self.reached().ceiling = before(horizon);
+        self.reached.lock().ceiling = before(horizon);
         self.raised.send_replace(());
     }
 
@@ -102,7 +96,7 @@ impl Time {
 
     /// Moves the horizon earlier; `false` if time has reached `horizon` already.
     pub(crate) fn lower_horizon(&self, horizon: Wall) -> bool {
-        let mut reached = self.reached();
+        let mut reached = self.reached.lock();
         let is_ahead = reached.time < horizon;
         if is_ahead {
             reached.ceiling = reached.ceiling.min(before(Some(horizon)));
@@ -112,7 +106,7 @@ impl Time {
 
     /// Registers a new batch, after the batches that are not visible yet.
     pub(crate) fn begin(&self) {
-        self.reached().valid_until.push_back(None);
+        self.reached.lock().valid_until.push_back(None);
     }
 
     /// Returns the time at which the next commits of the newest batch are sequenced. `valid_until` returns the first
@@ -122,7 +116,7 @@ impl Time {
         wall: Wall,
         valid_until: impl FnOnce(Wall) -> Option<Wall>,
     ) -> Wall {
-        let mut reached = self.reached();
+        let mut reached = self.reached.lock();
         reached.time = reached.time.max(wall.min(reached.ceiling));
         let first_expiry = valid_until(reached.time);
         if let Some(batch) = reached.valid_until.back_mut() {
@@ -133,14 +127,14 @@ impl Time {
 
     /// Unregisters the oldest batch, which is now visible or has failed.
     pub(crate) fn end(&self) {
-        self.reached().valid_until.pop_front();
+        self.reached.lock().valid_until.pop_front();
         self.stalled.store(false, Ordering::SeqCst);
     }
 
     /// Advances time to `now` without the committer; `false` if a batch in progress depends on a key that would expire,
     /// or if the expiries up to `now` are unknown. The caller reads the published view afterwards.
     pub(crate) fn pass(&self, now: Wall) -> bool {
-        let mut reached = self.reached();
+        let mut reached = self.reached.lock();
         let is_blocked = reached.valid_until.iter().flatten().any(|until| *until <= now);
         let passes = now <= reached.ceiling && !is_blocked;
         if passes {

@@ -14,7 +14,7 @@ impl Wall {
     #[must_use]
     #[inline]
     pub fn plus(self, d: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
+        Self(self.0.saturating_add(whole_millis(d)))
     }
 
     /// The instant `d` earlier, saturating.
@@ -46,7 +46,7 @@ impl Mono {
     #[must_use]
     #[inline]
     pub fn plus(self, d: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))
+        Self(self.0.saturating_add(whole_nanos(d)))
     }
 
     /// The time since `earlier`; zero if `earlier` is later.

@@ -4,16 +4,20 @@
 //! work the same in a simulated one. Every task has a name: the world counts running tasks, so that a shutdown can wait
 //! for them and report which remain.
 
-use crate::{BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock};
+use crate::{
+    BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock, whole_micros, whole_millis,
+};
+use parking_lot::Mutex;
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rustix::time::{ClockId, clock_gettime};
 use std::{
     cell::RefCell,
     collections::BTreeMap,
     future::{Future, poll_fn},
+    panic::{RefUnwindSafe, UnwindSafe},
     pin::{Pin, pin},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
@@ -46,6 +50,10 @@ pub struct TokioWorld {
     hybrid: SharedClock,
     running: Arc<Mutex<BTreeMap<&'static str, usize>>>,
 }
+
+// Part of the public interface, which the compiler does not infer through a lock without poisoning.
+impl UnwindSafe for TokioWorld {}
+impl RefUnwindSafe for TokioWorld {}
 
 impl TokioWorld {
     /// A world on the tokio runtime of the caller.
@@ -89,7 +97,7 @@ impl TokioWorld {
     /// The names of the tasks that run now.
     #[must_use]
     pub fn running(&self) -> Vec<&'static str> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         running.iter().filter(|(_, count)| **count > 0).map(|(name, _)| *name).collect()
     }
 }
@@ -108,7 +116,7 @@ struct SpareTimers(Mutex<Vec<Pin<Box<Sleep>>>>);
 impl SpareTimers {
     /// A timer that fires at `until` or before.
     fn take(&self, until: tokio::time::Instant) -> Option<Pin<Box<Sleep>>> {
-        let mut timer = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop()?;
+        let mut timer = self.0.lock().pop()?;
         if timer.is_elapsed() || timer.deadline() > until {
             timer.as_mut().reset(until);
         }
@@ -116,7 +124,7 @@ impl SpareTimers {
     }
 
     fn put_back(&self, timer: Pin<Box<Sleep>>) {
-        let mut timers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut timers = self.0.lock();
         if timers.len() < TIMERS_MAX {
             timers.push(timer);
         }
@@ -198,14 +206,14 @@ struct RunningGuard {
 
 impl RunningGuard {
     fn new(name: &'static str, running: &Arc<Mutex<BTreeMap<&'static str, usize>>>) -> Self {
-        *running.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default() += 1;
+        *running.lock().entry(name).or_default() += 1;
         Self { name, running: Arc::clone(running) }
     }
 }
 
 impl Drop for RunningGuard {
     fn drop(&mut self) {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         if let Some(count) = running.get_mut(self.name) {
             *count = count.saturating_sub(1);
         }
@@ -216,13 +224,13 @@ impl World for TokioWorld {
     #[expect(clippy::disallowed_methods, reason = "this module is where the clock is read")]
     fn wall(&self) -> Wall {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        Wall(whole_millis(since))
     }
 
     #[expect(clippy::disallowed_methods, reason = "this module is where the clock is read")]
     fn wall_us(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+        whole_micros(since)
     }
 
     fn mono(&self) -> Mono {
@@ -313,7 +321,7 @@ mod tests {
             let mut deadline = world.sleep(second * seconds);
             assert!(is_pending(&mut deadline).await);
         }
-        assert_eq!(world.timers.0.lock().unwrap().len(), 1);
+        assert_eq!(world.timers.0.lock().len(), 1);
         for (seconds, at) in [(10, 10), (2, 12), (7, 19)] {
             world.sleep(second * seconds).await;
             assert_eq!(begun.elapsed().as_secs(), at);

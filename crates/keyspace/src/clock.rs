@@ -25,9 +25,10 @@ pub use sources::{StepFilter, StoreTime, TOLERANCE};
 pub use tracked::{Reading, STEP_GRACE_PERIOD, STEP_PATIENCE, TrackedClock};
 
 use outrigger_kernel::{Mono, Wall, World};
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicU64, Ordering},
+use parking_lot::Mutex;
+use std::{
+    panic::RefUnwindSafe,
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 #[expect(deprecated, reason = "released programs use them")]
@@ -64,6 +65,9 @@ pub struct SteadyClock {
     estimate: Mutex<TimeEstimate>,
 }
 
+// Part of the public interface, which the compiler does not infer through a lock without poisoning.
+impl RefUnwindSafe for SteadyClock {}
+
 impl SteadyClock {
     /// A clock that never returns a time before `time`.
     #[must_use]
@@ -92,7 +96,7 @@ impl SteadyClock {
 
     #[cold]
     fn estimate(&self, now: Mono) -> Wall {
-        let mut estimate = self.estimate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut estimate = self.estimate.lock();
         let latest = Wall(self.latest.load(Ordering::Relaxed));
         if estimate.now(now) < latest {
             *estimate = TimeEstimate::new(latest, now);

@@ -16,12 +16,8 @@ use crate::{
 use bytes::Bytes;
 use imbl::OrdMap;
 use outrigger_kernel::{BoxFuture, Wall, World};
-use std::{
-    fmt,
-    ops::Bound,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{fmt, ops::Bound, path::Path, sync::Arc};
 use tokio::sync::watch;
 
 /// The approximate memory of an entry beyond its key and value.
@@ -68,20 +64,16 @@ impl Memory {
     /// Another engine with what this one has now, as if it was restored from a backup: it skips [`REVISIONS_SKIPPED`].
     #[must_use]
     pub fn restored(&self) -> Arc<Self> {
-        let state = self.state();
+        let state = self.state.lock();
         let copy = Self::new(Arc::clone(&self.world));
         let revision = state.sequencer.revision() + REVISIONS_SKIPPED;
         let mut sequencer = Sequencer::new(revision, Wall::default());
         for (key, value) in &state.map {
             value.expires_at.into_iter().for_each(|at| sequencer.restore_expiry(key, at));
         }
-        *copy.state() = State { sequencer, map: state.map.clone(), ..*state };
+        *copy.state.lock() = State { sequencer, map: state.map.clone(), ..*state };
         copy.visible.send_replace(revision);
         copy
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Advances time to the present; returns the plans that removed expired keys.
@@ -115,12 +107,12 @@ impl Memory {
     }
 
     fn snapshot_now(&self) -> View {
-        let state = self.state();
+        let state = self.state.lock();
         View { revision: state.sequencer.revision(), map: state.map.clone() }
     }
 
     fn snapshot_advanced(&self) -> View {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let plans = self.advance(&mut state);
         let view = View { revision: state.sequencer.revision(), map: state.map.clone() };
         drop(state);
@@ -129,7 +121,7 @@ impl Memory {
     }
 
     fn commit_now(&self, transaction: Transaction) -> Result<Committed, CommitError> {
-        let mut guard = self.state();
+        let mut guard = self.state.lock();
         let state = &mut *guard;
         let mut plans = self.advance(state);
         let mono = self.world.mono();
@@ -205,11 +197,11 @@ fn put_first(state: &mut State, writes: &[Write]) {
 impl Memory {
     /// For planted bugs: shows or notifies a write before the commit is decided, and yields so that other tasks see it.
     async fn misbehave(&self, writes: &[Write]) {
-        let before = self.state().map.clone();
+        let before = self.state.lock().map.clone();
         if planted::is(Bug::ShowBeforeDeciding) {
-            put_first(&mut self.state(), writes);
+            put_first(&mut self.state.lock(), writes);
         } else if let Some(Write::Put { key, .. }) = writes.first() {
-            let revision = self.state().sequencer.revision() + 1;
+            let revision = self.state.lock().sequencer.revision() + 1;
             self.registry.notify([(revision, key)], []);
         }
         tokio::task::yield_now().await;
@@ -217,8 +209,8 @@ impl Memory {
             && let Some(Write::Put { key, .. }) = writes.first()
         {
             match before.get(key) {
-                Some(value) => drop(self.state().map.insert(key.clone(), value.clone())),
-                None => drop(self.state().map.remove(key)),
+                Some(value) => drop(self.state.lock().map.insert(key.clone(), value.clone())),
+                None => drop(self.state.lock().map.remove(key)),
             }
         }
     }
@@ -271,7 +263,7 @@ impl KeySpace for Memory {
     }
 
     fn status(&self) -> Status {
-        let revision = self.state().sequencer.revision();
+        let revision = self.state.lock().sequencer.revision();
         Status { engine: "memory", revision, durable: false, disk_bytes: 0, failed: None }
     }
 
@@ -283,7 +275,7 @@ impl KeySpace for Memory {
 
 impl fmt::Debug for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Memory(at {})", self.state().sequencer.revision())
+        write!(f, "Memory(at {})", self.state.lock().sequencer.revision())
     }
 }
 

@@ -15,12 +15,8 @@ use crate::{
 use availability::Availability;
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, World, within};
-use std::{
-    fmt,
-    future::Future,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, future::Future, sync::Arc, time::Duration};
 
 /// An engine and its `World`. Cheap to clone.
 #[derive(Clone)]
@@ -269,14 +265,14 @@ impl Tx {
     }
 
     fn into_transaction(self) -> Transaction {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         // Read the revision last: a remote snapshot may learn its revision with the first read.
         pending.read_revision = self.snapshot.revision();
         std::mem::take(&mut *pending)
     }
 
     fn update(&self, change: impl FnOnce(&mut Transaction)) {
-        change(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.pending.lock());
     }
 
     /// The revision this transaction reads at; call it after a read, see [`Snapshot::revision`].

@@ -29,15 +29,21 @@ use crate::{
 use bytes::Bytes;
 use index::{CellId, WatchIndex};
 use outrigger_kernel::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use slot::Slot;
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
 };
 
 /// The active watches of one engine. Cheap to clone; clones are the same registry.
 #[derive(Clone, Default)]
 pub struct Registry(Arc<Mutex<WatchIndex>>);
+
+// Part of the public interface, which the compiler does not infer through a lock without poisoning.
+impl UnwindSafe for Registry {}
+impl RefUnwindSafe for Registry {}
 
 impl Registry {
     /// Registers interest in `range` until the watch is dropped.
@@ -75,7 +81,7 @@ impl Registry {
     }
 
     fn index(&self) -> MutexGuard<'_, WatchIndex> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

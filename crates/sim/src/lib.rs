@@ -18,7 +18,9 @@ pub mod simulation;
 
 pub use random::Stream;
 
-use outrigger_kernel::{BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock};
+use outrigger_kernel::{
+    BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock, whole_millis, whole_nanos,
+};
 use std::{
     sync::{
         Arc,
@@ -58,13 +60,13 @@ impl SimWorld {
 
 impl World for SimWorld {
     fn wall(&self) -> Wall {
-        let elapsed_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms = whole_millis(self.started.elapsed());
         let shift = self.wall_shift_ms.load(Ordering::SeqCst);
         Wall((self.wall_start_ms + elapsed_ms).saturating_add_signed(shift))
     }
 
     fn mono(&self) -> Mono {
-        Mono(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Mono(whole_nanos(self.started.elapsed()))
     }
 
     fn hybrid(&self) -> Option<&SharedClock> {

@@ -1,10 +1,8 @@
 //! Tasks that get a grace period at a stop, and are aborted after it.
 
 use outrigger_kernel::{Deadline, World, within};
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// A set of tasks. Their owner tells them to stop, and then [finishes](Drain::finish) them.
@@ -22,7 +20,7 @@ impl Drain {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        let abort = self.abort().clone();
+        let abort = self.abort.lock().clone();
         let task = self.tasks.track_future(async move {
             tokio::select! {
                 biased;
@@ -35,12 +33,8 @@ impl Drain {
 
     /// Waits for the tasks to end, and aborts those that take longer than `grace`.
     pub async fn finish(&self, world: &dyn World, grace: Duration) {
-        let _aborts_when_dropped = std::mem::take(&mut *self.abort()).drop_guard();
+        let _aborts_when_dropped = std::mem::take(&mut *self.abort.lock()).drop_guard();
         self.tasks.close();
         let _ended = within(world, Deadline::after(world, grace), self.tasks.wait()).await;
-    }
-
-    fn abort(&self) -> MutexGuard<'_, CancellationToken> {
-        self.abort.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,11 +6,8 @@ use crate::{Limit, Scan, Slot, Slots, TimeUnit, Timers};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Record, Space, Table, TransactError, Tx, Write, memory::Memory};
 use outrigger_sim::SimWorld;
-use std::{
-    future::pending,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::pending, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -99,7 +96,7 @@ fn member(space: &Space) -> (Arc<Mutex<Vec<Slot>>>, CancellationToken) {
     let log = Arc::clone(&given);
     let stopped = stop.clone();
     let task = move |slot: Slot| {
-        log.lock().unwrap().push(slot.clone());
+        log.lock().push(slot.clone());
         let world = Arc::clone(&world);
         async move {
             slot.draining.cancelled().await;
@@ -112,7 +109,7 @@ fn member(space: &Space) -> (Arc<Mutex<Vec<Slot>>>, CancellationToken) {
 }
 
 async fn held(space: &Space, slots: &Mutex<Vec<Slot>>) -> usize {
-    let slots = slots.lock().unwrap().clone();
+    let slots = slots.lock().clone();
     let mut held = 0;
     for slot in slots {
         let holds = async |tx: Tx| Ok::<_, TransactError<()>>(slot.fence.holds(&tx).await?);

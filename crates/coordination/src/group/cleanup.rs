@@ -12,7 +12,7 @@ use super::{
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, TransactError, Tx, Write};
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 /// How long slots are not moved after a member joins, to wait for members that start together.
 const SETTLE: Duration = Duration::from_millis(300);
@@ -104,7 +104,7 @@ impl Groups {
     }
 
     async fn clean_up_some(&self, cleanup: &Cleanup, deadline: Deadline) -> Result<(), GroupError> {
-        let cleaned_up = || self.cleaned_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let cleaned_up = || self.cleaned_up.lock();
         let all = GROUPS.range(&(self.store(),));
         let last = cleaned_up().clone();
         let next = last.map_or_else(|| all.clone(), |last| all.after(&last));

@@ -55,11 +55,8 @@ use crate::{Sessions, capacity::Capacity};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Space, TransactError, Tx};
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, sync::Arc, time::Duration};
 
 /// The longest name of a group, in bytes.
 pub const NAME_BYTES_MAX: usize = 1_024;

@@ -8,10 +8,11 @@ use super::{GroupError, Groups, state::GroupState};
 use futures_util::lock::Mutex;
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::StoreFault;
+use parking_lot::Mutex as SyncMutex;
 use std::{
     collections::HashMap,
     ops::Range,
-    sync::{Arc, Mutex as SyncMutex, PoisonError, Weak, atomic::AtomicUsize},
+    sync::{Arc, Weak, atomic::AtomicUsize},
     time::Duration,
 };
 
@@ -53,7 +54,7 @@ struct Table {
 
 impl LastReads {
     pub(super) fn of(&self, group: &str) -> Arc<LastRead> {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         if let Some(known) = table.by_group.get(group).and_then(Weak::upgrade) {
             return known;
         }

@@ -28,11 +28,8 @@ use ledger::{LedgerError, Ledgers, ShareRequest};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Durability, Space, StoreFault};
 use outrigger_resilience::{Grant, OnLoss, ShareHolder, ShareTerms};
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, sync::Arc, time::Duration};
 
 /// Timeout of a renewal: the time left of the old lease when the renewal begins.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(500);
@@ -94,7 +91,7 @@ impl SharedLimits {
     /// This process's share of the limit `name`. The same name and terms give the same holder, as long as it is in use.
     #[must_use]
     pub fn holder(self: &Arc<Self>, name: LimitName, terms: ShareTerms) -> Arc<ShareHolder> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let known = |held: &&HeldShare| held.name == name && *held.holder.terms() == terms;
         if let Some(held) = state.holders.iter().find(known) {
             return Arc::clone(&held.holder);
@@ -121,7 +118,7 @@ impl SharedLimits {
     /// Releases all shares, at shutdown.
     pub async fn close(&self) {
         let all = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.closed = true;
             std::mem::take(&mut state.holders)
         };
@@ -143,7 +140,7 @@ impl SharedLimits {
     async fn renew_due(&self, ledgers: &Ledgers) -> Result<Duration, LedgerError> {
         let sent_at = self.world.mono();
         let mut due = Vec::new();
-        for held in &self.state().holders {
+        for held in &self.state.lock().holders {
             if let Some(demand_milli) = held.holder.renewal(sent_at) {
                 let request = ShareRequest {
                     name: held.name.clone(),
@@ -170,13 +167,13 @@ impl SharedLimits {
 
     fn pause(&self) -> Duration {
         let now = self.world.mono();
-        let due = self.state().holders.iter().map(|held| held.holder.due_in(now)).min();
+        let due = self.state.lock().holders.iter().map(|held| held.holder.due_in(now)).min();
         due.unwrap_or(PAUSE_MIN).max(PAUSE_MIN)
     }
 
     /// Removes and returns the holders that only this list still refers to.
     fn take_unused(&self) -> Vec<HeldShare> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let gone = |held: &HeldShare| Arc::strong_count(&held.holder) == 1;
         let (gone, used) = std::mem::take(&mut state.holders).into_iter().partition(gone);
         state.holders = used;
@@ -185,20 +182,17 @@ impl SharedLimits {
 
     /// Whether there is nothing left to renew; if so, the next limit restarts the task.
     fn idle(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let idle = state.holders.is_empty() || state.closed;
         state.renewing = !idle;
         idle
-    }
-
-    fn state(&self) -> MutexGuard<'_, LimitsState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl fmt::Debug for SharedLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<LimitName> = self.state().holders.iter().map(|h| h.name.clone()).collect();
+        let names: Vec<LimitName> =
+            self.state.lock().holders.iter().map(|h| h.name.clone()).collect();
         f.debug_struct("SharedLimits").field("holders", &names).finish_non_exhaustive()
     }
 }

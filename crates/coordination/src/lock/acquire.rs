@@ -7,7 +7,7 @@ use super::{
     tables::{AT_ONCE, IndexRow, OWNER_WAITS, WAITERS, WAITS, WaiterRow},
     upgrade,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, whole_millis};
 use outrigger_keyspace::{Record, Stamp, TransactError, Tx, Write};
 
 /// The outcome of one attempt to acquire a lock.
@@ -139,7 +139,7 @@ impl LockRequest {
         WaiterRow {
             owner: self.owner.clone(),
             mode: self.mode.number(),
-            ttl_ms: u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX),
+            ttl_ms: whole_millis(self.ttl),
             grant,
             session: self.session.clone().unwrap_or_default(),
         }

@@ -8,11 +8,8 @@
 use super::{LockError, Locks, WAITING_MAX, state::LockState};
 use outrigger_kernel::{Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::Tx;
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 /// The pause before a retry after a store error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -34,7 +31,7 @@ struct QueueTask {
 
 impl QueueTasks {
     pub(super) fn enter(&self, locks: &Locks, resource: &str) -> Result<(), LockError> {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         let waiting = tasks.get(resource).map_or(0, |task| task.waiting);
         if waiting >= WAITING_MAX {
             return Err(LockError::TooManyWaiting);
@@ -52,7 +49,7 @@ impl QueueTasks {
     }
 
     pub(super) fn leave(&self, resource: &str) {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         let Some(task) = tasks.get_mut(resource) else { return };
         task.waiting = task.waiting.saturating_sub(1);
         if task.waiting == 0

@@ -4,7 +4,7 @@ use super::{
     Held, LockError, Locks, check_names, check_ttl,
     state::{HolderEntry, LockState},
 };
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{BoxFuture, Deadline, whole_millis};
 use outrigger_keyspace::Tx;
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ impl Locks {
                     return Ok(Some(Held::of(&holder)));
                 }
                 holder.row.token = holder.token;
-                holder.row.ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+                holder.row.ttl_ms = whole_millis(ttl);
                 holder.expires_at = state.now.plus(ttl);
                 let held = Held::of(&holder);
                 state.put_holder(holder);

@@ -14,12 +14,9 @@ use crate::Fence;
 use outrigger_kernel::{Deadline, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
+use parking_lot::Mutex;
 use proptest::prelude::*;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -494,7 +491,7 @@ async fn run_use(world: Arc<SimWorld>, locks: Locks, usage: LockUse, turns: Turn
     let from = locks.space.now().0;
     world.sleep(ms(usage.works_ms)).await;
     let until = locks.space.now().0.min(held.expires_at.0);
-    turns.lock().unwrap().entry(usage.resource).or_default().push((held.token, from, until));
+    turns.lock().entry(usage.resource).or_default().push((held.token, from, until));
     let deadline = Deadline::after(&*world, SECOND);
     let _released =
         locks.release(&request.resource, &request.owner, Some(held.token), deadline).await.unwrap();
@@ -525,7 +522,7 @@ proptest! {
                 task.await.unwrap();
             }
             let mut served = 0;
-            for turns in turns.lock().unwrap().values_mut() {
+            for turns in turns.lock().values_mut() {
                 turns.sort_unstable();
                 served += turns.len();
                 for pair in turns.windows(2) {

@@ -12,7 +12,7 @@
 //! Either is an estimate. It is good enough to send traffic elsewhere, which is undone at once if it was wrong, and
 //! never a proof that a node is dead.
 
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, whole_micros};
 use std::{collections::VecDeque, time::Duration};
 
 /// The kind of failure detector.
@@ -160,5 +160,5 @@ fn phi(y: f64) -> f64 {
 
 fn micros(time: Duration) -> u64 {
     // Capped at an hour, so that the sum of squares over the window cannot overflow.
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX).min(3_600_000_000)
+    whole_micros(time).min(3_600_000_000)
 }

@@ -18,14 +18,8 @@
 use super::Sessions;
 use outrigger_kernel::{Deadline, Mono, Wall, sandbox, within};
 use outrigger_keyspace::{KeyRange, Watch, watch::Registry};
-use std::{
-    collections::HashMap,
-    future::poll_fn,
-    pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
-    task::Poll,
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 /// How long one session may be relied on: a pure state machine.
 #[derive(Clone, Copy, Debug)]
@@ -119,13 +113,9 @@ struct LeaseTable {
 }
 
 impl Leases {
-    fn table(&self) -> MutexGuard<'_, LeaseTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that a session with the lifetime `ttl` was opened or renewed by a commit sent at `sent_at`.
     pub(super) fn write(&self, id: &str, ttl: Duration, sent_at: Mono, alive: Alive) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if let Some(lease) = table.by_id.get_mut(id) {
             return lease.renewed(sent_at, Some(alive));
         }
@@ -138,7 +128,7 @@ impl Leases {
 
     /// Calls `f` with the lease of a session; `None` if this process has none for it.
     pub(super) fn with<T>(&self, id: &str, f: impl FnOnce(&mut Lease) -> T) -> Option<T> {
-        self.table().by_id.get_mut(id).map(f)
+        self.table.lock().by_id.get_mut(id).map(f)
     }
 }
 
@@ -148,7 +138,7 @@ impl Sessions {
     /// store within a fifth of their lifetimes; users of an unconfirmed session are told to stop.
     pub fn suspect(&self) {
         let now = self.space.world().mono();
-        let mut table = self.leases.table();
+        let mut table = self.leases.table.lock();
         table.by_id.values_mut().for_each(|lease| lease.suspect(now));
         table.suspicions += 1;
         let round = table.suspicions;

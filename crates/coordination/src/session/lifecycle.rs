@@ -7,7 +7,7 @@ use super::{
     tables::{SESSIONS, SessionRow},
 };
 use futures_util::future::{abortable, join, pending};
-use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, whole_millis, within};
 use outrigger_keyspace::{ReadError, Space, StoreFault, TransactError, Tx, Watch};
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ impl Sessions {
         let key = (self.store(), id.clone());
         let body = async |tx: Tx| {
             let now = self.space.now();
-            let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            let ttl_ms = whole_millis(ttl);
             let row = SessionRow { name: name.to_owned(), ttl_ms, token: 0, since_ms: now.0 };
             let expires_at = now.plus(ttl);
             tx.put(&SESSIONS, &key, &row, Some(expires_at));

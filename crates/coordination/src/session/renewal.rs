@@ -6,9 +6,10 @@
 use super::{Session, SessionError, SessionStatus, Sessions, lease::Lease};
 use outrigger_kernel::{Deadline, Mono, TaskHandle, World, within};
 use outrigger_keyspace::Watch;
+use parking_lot::Mutex;
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -65,7 +66,7 @@ impl SessionRenewer {
         deadline: Deadline,
     ) -> Result<RenewedSession, SessionError> {
         let session = Arc::new(self.0.sessions.open(name, ttl, deadline).await?);
-        self.0.state().open_sessions.push(Arc::clone(&session));
+        self.0.state.lock().open_sessions.push(Arc::clone(&session));
         self.0.schedule(self.0.lease(&session).map_or(Mono::default(), |lease| lease.due()));
         Ok(RenewedSession { renewer: Arc::clone(&self.0), session, closed: false })
     }
@@ -76,10 +77,6 @@ impl Shared {
         self.sessions.space().world()
     }
 
-    fn state(&self) -> MutexGuard<'_, RenewalState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The lease of a session; `None` if it ended long ago.
     fn lease(&self, session: &Session) -> Option<Lease> {
         self.sessions.leases.with(&session.id, |lease| *lease)
@@ -87,7 +84,7 @@ impl Shared {
 
     /// Makes sure that the renewal task wakes at `due` at the latest.
     fn schedule(self: &Arc<Self>, due: Mono) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.task.take() {
             Some((task, next)) if next <= due => state.task = Some((task, next)),
             late => {
@@ -108,7 +105,7 @@ impl Shared {
     async fn renew_due(&self) -> Option<Mono> {
         let sent_at = self.world().mono();
         let due: Vec<(Arc<Session>, Lease)> = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if let Some((_, next)) = &mut state.task {
                 *next = Mono::default();
             }
@@ -136,7 +133,7 @@ impl Shared {
                 }
             }
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let known = state.open_sessions.iter().filter_map(|session| self.lease(session));
         let next = known.filter(|lease| !lease.is_lost()).map(|lease| lease.due()).min();
         let earliest =
@@ -221,7 +218,11 @@ impl RenewedSession {
     }
 
     fn stop_renewing(&self) {
-        self.renewer.state().open_sessions.retain(|session| !Arc::ptr_eq(session, &self.session));
+        self.renewer
+            .state
+            .lock()
+            .open_sessions
+            .retain(|session| !Arc::ptr_eq(session, &self.session));
     }
 }
 
@@ -246,7 +247,12 @@ impl Drop for RenewedSession {
 
 impl fmt::Debug for SessionRenewer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SessionRenewer({} of {:?})", self.0.state().open_sessions.len(), self.0.sessions)
+        write!(
+            f,
+            "SessionRenewer({} of {:?})",
+            self.0.state.lock().open_sessions.len(),
+            self.0.sessions
+        )
     }
 }
 

@@ -13,10 +13,11 @@ use outrigger_keyspace::{
     Status, Transaction, Tx, Watch, Write, memory::Memory,
 };
 use outrigger_sim::SimWorld;
+use parking_lot::Mutex;
 use std::{
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     time::Duration,
@@ -40,7 +41,7 @@ impl KeySpace for Remote {
         if self.unavailable.load(SeqCst) {
             return Box::pin(std::future::pending());
         }
-        self.commits.lock().unwrap().push((transaction.durability, transaction.writes.len()));
+        self.commits.lock().push((transaction.durability, transaction.writes.len()));
         self.inner.commit(transaction)
     }
 
@@ -162,10 +163,10 @@ async fn renewer_renews_all_sessions_in_one_relaxed_commit() {
         kept.push(renewer.open("worker", 3 * SECOND, f.within(SECOND)).await.unwrap());
         f.world.sleep(Duration::from_millis(5)).await;
     }
-    f.store.commits.lock().unwrap().clear();
+    f.store.commits.lock().clear();
     f.world.sleep(60 * SECOND).await;
     assert!(kept.iter().all(super::RenewedSession::is_alive));
-    let commits = std::mem::take(&mut *f.store.commits.lock().unwrap());
+    let commits = std::mem::take(&mut *f.store.commits.lock());
     assert!((55..=65).contains(&commits.len()), "{}", commits.len());
     assert!(commits.iter().all(|commit| *commit == (Durability::Relaxed, 50)), "{commits:?}");
 
@@ -180,9 +181,9 @@ async fn renewer_renews_all_sessions_in_one_relaxed_commit() {
     assert!(!f.is_alive(&id).await);
     assert!(short.close(f.within(SECOND)).await.unwrap());
     f.world.sleep(5 * SECOND).await;
-    f.store.commits.lock().unwrap().clear();
+    f.store.commits.lock().clear();
     f.world.sleep(60 * SECOND).await;
-    assert!(f.store.commits.lock().unwrap().is_empty());
+    assert!(f.store.commits.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -262,5 +263,5 @@ async fn invalid_requests_change_nothing() {
         assert_eq!(f.sessions.renew(id, f.within(SECOND)).await, Err(SessionError::Gone));
         assert!(!f.sessions.close(id, f.within(SECOND)).await.unwrap());
     }
-    assert!(f.store.commits.lock().unwrap().is_empty());
+    assert!(f.store.commits.lock().is_empty());
 }

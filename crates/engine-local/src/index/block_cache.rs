@@ -6,8 +6,9 @@
 
 use super::{BLOCK_BYTES, block::Block, table::Table};
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use std::sync::{
-    Arc, Mutex, PoisonError, Weak,
+    Arc, Weak,
     atomic::{AtomicU64, Ordering},
 };
 
@@ -97,7 +98,7 @@ impl BlockCache {
 
     /// Records that `table` has loaded `bytes` of metadata, and evicts other tables' metadata until the total fits.
     pub(super) fn put(&self, table: &Arc<Table>, bytes: usize) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         let LoadedTables { bytes: total, tables } = &mut *held;
         tables.retain(|(other, table_bytes)| {
             // A table loaded by two readers at once is recorded twice, and a dropped table takes no memory.

@@ -55,12 +55,13 @@ use block_cache::BlockCache;
 use manifest::{FORMAT, Manifest, RunInfo, Unreadable};
 use outrigger_kernel::disk::Disk;
 use outrigger_keyspace::{CommitId, Committed, ReadError};
+use parking_lot::Mutex;
 use run::Run;
 use std::{
     collections::BTreeSet,
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -263,7 +264,7 @@ impl Index {
 
     /// A view of the current state.
     pub(crate) fn view(&self) -> Arc<IndexView> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view.lock().clone()
     }
 
     /// Runs `change` unless an earlier change has failed. A failure is final, except for a full disk or damaged data:
@@ -272,8 +273,7 @@ impl Index {
         &self,
         change: impl FnOnce(&mut State) -> Result<T, IndexError>,
     ) -> Result<T, IndexError> {
-        let mut state: MutexGuard<'_, State> =
-            self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if let Some(failed) = &state.failed {
             return Err(failed.clone());
         }
@@ -348,7 +348,7 @@ impl Index {
         let block_cache = self.block_cache.clone();
         let view =
             Arc::new(IndexView::new(checkpoint.clone(), runs.clone(), values.clone(), block_cache));
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = view.clone();
+        *self.view.lock() = view.clone();
         let before = std::mem::replace(&mut state.runs, runs);
         let kept: Vec<u64> =
             state.runs.iter().flat_map(|run| &run.tables).map(|table| table.info.id).collect();
@@ -385,7 +385,7 @@ impl Index {
 
     /// Whether obsolete files wait for their last reader before they can be removed.
     pub(crate) fn has_obsolete(&self) -> bool {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         !state.obsolete.is_empty() || !state.obsolete_values.is_empty()
     }
 

@@ -197,7 +197,7 @@ fn figures(index: &Index) -> Figures {
         figures.files += 1;
         figures.disk_bytes += values.info.bytes;
     }
-    let state = index.state.lock().unwrap();
+    let state = index.state.lock();
     let obsolete = state.obsolete_values.iter().map(|values| values.info.bytes);
     figures.obsolete_bytes =
         state.obsolete.iter().map(|table| table.info.bytes).chain(obsolete).sum();

@@ -17,11 +17,12 @@ use super::{
     segment::{self, FillPace, PrepareError, SegmentHeader},
 };
 use outrigger_kernel::disk::{Disk, DiskFile};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::JoinHandle,
@@ -97,10 +98,6 @@ pub(crate) enum NextSegment {
     Broken,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Signals that a commit is waiting, for as long as this is held.
 struct UrgentGuard<'a>(&'a AtomicBool);
 
@@ -152,7 +149,7 @@ impl SegmentPool {
 
     /// Requests preallocation of segment `number`. If it is not ready in time, the writer creates it.
     pub(crate) fn want(self: &Arc<Self>, number: u64, bytes: u64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.begun.contains_key(&number) || state.ready.contains_key(&number) {
             return;
         }
@@ -163,7 +160,7 @@ impl SegmentPool {
 
     /// The state of segment `number`.
     pub(crate) fn next(&self, number: u64) -> NextSegment {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_preallocating = state.preallocating == Some(number)
             || state.wanted.is_some_and(|wanted| wanted.number == number);
         match (state.begun.get(&number), state.ready.get(&number)) {
@@ -177,12 +174,12 @@ impl SegmentPool {
 
     /// Whether the last segment could not be created because the disk was full, and no space was released since.
     pub(crate) fn lacks_room(&self) -> bool {
-        lock(&self.state).lacks_room
+        self.state.lock().lacks_room
     }
 
     /// Whether there is a segment that may be recycled.
     pub(crate) fn has_spare(&self) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let below = state.free_below();
         state.begun.range(..below).next().is_some()
     }
@@ -191,7 +188,7 @@ impl SegmentPool {
     /// begun.
     pub(crate) fn prepare(&self, number: u64, bytes_min: u64, bytes: u64) -> io::Result<()> {
         let _work = self.lock_work_urgently();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(reason) = &state.broken {
             return Err(io::Error::other(reason.clone()));
         }
@@ -204,7 +201,7 @@ impl SegmentPool {
         let made = self
             .create_with_fallback(number, bytes_min, bytes)
             .map_err(|error| self.record_failure(error))?;
-        lock(&self.state).ready.insert(number, made);
+        self.state.lock().ready.insert(number, made);
         Ok(())
     }
 
@@ -214,8 +211,8 @@ impl SegmentPool {
             self.work();
             return;
         }
-        let mut worker = lock(&self.worker);
-        let mut state = lock(&self.state);
+        let mut worker = self.worker.lock();
+        let mut state = self.state.lock();
         if state.is_worker_running || self.stop.load(Ordering::SeqCst) {
             return;
         }
@@ -227,7 +224,7 @@ impl SegmentPool {
             // The previous thread has nothing left to do.
             Ok(spawned) => drop(worker.replace(spawned)),
             Err(error) => {
-                lock(&self.state).is_worker_running = false;
+                self.state.lock().is_worker_running = false;
                 tracing::warn!(%error, "no thread for the next segment of the log; the writer makes it");
             }
         }
@@ -237,7 +234,7 @@ impl SegmentPool {
     fn serve(&self) {
         loop {
             self.work();
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let idle = state.broken.is_some() || (state.wanted.is_none() && !state.trim);
             if idle || self.stop.load(Ordering::SeqCst) {
                 state.is_worker_running = false;
@@ -249,7 +246,7 @@ impl SegmentPool {
     /// Stops the background thread, interrupting its work; a half-filled file is removed when the log is opened.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::SeqCst);
-        let worker = lock(&self.worker).take();
+        let worker = self.worker.lock().take();
         if let Some(worker) = worker {
             // The thread has reported its errors already.
             let _ended = worker.join();
@@ -259,14 +256,14 @@ impl SegmentPool {
     /// Takes the work lock for a waiting commit: a file that is being filled is finished first, at full speed.
     fn lock_work_urgently(&self) -> (MutexGuard<'_, ()>, UrgentGuard<'_>) {
         self.is_urgent.store(true, Ordering::SeqCst);
-        let work = lock(&self.work);
+        let work = self.work.lock();
         self.is_urgent.store(true, Ordering::SeqCst);
         (work, UrgentGuard(&self.is_urgent))
     }
 
     /// Releases the segments before `before` for recycling, except for the newest of them that fit in `keep_bytes`.
     pub(crate) fn release(self: &Arc<Self>, before: u64, keep_bytes: u64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut kept_bytes = 0_u64;
         let mut released_below = state.released_below;
         state.indexed_below = state.indexed_below.max(before);
@@ -289,7 +286,7 @@ impl SegmentPool {
 
     /// Has every segment that exists now removed as soon as the index covers it.
     pub(crate) fn begin_erasure(&self) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         // The segment after the current one may be in the middle of being recycled.
         let next = state.begun.keys().next_back().map_or(0, |current| current + 1);
         let last = state.ready.keys().next_back().map_or(next, |ready| next.max(*ready));
@@ -303,7 +300,7 @@ impl SegmentPool {
 
     /// Whether such a segment is left.
     pub(crate) fn holds_erased_data(&self) -> bool {
-        self.starts_erased(&lock(&self.state))
+        self.starts_erased(&self.state.lock())
     }
 
     fn starts_erased(&self, state: &PoolState) -> bool {
@@ -312,26 +309,26 @@ impl SegmentPool {
 
     /// Records that the index covers everything before segment `number`.
     pub(crate) fn note_indexed(&self, number: u64) {
-        lock(&self.state).indexed_below = number;
+        self.state.lock().indexed_below = number;
     }
 
     /// Releases all segments that the index covers, including the retained history.
     pub(crate) fn release_history(self: &Arc<Self>) {
-        let indexed_below = lock(&self.state).indexed_below;
+        let indexed_below = self.state.lock().indexed_below;
         self.release(indexed_below, 0);
     }
 
     /// The segments that can be read, and their sizes.
     #[cfg(test)]
     pub(crate) fn readable(&self) -> Vec<(u64, u64)> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let readable = state.begun.range(state.taken_below..);
         readable.map(|(number, bytes)| (*number, *bytes)).collect()
     }
 
     /// Keeps segment `number` and all later segments until [`SegmentPool::unpin`]; false if it is already gone.
     pub(crate) fn pin(&self, number: u64) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let exists = number >= state.taken_below && state.begun.contains_key(&number);
         if exists {
             *state.pins.entry(number).or_default() += 1;
@@ -340,7 +337,7 @@ impl SegmentPool {
     }
 
     pub(crate) fn unpin(self: &Arc<Self>, number: u64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(count) = state.pins.get_mut(&number) {
             *count -= 1;
             if *count == 0 {
@@ -364,7 +361,7 @@ impl SegmentPool {
         bytes: u64,
     ) -> io::Result<(Arc<dyn DiskFile>, u64)> {
         let _work = self.lock_work_urgently();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(reason) = &state.broken {
             return Err(io::Error::other(reason.clone()));
         }
@@ -378,14 +375,14 @@ impl SegmentPool {
                 .map_err(|error| self.record_failure(error))?,
         };
         let file = self.disk.open(&segment::name(number))?;
-        lock(&self.state).begun.insert(number, bytes);
+        self.state.lock().begun.insert(number, bytes);
         Ok((file, bytes))
     }
 
     /// Creates the requested segment, and removes excess spare segments.
     pub(crate) fn work(&self) {
-        let _work = lock(&self.work);
-        let mut state = lock(&self.state);
+        let _work = self.work.lock();
+        let mut state = self.state.lock();
         // A log that was closed leaves the folder to the process that opens it next.
         if state.broken.is_some() || self.stop.load(Ordering::SeqCst) {
             return;
@@ -398,10 +395,10 @@ impl SegmentPool {
         drop(state);
         let done = wanted.map_or(Ok(()), |wanted| {
             self.create_segment(wanted).map(|bytes| {
-                lock(&self.state).ready.insert(wanted.number, bytes);
+                self.state.lock().ready.insert(wanted.number, bytes);
             })
         });
-        lock(&self.state).preallocating = None;
+        self.state.lock().preallocating = None;
         if let Err(error) = done.and_then(|()| self.trim()) {
             let error = self.record_failure(error);
             tracing::warn!(%error, "the next segment of the log could not be prepared");
@@ -432,7 +429,7 @@ impl SegmentPool {
     fn create_segment(&self, wanted: WantedSegment) -> Result<u64, PrepareError> {
         let unfinished = segment::name(wanted.number) + segment::UNFINISHED;
         let made = self.recycle_or_create(&unfinished, wanted);
-        lock(&self.state).lacks_room =
+        self.state.lock().lacks_room =
             matches!(&made, Err(PrepareError::Other(error)) if is_full(error));
         if let Err(PrepareError::Other(_)) = &made {
             // A full disk needs the space. A file that cannot be removed now is removed when the log is opened.
@@ -503,7 +500,7 @@ impl SegmentPool {
     /// Takes the oldest segment for recycling, if more than `spare` segments are released. It can no longer be read
     /// then.
     fn take_oldest(&self, spare: usize) -> Option<(u64, u64)> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let free_below = state.free_below();
         let spare = if self.starts_erased(&state) { 0 } else { spare };
         if state.begun.range(..free_below).count() <= spare {
@@ -515,14 +512,14 @@ impl SegmentPool {
     }
 
     fn forget(&self, old: u64) {
-        lock(&self.state).begun.remove(&old);
+        self.state.lock().begun.remove(&old);
     }
 
     /// Marks the pool as broken if `error` is a failed sync, and converts it to an I/O error.
     fn record_failure(&self, error: PrepareError) -> io::Error {
         if let PrepareError::Sync(error) = &error {
             let reason = format!("a sync failed while a segment was prepared: {error}");
-            lock(&self.state).broken = Some(reason);
+            self.state.lock().broken = Some(reason);
         }
         error.into_io()
     }

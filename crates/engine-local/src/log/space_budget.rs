@@ -19,7 +19,8 @@ use super::{
     FRAMES_START, HEADER_BYTES, RESERVED_BYTES,
     segment_pool::{NextSegment, SegmentPool},
 };
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// An allowance for marks and padding between promised frames.
 const SLACK_BYTES: u64 = 8 * HEADER_BYTES as u64;
@@ -59,24 +60,20 @@ impl SpaceBudget {
         Self { segment_pool, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, BudgetState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reserves space for a frame of `bytes` that is about to be written.
     pub(crate) fn promise(&self, bytes: usize) {
-        self.state().promised += bytes as u64;
+        self.state.lock().promised += bytes as u64;
     }
 
     /// Releases the reservation of a frame of `bytes` that was written.
     pub(super) fn keep(&self, bytes: usize) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.promised = state.promised.saturating_sub(bytes as u64);
     }
 
     /// Records the log's new end.
     pub(super) fn note(&self, segment: u64, size: u64, offset: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.segment, state.size) = (segment, size);
         state.left = size.saturating_sub(offset + RESERVED_BYTES + SLACK_BYTES);
     }
@@ -91,7 +88,7 @@ impl SpaceBudget {
     pub(crate) fn lacks_space(&self, bytes: usize, frees: bool) -> bool {
         // The log may switch segments during this check, but not often: the next commits wait for the result.
         for _ in 0..4 {
-            let state = self.state();
+            let state = self.state.lock();
             let total = state.promised + bytes as u64;
             let fits = total <= state.left;
             if fits && (frees || state.left - total >= state.size / 2) {
@@ -128,16 +125,16 @@ impl SpaceBudget {
                 }
                 let free_bytes = self.free_bytes();
                 let no_space = NoSpace { bytes: bytes_min, free_bytes, refused: 0 };
-                self.state().no_space = Some(no_space);
+                self.state.lock().no_space = Some(no_space);
                 return true;
             }
-            self.state().no_space = None;
+            self.state.lock().no_space = None;
         }
         false
     }
 
     fn next_size(&self) -> u64 {
-        self.segment_pool.size_after(self.state().size)
+        self.segment_pool.size_after(self.state.lock().size)
     }
 
     fn free_bytes(&self) -> u64 {
@@ -148,7 +145,7 @@ impl SpaceBudget {
     fn is_still_full(&self, bytes_min: u64) -> bool {
         let free_bytes = self.free_bytes();
         let can_reuse = self.segment_pool.has_spare();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(no_space) = &mut state.no_space else { return false };
         no_space.refused += 1;
         let changed = free_bytes != no_space.free_bytes && free_bytes >= bytes_min;

@@ -12,11 +12,8 @@ use outrigger_sim::{
     SimWorld,
     disk::{IoFault, Kind, SimDisk},
 };
-use std::{
-    sync::{Arc, Condvar, Mutex},
-    thread,
-    time::Duration,
-};
+use parking_lot::{Condvar, Mutex};
+use std::{sync::Arc, thread, time::Duration};
 
 #[tokio::test]
 async fn a_lifetime_counts_from_the_time_of_the_store() {
@@ -207,7 +204,7 @@ struct BlockingClock {
 
 impl BlockingClock {
     fn set(&self, shut: bool) {
-        *self.shut.lock().unwrap() = shut;
+        *self.shut.lock() = shut;
         self.opened.notify_all();
     }
 }
@@ -215,7 +212,7 @@ impl BlockingClock {
 impl World for BlockingClock {
     fn wall(&self) -> Wall {
         if thread::current().name() == Some("committer") {
-            drop(self.opened.wait_while(self.shut.lock().unwrap(), |shut| *shut).unwrap());
+            self.opened.wait_while(&mut self.shut.lock(), |shut| *shut);
         }
         self.clock.wall()
     }
@@ -244,10 +241,10 @@ struct BlockedCaller {
 impl World for BlockedCaller {
     fn wall(&self) -> Wall {
         if thread::current().id() == self.thread {
-            let shut = self.shut.lock().unwrap();
+            let mut shut = self.shut.lock();
             let timeout = Duration::from_secs(30);
-            let waited = self.opened.wait_timeout_while(shut, timeout, |shut| *shut).unwrap();
-            assert!(!waited.1.timed_out(), "relief was not asked for");
+            let waited = self.opened.wait_while_for(&mut shut, |shut| *shut, timeout);
+            assert!(!waited.timed_out(), "relief was not asked for");
         }
         self.clock.wall()
     }
@@ -264,7 +261,7 @@ impl World for BlockedCaller {
         self.clock.spawn(name, task)
     }
     fn relieve(&self) {
-        *self.shut.lock().unwrap() = false;
+        *self.shut.lock() = false;
         self.opened.notify_all();
     }
 }
@@ -282,9 +279,9 @@ async fn a_slow_inline_commit_triggers_relieve() {
     // Commits that arrive one at a time soon run inline on their caller's thread, though not each of them.
     let mut relieved = 0;
     for _ in 0..10_000 {
-        *world.shut.lock().unwrap() = true;
+        *world.shut.lock() = true;
         write(&engine, vec![put("a", "1")]).await.unwrap();
-        relieved += usize::from(!*world.shut.lock().unwrap());
+        relieved += usize::from(!*world.shut.lock());
         if relieved == 2 {
             break;
         }

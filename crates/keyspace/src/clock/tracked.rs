@@ -1,11 +1,10 @@
 //! Another clock, kept as an offset from this host's [uptime](outrigger_kernel::World::uptime), which nobody can set.
 
 use outrigger_kernel::{Mono, Wall, World};
+use parking_lot::Mutex;
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicI64, Ordering::Relaxed},
-    },
+    panic::RefUnwindSafe,
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -94,6 +93,9 @@ pub struct TrackedClock {
     step: Mutex<Option<Step>>,
 }
 
+// Part of the public interface, which the compiler does not infer through a lock without poisoning.
+impl RefUnwindSafe for TrackedClock {}
+
 /// A step that has not been followed yet.
 #[derive(Clone, Copy, Debug)]
 struct Step {
@@ -130,7 +132,7 @@ impl TrackedClock {
     pub fn steer(&self, reading: Reading, uptime: Mono, grace_period: Duration) {
         let agrees =
             |offset_us: i64| reading.nearest(offset_us).abs_diff(offset_us) <= CORRECTION_MAX_US;
-        let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut step = self.step.lock();
         let offset_us = self.offset_us.load(Relaxed);
         if offset_us != UNKNOWN && !agrees(offset_us) {
             let since = step.filter(|it| agrees(it.to_us)).map_or(uptime, |it| it.since);

@@ -6,7 +6,7 @@ use crate::{
     limits::TRANSACTION_AGE_MAX,
 };
 use bytes::Bytes;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, whole_millis};
 use std::time::Duration;
 
 type CommitResult = Result<Committed, CommitError>;
@@ -142,7 +142,7 @@ pub(super) async fn a_commit_without_writes_judges_its_reads(fixture: &Fixture) 
 pub(super) async fn a_transaction_may_take_its_time_but_not_forever(fixture: &Fixture) {
     let first = fixture.write(vec![put("a", "1"), put("b", "1")]).await.revision;
     fixture.write(vec![put("a", "2")]).await;
-    let age_ms = u64::try_from(TRANSACTION_AGE_MAX.as_millis()).unwrap_or(u64::MAX);
+    let age_ms = whole_millis(TRANSACTION_AGE_MAX);
     fixture.clock.advance_ms(age_ms - 1);
     fixture.write(vec![put("c", "1")]).await;
     let slow = commit(fixture, first, &["b"], &[], vec![put("d", "1")]).await;

@@ -7,9 +7,10 @@ use super::Space;
 use crate::{CommitError, Committed, Level, ReadError, Write};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, World, within};
+use parking_lot::Mutex;
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -63,10 +64,6 @@ impl Availability {
             }
             _ => {}
         }
-    }
-
-    fn absence(&self) -> MutexGuard<'_, Option<(Mono, ReadError)>> {
-        self.absence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -148,7 +145,7 @@ impl Space {
 
     /// Counts the store as unavailable until it answers a read or accepts a commit.
     pub fn suspect(&self, why: ReadError) {
-        let mut absence = self.availability.absence();
+        let mut absence = self.availability.absence.lock();
         if !self.availability.is_unavailable.swap(true, SeqCst) {
             *absence = Some((self.world.mono(), why));
             drop(absence);
@@ -191,7 +188,7 @@ impl Space {
     }
 
     fn absence(&self) -> Option<(Mono, ReadError)> {
-        self.is_unavailable().then(|| self.availability.absence().clone()).flatten()
+        self.is_unavailable().then(|| self.availability.absence.lock().clone()).flatten()
     }
 
     async fn ping_until_back(self) {
@@ -200,7 +197,7 @@ impl Space {
             match within(&*self.world, deadline, self.ping()).await {
                 Ok(Ok(())) => return self.availability.is_unavailable.store(false, SeqCst),
                 Ok(Err(error)) => {
-                    if let Some((_, why)) = &mut *self.availability.absence() {
+                    if let Some((_, why)) = &mut *self.availability.absence.lock() {
                         *why = error;
                     }
                 }

@@ -8,9 +8,11 @@ use super::{
     survivors::Survivors,
 };
 use outrigger_kernel::disk::{Disk, DiskFile, Room};
+use parking_lot::Mutex;
 use std::{
     fmt, io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
 };
 
 /// A simulated disk. Clones are the same disk; an image taken by [`SimDisk::crash`] or [`SimDisk::kill`] is another.
@@ -18,6 +20,10 @@ use std::{
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
 }
+
+// Part of the public interface, which the compiler does not infer through a lock without poisoning.
+impl UnwindSafe for SimDisk {}
+impl RefUnwindSafe for SimDisk {}
 
 struct Inner {
     state: DiskState,
@@ -36,7 +42,7 @@ struct SimFile {
 
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         write!(f, "SimDisk({} names, {} steps)", inner.state.names.len(), inner.recording.len())
     }
 }
@@ -64,79 +70,75 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the seed that decides which changes survive a failing sync, and which bit a read flips.
     pub fn set_seed(&self, seed: u64) {
-        self.lock().stream = seed;
+        self.inner.lock().stream = seed;
     }
 
     /// Limits the disk's size: writes beyond it fail with [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: u64) {
-        self.lock().recording.capacity_bytes = bytes;
+        self.inner.lock().recording.capacity_bytes = bytes;
     }
 
     /// Injects `fault` into the `nth` operation of `kind` from now on, counted from 0.
     pub fn plan(&self, kind: Kind, nth: u64, fault: IoFault) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let seen = inner.fault_plan.seen(kind);
         inner.fault_plan.plan(kind, seen + nth, fault);
     }
 
     /// Injects `fault` into every operation of `kind` from the `nth` from now on.
     pub fn plan_from(&self, kind: Kind, nth: u64, fault: IoFault) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let seen = inner.fault_plan.seen(kind);
         inner.fault_plan.plan_from(kind, seen + nth, fault);
     }
 
     /// From now on, syncs of files whose names begin with `prefix` report success but persist nothing.
     pub fn let_syncs_lie(&self, prefix: &str) {
-        self.lock().lying_prefixes.push(prefix.to_owned());
+        self.inner.lock().lying_prefixes.push(prefix.to_owned());
     }
 
     /// Forgets every planned fault.
     pub fn clear_faults(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.fault_plan.forget();
         inner.lying_prefixes.clear();
     }
 
     /// From now on every operation fails, as if the disk had been pulled out.
     pub fn unplug(&self) {
-        self.lock().dead = true;
+        self.inner.lock().dead = true;
     }
 
     /// The space that the files occupy, in bytes.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.lock().state.used_bytes()
+        self.inner.lock().state.used_bytes()
     }
 
     /// How many operations of `kind` there have been.
     #[must_use]
     pub fn seen(&self, kind: Kind) -> u64 {
-        self.lock().fault_plan.seen(kind)
+        self.inner.lock().fault_plan.seen(kind)
     }
 
     /// The number of steps so far: operations that change the disk or make changes durable.
     #[must_use]
     pub fn steps(&self) -> usize {
-        self.lock().recording.len()
+        self.inner.lock().recording.len()
     }
 
     /// Every step so far.
     #[must_use]
     pub fn recording(&self) -> Recording {
-        self.lock().recording.clone()
+        self.inner.lock().recording.clone()
     }
 
     /// The current state, from which a crash can be simulated.
     #[must_use]
     pub fn now(&self) -> Moment {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         Moment::of(inner.recording.len(), inner.state.clone(), inner.recording.capacity_bytes)
     }
 
@@ -154,7 +156,7 @@ impl SimDisk {
 
     /// Flips one bit of a stored file (call it before any other use of the image); returns whether the bit exists.
     pub fn flip(&self, name: &str, at: u64, bit: u8) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let Some(file) = inner.state.names.get(name).copied() else { return false };
         if at >= inner.state.content(file).length {
             return false;
@@ -166,7 +168,7 @@ impl SimDisk {
 
     /// Overwrites stored bytes of a file, as a misdirected write would.
     pub fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(file) = inner.state.names.get(name).copied() {
             inner.state.overwrite(file, bytes, at);
             inner.recording.start.overwrite(file, bytes, at);
@@ -176,7 +178,7 @@ impl SimDisk {
     /// The current content of a file.
     #[must_use]
     pub fn bytes(&self, name: &str) -> Option<Vec<u8>> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let file = inner.state.names.get(name)?;
         Some(inner.state.content(*file).bytes())
     }
@@ -184,7 +186,7 @@ impl SimDisk {
     /// A hash (FNV-1a) of all names and contents as reads see them now.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         let mut feed = |bytes: &[u8]| {
             for byte in bytes {
@@ -257,7 +259,7 @@ impl Inner {
 
 impl Disk for SimDisk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next(Kind::Look)?;
         let id = inner.find(name)?;
         drop(inner);
@@ -265,7 +267,7 @@ impl Disk for SimDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next(Kind::Name)?;
         if inner.find(name).is_ok() {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("'{name}' exists")));
@@ -277,7 +279,7 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next(Kind::Name)?;
         let file = inner.find(from)?;
         inner.step(Operation::Name { file, name: Some(to.to_owned()) });
@@ -285,7 +287,7 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next(Kind::Name)?;
         let file = inner.find(name)?;
         inner.step(Operation::Name { file, name: None });
@@ -293,20 +295,20 @@ impl Disk for SimDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next(Kind::Look)?;
         Ok(inner.state.names.keys().cloned().collect())
     }
 
     fn sync_folder(&self) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let kept = inner.next(Kind::SyncFolder)?.is_none();
         inner.step(Operation::SyncFolder { kept });
         Ok(())
     }
 
     fn room(&self) -> io::Result<Room> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next(Kind::Look)?;
         let total_bytes = inner.recording.capacity_bytes;
         Ok(Room { free_bytes: inner.free_bytes(), total_bytes })
@@ -315,7 +317,7 @@ impl Disk for SimDisk {
 
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<()> {
-        let mut inner = self.disk.lock();
+        let mut inner = self.disk.inner.lock();
         let fault = inner.next(Kind::Read)?;
         let content = inner.state.content(self.id);
         if at.checked_add(buffer.len() as u64).is_none_or(|end| end > content.length) {
@@ -331,7 +333,7 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        let mut inner = self.disk.lock();
+        let mut inner = self.disk.inner.lock();
         let fault = inner.next(Kind::Write)?;
         let mut fits = bytes.len();
         let mut error = None;
@@ -350,20 +352,20 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut inner = self.disk.lock();
+        let mut inner = self.disk.inner.lock();
         let fault = inner.next(Kind::Sync)?;
         let fault = if inner.lies(self.id) { Some(IoFault::Lies) } else { fault };
         inner.sync(self.id, fault)
     }
 
     fn length(&self) -> io::Result<u64> {
-        let mut inner = self.disk.lock();
+        let mut inner = self.disk.inner.lock();
         inner.next(Kind::Look)?;
         Ok(inner.state.content(self.id).length)
     }
 
     fn set_length(&self, bytes: u64) -> io::Result<()> {
-        let mut inner = self.disk.lock();
+        let mut inner = self.disk.inner.lock();
         inner.next(Kind::SetLength)?;
         inner.step(Operation::SetLength { file: self.id, length: bytes });
         Ok(())

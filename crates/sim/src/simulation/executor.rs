@@ -10,10 +10,12 @@
 
 use super::{clock::Clock, network::Links, trace::Trace};
 use crate::random::Stream;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, whole_nanos};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    panic::RefUnwindSafe,
+    sync::Arc,
     task::{Context, Wake, Waker},
     time::Duration,
 };
@@ -29,6 +31,9 @@ pub(super) struct Executor {
     state: Mutex<State>,
     woken: Arc<Woken>,
 }
+
+// Part of the public interface, which the compiler does not infer through a lock without poisoning.
+impl RefUnwindSafe for Executor {}
 
 #[derive(Default)]
 struct Woken(Mutex<Vec<u64>>);
@@ -80,7 +85,7 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.woken.0.lock().unwrap_or_else(PoisonError::into_inner).push(self.task);
+        self.woken.0.lock().push(self.task);
     }
 }
 
@@ -103,7 +108,7 @@ impl Executor {
 
     /// Never hold this lock while foreign code runs, which may wake, spawn, send and drop.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts a task of a node's process; `None` if that process has ended.
@@ -234,14 +239,14 @@ impl State {
     }
 
     fn after(&mut self, delay: Duration, event: Event) {
-        let delay = u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX);
+        let delay = whole_nanos(delay);
         let key = (self.now.saturating_add(delay), self.next());
         self.events.insert(key, event);
     }
 
     /// Collects the tasks that were woken.
     fn gather(&mut self, woken: &Woken) {
-        let woken = std::mem::take(&mut *woken.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let woken = std::mem::take(&mut *woken.0.lock());
         for id in woken {
             let Some(task) = self.tasks.get(&id) else { continue };
             let place = &mut self.nodes[task.node];

@@ -34,6 +34,7 @@ pub use node::{Node, Process};
 
 use crate::random::Stream;
 use executor::Executor;
+use outrigger_kernel::whole_nanos;
 use std::{sync::Arc, time::Duration};
 
 /// A simulation run. Dropping it ends all its tasks.
@@ -80,7 +81,7 @@ impl Simulation {
 
     /// Runs until `done` returns `true`, for at most `time`. Returns whether it did.
     pub fn run_until(&self, time: Duration, mut done: impl FnMut() -> bool) -> bool {
-        let time = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let time = whole_nanos(time);
         let limit = self.0.state().now.saturating_add(time);
         loop {
             if done() {

@@ -2,10 +2,8 @@
 
 use super::{LinkQuality, Node, Simulation};
 use outrigger_kernel::World;
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -15,11 +13,11 @@ struct Log(Arc<Mutex<Vec<(String, u64)>>>);
 
 impl Log {
     fn add(&self, what: &str, node: &Node) {
-        self.0.lock().unwrap().push((what.to_owned(), node.process().mono().0 / 1_000_000));
+        self.0.lock().push((what.to_owned(), node.process().mono().0 / 1_000_000));
     }
 
     fn take(&self) -> Vec<(String, u64)> {
-        std::mem::take(&mut *self.0.lock().unwrap())
+        std::mem::take(&mut *self.0.lock())
     }
 }
 

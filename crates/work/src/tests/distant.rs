@@ -9,12 +9,8 @@ use outrigger_keyspace::{
     Status, TransactError, Transaction, Tx, Value, Watch, Write, memory::Memory,
 };
 use outrigger_sim::SimWorld;
-use std::{
-    future::pending,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::pending, path::Path, sync::Arc, time::Duration};
 
 struct Distant<T>(T, Arc<SimWorld>);
 
@@ -93,15 +89,15 @@ async fn ten_members_get_and_keep_all_slots_at_a_round_trip_of_350_ms() {
         let slots = Slots::new(&space, "store", "app", 64);
         let tasks = Arc::clone(&tasks);
         let task = move |slot: crate::Slot| {
-            tasks.lock().unwrap().push(slot.clone());
+            tasks.lock().push(slot.clone());
             slot.draining.cancelled_owned()
         };
         drop(world.spawn("member", Box::pin(async move { slots.run(pending(), task).await })));
     }
     world.sleep(60 * SECOND).await;
-    tasks.lock().unwrap().retain(|slot| !slot.draining.is_cancelled());
+    tasks.lock().retain(|slot| !slot.draining.is_cancelled());
     world.sleep(60 * SECOND).await;
-    let tasks = tasks.lock().unwrap().clone();
+    let tasks = tasks.lock().clone();
     // This transaction lasts longer than the time between two renewals.
     let slow = async |tx: Tx| {
         assert!(tasks[0].fence.holds(&tx).await?);

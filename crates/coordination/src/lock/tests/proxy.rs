@@ -7,11 +7,8 @@ use outrigger_keyspace::{
     CommitError, Committed, Durability, KeyRange, KeySpace, Level, ReadError, Snapshot, Space,
     Status, Transaction, Watch,
 };
-use std::{
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{path::Path, sync::Arc, time::Duration};
 
 pub(super) struct Proxy {
     engine: Arc<dyn KeySpace>,
@@ -31,7 +28,7 @@ impl Proxy {
 
     /// The durability of the commits since the last call.
     pub(super) fn durabilities(&self) -> Vec<Durability> {
-        std::mem::take(&mut self.durabilities.lock().unwrap())
+        std::mem::take(&mut self.durabilities.lock())
     }
 }
 
@@ -43,7 +40,7 @@ impl KeySpace for Proxy {
         self.engine.snapshot(level)
     }
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        self.durabilities.lock().unwrap().push(transaction.durability);
+        self.durabilities.lock().push(transaction.durability);
         self.engine.commit(transaction)
     }
     fn watch(&self, range: KeyRange) -> Watch {

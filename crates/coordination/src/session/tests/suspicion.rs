@@ -11,10 +11,10 @@ async fn unconfirmed_session_is_lost_early_after_a_suspicion() {
     let renewer = SessionRenewer::new(f.sessions.clone());
     let kept = renewer.open("worker", 10 * SECOND, f.within(SECOND)).await.unwrap();
     // The session is confirmed at once, although no renewal is due, and stays valid.
-    f.store.commits.lock().unwrap().clear();
+    f.store.commits.lock().clear();
     f.sessions.suspect();
     f.world.sleep(SECOND / 10).await;
-    assert_eq!(f.store.commits.lock().unwrap().len(), 1);
+    assert_eq!(f.store.commits.lock().len(), 1);
     f.world.sleep(2 * SECOND).await;
     assert!(kept.is_alive());
 

@@ -74,7 +74,7 @@ fn rows_that_come_in_order_are_written_once() {
         let plans = [plan(round, Vec::new(), numbers.map(|n| put(n, round, 40)).collect())];
         apply(&index, &plans, round).unwrap();
         maintain(&index);
-        written = index.state.lock().unwrap().next_id;
+        written = index.state.lock().next_id;
     }
     let files = figures(&index).files as u64;
     assert!(written < files * 3 / 2, "{written} files were written for {files}");

@@ -35,7 +35,7 @@ fn merges_do_not_copy_separated_values() {
     let put = 39 * 10 * LARGE as u64;
     let written = index.bytes_written.load(Ordering::Relaxed);
     assert!(written < put * 3 / 2, "{written} bytes were written for {put}");
-    assert!(index.state.lock().unwrap().next_id > 60, "it was merged again and again");
+    assert!(index.state.lock().next_id > 60, "it was merged again and again");
     check(&index.view(), &map, 400);
     index.view().verify().unwrap();
 }

@@ -6,10 +6,11 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Wall};
+use parking_lot::Mutex;
 use std::{
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
@@ -31,7 +32,7 @@ impl Recorded {
 
     /// The submitted transactions, in order.
     pub(super) fn commits(&self) -> Vec<Transaction> {
-        self.commits.lock().unwrap().clone()
+        self.commits.lock().clone()
     }
 }
 
@@ -45,7 +46,7 @@ impl KeySpace for Recorded {
         })
     }
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        self.commits.lock().unwrap().push(transaction.clone());
+        self.commits.lock().push(transaction.clone());
         self.inner.commit(transaction)
     }
     fn watch(&self, range: KeyRange) -> Watch {

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
+use parking_lot::Mutex;
 use std::{
     pin::pin,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     task::{Context, Poll, Wake, Waker},
 };
 
@@ -29,11 +30,11 @@ struct EagerWaker(Weak<Eager>);
 impl Eager {
     fn park(self: &Arc<Self>) {
         let waker = Waker::from(Arc::new(EagerWaker(Arc::downgrade(self))));
-        let mut watch = self.watch.lock().unwrap();
+        let mut watch = self.watch.lock();
         while let Poll::Ready(revision) =
             pin!(watch.changed()).poll(&mut Context::from_waker(&waker))
         {
-            self.reported.lock().unwrap().push(revision);
+            self.reported.lock().push(revision);
         }
     }
 }
@@ -87,7 +88,7 @@ pub(crate) fn random_watching(seed: u64, rounds: u64) {
         registry.notify(changed.iter().map(|(r, k)| (*r, k)), cleared.iter().map(|(r, c)| (*r, c)));
         let touching = |range: &KeyRange| last_touching(range, &changed, &cleared);
         for (range, reader) in &eager {
-            let reported = std::mem::take(&mut *reader.reported.lock().unwrap());
+            let reported = std::mem::take(&mut *reader.reported.lock());
             let expected: Vec<u64> = touching(range).into_iter().collect();
             assert_eq!(reported, expected, "one wake-up for all that {range:?} was touched by");
         }
