@@ -22,6 +22,7 @@ mod multiplexing;
 mod problem;
 mod retimed;
 pub mod sandbox;
+mod stamping;
 mod storage_name;
 mod time;
 #[cfg(feature = "tokio")]

@@ -6,22 +6,9 @@
 //! and the second is empty.
 
 use crate::{BoxFuture, Mono, World};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-/// The part of a world that only a test runtime has.
-pub trait Sandbox: Send + Sync {
-    /// The sum of all jumps of the wall clock.
-    fn skipped(&self) -> Duration;
-
-    /// See [`sleep_until_due`].
-    fn sleep_until_due(&self, wait: Duration, at_most: Duration) -> BoxFuture<'static, ()>;
-
-    /// Counts `what` as in flight for as long as the result lives.
-    fn in_flight(&self, what: &'static str) -> Arc<()>;
-
-    /// Where a stub listens in place of the external host or binding `name`; `None` if the real one is to be used.
-    fn stub_address(&self, name: &str) -> Option<SocketAddr>;
-}
+pub use crate::world::Sandbox;
 
 /// Waits for scheduled work, such as a timer or a retry, that is due after `wait`. It ends after `at_most` in any case.
 pub fn sleep_until_due(

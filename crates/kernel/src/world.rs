@@ -3,8 +3,8 @@
 //! The real world is `TokioWorld` (feature `tokio`), the simulated one is in `outrigger-sim`. Code that holds a
 //! `World` runs unchanged in both, which is what makes a failing run repeatable.
 
-use crate::{Mono, Wall, logical::SharedClock, sandbox::Sandbox};
-use std::{fmt, future::Future, pin::Pin, time::Duration};
+use crate::{Mono, Wall, logical::SharedClock};
+use std::{fmt, future::Future, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 /// A future with its type erased, as object-safe traits need it.
 ///
@@ -58,6 +58,21 @@ pub trait World: Send + Sync + 'static {
     fn sandbox(&self) -> Option<&dyn Sandbox> {
         None
     }
+}
+
+/// The part of a world that only a test runtime has.
+pub trait Sandbox: Send + Sync {
+    /// The sum of all jumps of the wall clock.
+    fn skipped(&self) -> Duration;
+
+    /// See [`sleep_until_due`](crate::sandbox::sleep_until_due).
+    fn sleep_until_due(&self, wait: Duration, at_most: Duration) -> BoxFuture<'static, ()>;
+
+    /// Counts `what` as in flight for as long as the result lives.
+    fn in_flight(&self, what: &'static str) -> Arc<()>;
+
+    /// Where a stub listens in place of the external host or binding `name`; `None` if the real one is to be used.
+    fn stub_address(&self, name: &str) -> Option<SocketAddr>;
 }
 
 /// A running background task. Dropping the handle detaches the task; [`TaskHandle::abort`] cancels it.

@@ -42,9 +42,10 @@ mod siblings;
 mod tests;
 mod vector;
 
+pub use crate::stamping::{observe, stamp};
 pub use hybrid::{HybridClock, HybridStamp, TooFarAhead};
 pub use lamport::{Lamport, LamportStamp};
-pub use shared::{SKEW_ALLOWED, SharedClock, observe, stamp};
+pub use shared::{SKEW_ALLOWED, SharedClock};
 pub use siblings::Siblings;
 pub use vector::{Causality, Dot, VersionVector};
 

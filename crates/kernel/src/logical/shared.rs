@@ -4,7 +4,7 @@
 //! every incoming stamp. So an event that happened before another has the smaller stamp, on whichever machine.
 
 use super::{HybridClock, HybridStamp, TooFarAhead};
-use crate::{Wall, World};
+use crate::Wall;
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
@@ -69,21 +69,6 @@ impl SharedClock {
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused.load(Relaxed)
-    }
-}
-
-/// Issues a stamp for an event at `wall` from `world`'s hybrid clock, or from `wall` alone if there is no such clock.
-#[must_use]
-pub fn stamp(world: &dyn World, wall: Wall) -> HybridStamp {
-    world.hybrid().map_or_else(|| HybridStamp::first_of(wall), |clock| clock.tick(wall))
-}
-
-/// Passes a received stamp to `world`'s hybrid clock. A stamp that is too far ahead is counted and ignored.
-pub fn observe(world: &dyn World, stamp: HybridStamp) {
-    if let Some(clock) = world.hybrid()
-        && stamp > clock.last()
-    {
-        let _ = clock.observe(stamp, world.wall());
     }
 }
 
