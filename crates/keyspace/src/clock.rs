@@ -21,7 +21,7 @@ mod gate;
 mod sources;
 mod tracked;
 
-pub use sources::{StepFilter, StoreTime, TOLERANCE};
+pub use sources::{StepFilter, StoreTime};
 pub use tracked::{Reading, STEP_GRACE_PERIOD, STEP_PATIENCE, TrackedClock};
 
 use outrigger_kernel::{Mono, Wall, World};
@@ -29,10 +29,14 @@ use parking_lot::Mutex;
 use std::{
     panic::RefUnwindSafe,
     sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
 };
 
 #[expect(deprecated, reason = "released programs use them")]
 pub use crate::deprecated::Reckoned;
+
+/// A host's clock that is this close to the store's time is used as it is: it has microseconds, and no network delay.
+pub const TOLERANCE: Duration = Duration::from_millis(200);
 
 /// A time estimate without the wall clock: a known time plus nine tenths of the monotonic time since. Running slow lets
 /// a wall clock that was set back catch up.

@@ -2,7 +2,8 @@
 
 use crate::{
     commit::{CommitError, Committed, Transaction},
-    limits,
+    range::KeyRange,
+    read::{Direction, Level, Page, ReadError, Value},
     sequencer::Plan,
 };
 use bytes::Bytes;
@@ -81,139 +82,6 @@ pub trait Snapshot: Send + Sync {
         limit: usize,
         direction: Direction,
     ) -> BoxFuture<'a, Result<Page, ReadError>>;
-}
-
-/// How fresh a snapshot must be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
-    /// Sees every commit that returned before the call.
-    Linearizable,
-    /// Sees at least this revision: read your writes, monotonic reads, causal tokens.
-    AtLeast(u64),
-    /// The local state; may be stale on engines with replicas.
-    Local,
-}
-
-/// Which way a scan goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
-    /// Smallest key first.
-    Forward,
-    /// Largest key first.
-    Backward,
-}
-
-/// A value with its revision and expiry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Value {
-    /// The bytes as written; for a counter, its sum as 8 bytes little-endian.
-    pub bytes: Bytes,
-    /// The revision of the commit that last wrote this key. Doubles as an etag and as a fencing token.
-    pub revision: u64,
-    /// When the key expires; `None` for never.
-    pub expires_at: Option<Wall>,
-}
-
-/// A key and its value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// The key.
-    pub key: Bytes,
-    /// The value.
-    pub value: Value,
-}
-
-/// A bounded piece of a scan.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
-    /// The entries, in scan order.
-    pub entries: Vec<Entry>,
-    /// Whether the range holds more beyond the last entry.
-    pub more: bool,
-}
-
-/// Keys from `start` (included) to `end` (excluded); no `end` means to the end of the map.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct KeyRange {
-    /// First key in the range.
-    pub start: Bytes,
-    /// First key past the range.
-    pub end: Option<Bytes>,
-}
-
-impl KeyRange {
-    /// From `start` (included) to `end` (excluded).
-    #[must_use]
-    pub fn new(start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
-        Self { start: start.into(), end: Some(end.into()) }
-    }
-
-    /// The whole map.
-    #[must_use]
-    pub fn all() -> Self {
-        Self { start: Bytes::new(), end: None }
-    }
-
-    /// Every key that begins with `prefix`.
-    #[must_use]
-    pub fn prefix(prefix: impl Into<Bytes>) -> Self {
-        let start: Bytes = prefix.into();
-        let mut end = start.to_vec();
-        while let Some(last) = end.pop() {
-            if last < 0xff {
-                end.push(last + 1);
-                return Self { start, end: Some(end.into()) };
-            }
-        }
-        Self { start, end: None }
-    }
-
-    /// The part of the range after `key`, where the next page begins.
-    #[must_use]
-    pub fn after(&self, key: &[u8]) -> Self {
-        let mut start = Vec::with_capacity(key.len() + 1);
-        start.extend_from_slice(key);
-        start.push(0);
-        Self { start: start.into(), end: self.end.clone() }
-    }
-
-    /// Whether `key` lies in the range.
-    #[must_use]
-    pub fn contains(&self, key: &[u8]) -> bool {
-        key >= &self.start[..] && self.end.as_ref().is_none_or(|end| key < &end[..])
-    }
-
-    /// Whether some key could lie in both ranges.
-    #[must_use]
-    pub fn intersects(&self, other: &Self) -> bool {
-        self.end.as_ref().is_none_or(|end| other.start < *end)
-            && other.end.as_ref().is_none_or(|end| self.start < *end)
-    }
-
-    /// The same range with its bounds truncated to one byte more than the longest key. No valid key lies between a
-    /// longer bound and its truncation.
-    #[must_use]
-    pub fn cut(&self) -> Self {
-        let cut = |bound: &Bytes| bound.slice(..bound.len().min(limits::KEY_BYTES_MAX + 1));
-        Self { start: cut(&self.start), end: self.end.as_ref().map(cut) }
-    }
-
-    /// Whether no key lies in the range.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| *end <= self.start)
-    }
-}
-
-/// Why a read failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    /// Stored bytes are corrupt.
-    #[error("stored data is damaged: {0}")]
-    Damaged(String),
-    /// A retry may succeed.
-    #[error("the store is unavailable: {0}")]
-    Unavailable(String),
 }
 
 /// An engine's kind and current status.

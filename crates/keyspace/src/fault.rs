@@ -3,7 +3,7 @@
 //! Each block has its own errors, and one variant for a store fault. So the distinction between "nothing changed", "the
 //! outcome is unknown" and "check the disk" is made here once, for all blocks.
 
-use crate::{CommitError, Corrupt, ReadError, TransactError};
+use crate::{CommitError, Corrupt, ReadError};
 use outrigger_kernel::markers::{self, Marker};
 
 /// Why a read or commit failed in the store. Unless [`StoreFault::is_uncertain`] is true, nothing changed.
@@ -98,21 +98,6 @@ impl From<CommitError> for StoreFault {
             CommitError::Unavailable(why) => Self::Unavailable(why),
             CommitError::Unknown(why) => Self::Unknown(why),
             other => Self::Refused(other),
-        }
-    }
-}
-
-impl<E: From<StoreFault>> TransactError<E> {
-    /// Converts to the error type of the block that ran the transaction: its own error, or a store fault.
-    #[must_use]
-    pub fn into_error(self) -> E {
-        match self {
-            Self::Refused(error) => error,
-            Self::Read(error) => StoreFault::from(error).into(),
-            Self::Corrupt(error) => StoreFault::from(error).into(),
-            Self::Commit(error) => StoreFault::from(error).into(),
-            Self::Contended => StoreFault::Contended.into(),
-            Self::Elapsed => StoreFault::Elapsed.into(),
         }
     }
 }

@@ -21,6 +21,7 @@
 //! | file | what |
 //! |---|---|
 //! | `contract.rs`, `space.rs` | the interface of an engine; the transactions that blocks use |
+//! | `range.rs`, `read.rs`, `commit.rs` | the ranges, values, writes and errors that pass through that interface |
 //! | `clock/sources.rs` | where the time comes from |
 //! | `space/availability.rs` | how a block stops waiting for an unreachable store |
 #![forbid(unsafe_code)]
@@ -39,6 +40,8 @@ pub mod limits;
 pub mod memory;
 pub mod planted;
 mod prefixed;
+mod range;
+mod read;
 pub mod replica;
 pub mod sequencer;
 mod space;
@@ -48,15 +51,14 @@ pub mod watch;
 pub mod wire;
 
 pub use commit::{CommitError, CommitId, Committed, Durability, Stamp, Transaction, Write};
-pub use contract::{
-    Commits, Direction, Entry, KeyRange, KeySpace, Level, Page, ReadError, Snapshot, Status, Value,
-    Watch, WatchSource,
-};
+pub use contract::{Commits, KeySpace, Snapshot, Status, Watch, WatchSource};
 #[cfg(feature = "exam")]
 #[expect(deprecated, reason = "released programs use them")]
 pub use deprecated::exam;
 pub use encoding::{Corrupt, KeyPart, KeyReader, KeyTuple};
 pub use fault::StoreFault;
 pub use prefixed::Prefixed;
+pub use range::KeyRange;
+pub use read::{Direction, Entry, Level, Page, ReadError, Value};
 pub use space::{Hold, Space, TransactError, Tx};
 pub use table::{Record, Table};

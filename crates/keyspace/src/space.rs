@@ -10,7 +10,7 @@ pub use hold::Hold;
 
 use crate::{
     CommitError, Committed, Corrupt, Direction, Durability, KeyRange, KeySpace, KeyTuple, Level,
-    Page, ReadError, Record, Snapshot, Table, Transaction, Value, Watch, Write,
+    Page, ReadError, Record, Snapshot, StoreFault, Table, Transaction, Value, Watch, Write,
 };
 use availability::Availability;
 use bytes::Bytes;
@@ -51,6 +51,21 @@ pub enum TransactError<E> {
     /// The deadline passed while the commit was under way: the outcome is unknown.
     #[error("the deadline passed while the commit was under way")]
     Elapsed,
+}
+
+impl<E: From<StoreFault>> TransactError<E> {
+    /// Converts to the error type of the block that ran the transaction: its own error, or a store fault.
+    #[must_use]
+    pub fn into_error(self) -> E {
+        match self {
+            Self::Refused(error) => error,
+            Self::Read(error) => StoreFault::from(error).into(),
+            Self::Corrupt(error) => StoreFault::from(error).into(),
+            Self::Commit(error) => StoreFault::from(error).into(),
+            Self::Contended => StoreFault::Contended.into(),
+            Self::Elapsed => StoreFault::Elapsed.into(),
+        }
+    }
 }
 
 impl Space {

@@ -1,6 +1,6 @@
 //! The time of a store on one machine, and that of a runtime. Both are the host's clock for as long as that is right.
 
-use super::{Reading, STEP_GRACE_PERIOD, TrackedClock, gate::Gate};
+use super::{Reading, STEP_GRACE_PERIOD, TOLERANCE, TrackedClock, gate::Gate};
 use crate::{KeySpace, Space};
 use outrigger_kernel::{Mono, Retimed, TimeSource, Wall, World};
 use std::{
@@ -11,8 +11,6 @@ use std::{
     time::Duration,
 };
 
-/// A host's clock that is this close to the store's time is used as it is: it has microseconds, and no network delay.
-pub const TOLERANCE: Duration = Duration::from_millis(200);
 /// How long a reference is used without a new reading. In between, telling the time takes no lock.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 

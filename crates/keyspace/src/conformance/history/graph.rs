@@ -4,7 +4,7 @@
 //! are longer than stacks are deep. It runs once per set of edge kinds, from the fewest to all, so that a cycle is
 //! named after the fewest kinds it needs.
 
-use super::append::Anomaly;
+use super::anomaly::Anomaly;
 use std::collections::{HashSet, VecDeque};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@
 //! able to fail: on hand-written bad histories, on good histories with one entry changed, and on engines with a planted
 //! bug ([`crate::planted`]).
 
+mod anomaly;
 pub mod append;
 mod graph;
 mod record;
