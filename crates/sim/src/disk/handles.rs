@@ -62,7 +62,7 @@ impl SimDisk {
         disk
     }
 
-    pub(super) fn over(state: DiskState, capacity_bytes: u64) -> Self {
+    fn over(state: DiskState, capacity_bytes: u64) -> Self {
         let recording = Recording { start: state.clone(), steps: Vec::new(), capacity_bytes };
         let fault_plan = FaultPlan::default();
         let lying_prefixes = Vec::new();
@@ -139,7 +139,11 @@ impl SimDisk {
     #[must_use]
     pub fn now(&self) -> Moment {
         let inner = self.inner.lock();
-        Moment::of(inner.recording.len(), inner.state.clone(), inner.recording.capacity_bytes)
+        Moment {
+            after: inner.recording.len(),
+            state: inner.state.clone(),
+            capacity_bytes: inner.recording.capacity_bytes,
+        }
     }
 
     /// The disk after a power cut now.
@@ -202,6 +206,21 @@ impl SimDisk {
 
     fn file(&self, id: FileId) -> Arc<dyn DiskFile> {
         Arc::new(SimFile { disk: self.clone(), id })
+    }
+}
+
+impl Moment {
+    /// The disk after a power cut at this moment.
+    #[must_use]
+    pub fn crash(&self, survivors: Survivors) -> SimDisk {
+        SimDisk::over(self.state.crash(survivors), self.capacity_bytes)
+    }
+
+    /// The disk after the process is killed at this moment: all writes are visible, and unsynced ones may still be lost
+    /// to a power cut.
+    #[must_use]
+    pub fn kill(&self) -> SimDisk {
+        SimDisk::over(self.state.clone(), self.capacity_bytes)
     }
 }
 

@@ -1,10 +1,6 @@
 //! A recording of every step of a simulated disk, so that a crash can be simulated after any of them.
 
-use super::{
-    SimDisk,
-    state::{DiskState, FileId, SyncOutcome},
-    survivors::Survivors,
-};
+use super::state::{DiskState, FileId, SyncOutcome};
 use std::sync::Arc;
 
 /// The steps of a disk since an initial image. Reads are not steps: they change nothing.
@@ -112,31 +108,14 @@ impl Recording {
 pub struct Moment {
     /// After how many steps.
     pub after: usize,
-    state: DiskState,
-    capacity_bytes: u64,
+    pub(super) state: DiskState,
+    pub(super) capacity_bytes: u64,
 }
 
 impl Moment {
-    pub(super) fn of(after: usize, state: DiskState, capacity_bytes: u64) -> Self {
-        Self { after, state, capacity_bytes }
-    }
-
     /// How many changes a power cut might lose.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.state.pending().len()
-    }
-
-    /// The disk after a power cut at this moment.
-    #[must_use]
-    pub fn crash(&self, survivors: Survivors) -> SimDisk {
-        SimDisk::over(self.state.crash(survivors), self.capacity_bytes)
-    }
-
-    /// The disk after the process is killed at this moment: all writes are visible, and unsynced ones may still be lost
-    /// to a power cut.
-    #[must_use]
-    pub fn kill(&self) -> SimDisk {
-        SimDisk::over(self.state.clone(), self.capacity_bytes)
     }
 }

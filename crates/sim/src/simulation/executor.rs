@@ -8,7 +8,7 @@
 //!
 //! Only the set of woken tasks matters, not the order of the wake-ups: some libraries wake in a nondeterministic order.
 
-use super::{clock::Clock, network::Links, trace::Trace};
+use super::{clock::Clock, links::Links, trace::Trace};
 use crate::random::Stream;
 use outrigger_kernel::{BoxFuture, whole_nanos};
 use parking_lot::{Mutex, MutexGuard};

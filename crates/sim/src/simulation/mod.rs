@@ -12,7 +12,8 @@
 //! | `executor.rs` | the executor: which tasks are ready, what happens next |
 //! | `node.rs` | [`Node`], and [`Process`] with its clocks, timers and tasks |
 //! | `clock.rs` | clocks that drift and jump |
-//! | `network.rs` | [`Network`] and its [`LinkQuality`] |
+//! | `links.rs` | what happens to a message: [`LinkQuality`], and cut links |
+//! | `network.rs` | [`Network`], which changes the links |
 //! | `trace.rs` | what happened, as a number and as lines |
 //!
 //! The code under test needs no async runtime: it waits through wakers only, and its time and tasks come from its
@@ -23,13 +24,15 @@
 
 mod clock;
 mod executor;
+mod links;
 mod network;
 mod node;
 #[cfg(test)]
 mod tests;
 mod trace;
 
-pub use network::{LinkQuality, Network};
+pub use links::LinkQuality;
+pub use network::Network;
 pub use node::{Node, Process};
 
 use crate::random::Stream;
