@@ -11,15 +11,17 @@
 //! urgent work is done in between: writing a sealed layer and dropping retired layers. Compaction waits.
 
 use crate::{
-    batch::{NewIndex, Sealed},
-    engine::Engine,
+    batch::{Batch, NewIndex, Sealed},
     expiry_lookup::{self, FoundExpiries, WantedExpiries},
     index::{Checkpoint, Eraser, Index, IndexError},
     layer::Layer,
     log::{self, History, Position},
+    pipeline::Pipeline,
     planted::{self, Bug},
+    shared::Shared,
     store,
 };
+use outrigger_kernel::{World, disk::Disk};
 use outrigger_keyspace::ReadError;
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -47,6 +49,11 @@ const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const LOOKUP_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Checkpointer {
+    /// Takes the new indexes and the expiries to the committer.
+    pipeline: Arc<Pipeline>,
+    shared: Arc<Shared>,
+    world: Arc<dyn World>,
+    disk: Arc<dyn Disk>,
     index: Mutex<Option<Index>>,
     pub(crate) eraser: Eraser,
     history: Arc<History>,
@@ -88,9 +95,21 @@ impl Tasks {
 }
 
 impl Checkpointer {
-    pub(crate) fn new(index: Index, history: Arc<History>, log_bytes_kept: u64) -> Self {
+    pub(crate) fn new(
+        pipeline: Arc<Pipeline>,
+        shared: Arc<Shared>,
+        world: Arc<dyn World>,
+        disk: Arc<dyn Disk>,
+        index: Index,
+        history: Arc<History>,
+        log_bytes_kept: u64,
+    ) -> Self {
         let tasks = Tasks { depends_on_readers: index.has_many_runs(), ..Tasks::default() };
         Self {
+            pipeline,
+            shared,
+            world,
+            disk,
             eraser: index.eraser.clone(),
             index: Mutex::new(Some(index)),
             history,
@@ -102,9 +121,22 @@ impl Checkpointer {
         }
     }
 
+    /// Takes over the work that `batch` leaves, once the batch is visible.
+    pub(crate) fn take_work(&self, batch: &mut Batch) {
+        if let Some(layer) = batch.retired.take() {
+            self.retire(layer);
+        }
+        if let Some(wanted) = batch.wanted.take() {
+            self.request_lookup(wanted);
+        }
+        if let (Some(sealed), Some(position)) = (batch.sealed.take(), batch.position) {
+            self.submit(sealed, position, batch.seals);
+        }
+    }
+
     /// Submits a layer whose frames end at `position` and are on disk. `is_store_idle` says that little or nothing
     /// was written for a while.
-    pub(crate) fn submit(&self, sealed: Sealed, position: Position, is_store_idle: bool) {
+    fn submit(&self, sealed: Sealed, position: Position, is_store_idle: bool) {
         let mut tasks = self.tasks.lock();
         (tasks.job, tasks.is_store_idle) = (Some((sealed, position)), is_store_idle);
         drop(tasks);
@@ -122,10 +154,10 @@ impl Checkpointer {
     }
 
     /// Runs the pending expiry lookup; returns whether there was one.
-    fn look_up(&self, engine: &Engine) -> bool {
+    fn look_up(&self) -> bool {
         let lookup_lock = self.lookup_lock.lock();
         let Some(wanted) = self.tasks.lock().wanted.clone() else { return false };
-        let found = match expiry_lookup::find(&wanted, &mut || self.do_urgent_work(engine)) {
+        let found = match expiry_lookup::find(&wanted, &mut || self.do_urgent_work()) {
             Ok(found) => found,
             Err(ReadError::Unavailable(reason)) => {
                 tracing::warn!(reason, "the expiry times of keys cannot be read now; retrying");
@@ -144,14 +176,14 @@ impl Checkpointer {
         self.tasks.lock().wanted = None;
         drop(lookup_lock);
         if let Some(found) = found {
-            engine.pipeline.offer_expiries(found);
+            self.pipeline.offer_expiries(found);
         }
         true
     }
 
     /// Does the work that cannot wait for the end of an expiry lookup; returns `false` if the lookup should be
     /// cancelled.
-    fn do_urgent_work(&self, engine: &Engine) -> bool {
+    fn do_urgent_work(&self) -> bool {
         let mut tasks = self.tasks.lock();
         let retired = std::mem::take(&mut tasks.retired);
         let has_job = tasks.job.is_some() && !tasks.lacks_room;
@@ -159,18 +191,18 @@ impl Checkpointer {
         drop(tasks);
         drop(retired);
         if has_job {
-            self.write(engine, &mut |_bytes| self.pause(engine));
+            self.write(&mut |_bytes| self.pause());
         }
-        !is_stopped && !engine.pipeline.is_closing()
+        !is_stopped && !self.pipeline.is_closing()
     }
 
-    pub(crate) fn retire(&self, layer: Layer) {
+    fn retire(&self, layer: Layer) {
         self.tasks.lock().retired.push(layer);
         self.wakeup.notify_one();
     }
 
     /// The thread's loop; runs until `end` is called.
-    pub(crate) fn run(&self, engine: &Engine) {
+    pub(crate) fn run(&self) {
         loop {
             let mut tasks = self.tasks.lock();
             while tasks.is_idle() {
@@ -194,20 +226,20 @@ impl Checkpointer {
             let retired = std::mem::take(&mut tasks.retired);
             drop(tasks);
             drop(retired);
-            let pace = &mut |_bytes| self.pause(engine);
-            if !self.write(engine, pace) {
-                self.maintain_step(engine, pace);
+            let pace = &mut |_bytes| self.pause();
+            if !self.write(pace) {
+                self.maintain_step(pace);
             }
         }
     }
 
     /// Writes the sealed layer, or waits until another thread has. Returns whether there was a layer, and space for it.
-    pub(crate) fn write(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
+    pub(crate) fn write(&self, pace: &mut dyn FnMut(usize)) -> bool {
         let mut index = self.index.lock();
         let job = self.tasks.lock().job.take();
         match (&mut *index, job) {
             (Some(index), Some((sealed, position))) => {
-                let unwritten = self.checkpoint(index, sealed, position, engine, pace);
+                let unwritten = self.checkpoint(index, sealed, position, pace);
                 let is_written = unwritten.is_none();
                 if let Some(sealed) = unwritten {
                     // Put the job back only on failure: after a success the next layer may have been submitted already.
@@ -221,14 +253,14 @@ impl Checkpointer {
     }
 
     /// Writes the sealed layer without pauses; if another thread is writing it, that thread stops pausing too.
-    pub(crate) fn finish(&self, engine: &Engine) {
+    pub(crate) fn finish(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
-        self.write(engine, &mut |_bytes| ());
+        self.write(&mut |_bytes| ());
     }
 
     /// Runs the pending expiry lookup and one step of compaction, if requested. Returns whether there was any work.
-    pub(crate) fn maintain_step(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
-        let looked_up = self.look_up(engine);
+    pub(crate) fn maintain_step(&self, pace: &mut dyn FnMut(usize)) -> bool {
+        let looked_up = self.look_up();
         let mut index = self.index.lock();
         let asked = std::mem::take(&mut self.tasks.lock().needs_compaction);
         let Some(index) = index.as_mut().filter(|_| asked) else { return looked_up };
@@ -241,10 +273,10 @@ impl Checkpointer {
                 tasks.depends_on_readers = !more && (index.has_obsolete() || index.has_many_runs());
                 drop(tasks);
                 if !more {
-                    self.release(index, engine);
+                    self.release(index);
                 }
                 if !Arc::ptr_eq(&before, &after) {
-                    engine.pipeline.offer_index(NewIndex { index: after, holds_sealed: false });
+                    self.pipeline.offer_index(NewIndex { index: after, holds_sealed: false });
                 }
             }
             // Deletes free space, and the next layer triggers compaction again.
@@ -256,15 +288,15 @@ impl Checkpointer {
                      goes on; restore the store from a backup"
                 );
             }
-            Err(error) => engine.fail(format!("writing the index failed: {error}")),
+            Err(error) => self.fail(format!("writing the index failed: {error}")),
         }
         true
     }
 
     /// Sleeps briefly so that others can use the disk, unless a commit or other work is waiting.
-    fn pause(&self, engine: &Engine) {
+    fn pause(&self) {
         let asked = |tasks: &Tasks| tasks.job.is_some() || tasks.wanted.is_some();
-        let waits = || engine.pipeline.is_held() || asked(&self.tasks.lock());
+        let waits = || self.pipeline.is_held() || asked(&self.tasks.lock());
         if !self.is_urgent.load(Ordering::Relaxed) && !waits() {
             thread::sleep(PAUSE);
         }
@@ -276,7 +308,6 @@ impl Checkpointer {
         index: &mut Index,
         sealed: Sealed,
         position: Position,
-        engine: &Engine,
         pace: &mut dyn FnMut(usize),
     ) -> Option<Sealed> {
         let forgets = planted::is(Bug::ForgetIdsAtCheckpoint);
@@ -287,40 +318,46 @@ impl Checkpointer {
         }
         match index.apply(sealed.layer.iter(), checkpoint, pace) {
             Ok(view) => {
-                self.release(index, engine);
-                let log_bytes = store::bytes(&*engine.disk, log::owns);
+                self.release(index);
+                let log_bytes = store::bytes(&*self.disk, log::owns);
                 index.set_idle(self.tasks.lock().is_store_idle.then_some(log_bytes));
-                engine.shared.statistics.note_checkpoint(engine.world.mono());
+                self.shared.statistics.note_checkpoint(self.world.mono());
                 self.tasks.lock().needs_compaction = true;
-                engine.pipeline.offer_index(NewIndex { index: view, holds_sealed: true });
+                self.pipeline.offer_index(NewIndex { index: view, holds_sealed: true });
             }
             Err(IndexError::Full(_)) => {
                 tracing::warn!("there is no room to write the index; free some space");
                 // Release the retained log first.
                 self.history.release(&index.view().checkpoint().log, 0);
-                if engine.pipeline.is_closing() {
+                if self.pipeline.is_closing() {
                     // When closing, no commit should wait for space: the log is replayed when the store is opened.
-                    engine.pipeline.release();
+                    self.pipeline.release();
                 }
                 return Some(sealed);
             }
-            Err(IndexError::Damaged(what)) => engine.fail(format!(
+            Err(IndexError::Damaged(what)) => self.fail(format!(
                 "the index cannot be written: stored data is damaged ({what}); restore the store from a backup"
             )),
-            Err(error) => engine.fail(format!("writing the index failed: {error}")),
+            Err(error) => self.fail(format!("writing the index failed: {error}")),
         }
         None
     }
 
     /// Releases the log that the index covers, except for the retained history: `log_bytes_kept`, or less if the disk
     /// is nearly full or the store is small.
-    fn release(&self, index: &Index, engine: &Engine) {
+    fn release(&self, index: &Index) {
         let view = index.view();
-        let free_bytes = engine.disk.room().map_or(u64::MAX, |room| room.free_bytes);
+        let free_bytes = self.disk.room().map_or(u64::MAX, |room| room.free_bytes);
         let index_limit = (view.bytes() / HISTORY_INDEX_DIVISOR).max(HISTORY_BYTES_MIN);
         let kept =
             self.log_bytes_kept.min(free_bytes / HISTORY_FREE_SPACE_DIVISOR).min(index_limit);
         self.history.release(&view.checkpoint().log, kept);
+    }
+
+    /// Stops the engine for good: commits are refused from now on.
+    fn fail(&self, reason: String) {
+        self.shared.failure.note(reason);
+        self.pipeline.release();
     }
 
     /// Stops the thread, and drops the index once no lookup reads it.

@@ -55,12 +55,12 @@ impl Driver {
 
     /// Writes a sealed layer into the index; `false` when there is none. The next batch switches to the new index.
     pub fn checkpoint(&mut self) -> bool {
-        self.engine.checkpointer.write(&self.engine, &mut |_bytes| ())
+        self.engine.checkpointer.write(&mut |_bytes| ())
     }
 
     /// Runs one step of compaction; `false` when there was nothing to do.
     pub fn tidy(&mut self) -> bool {
-        self.engine.checkpointer.maintain_step(&self.engine, &mut |_bytes| ())
+        self.engine.checkpointer.maintain_step(&mut |_bytes| ())
     }
 
     /// Finishes the queued commits, and closes the store.
@@ -84,8 +84,8 @@ impl InFlight {
 
     /// Makes the batch visible and sends its results. All earlier batches must be published first.
     pub fn publish(self) {
-        if let Some(mut publisher) = self.engine.pipeline.try_publisher() {
-            publisher.publish(self.batch, &self.engine);
+        if let Some(publisher) = self.engine.pipeline.try_publisher() {
+            self.engine.publish(&publisher, self.batch);
             self.engine.pipeline.return_publisher(publisher);
         }
     }

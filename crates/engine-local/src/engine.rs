@@ -19,6 +19,8 @@ use crate::{
     committer::Committer,
     log,
     pipeline::{Next, Pipeline, Stages, WorkerTask},
+    planted::{self, Bug},
+    publisher::Publisher,
     shared::Shared,
     store,
 };
@@ -34,7 +36,7 @@ use std::{
 };
 
 pub(crate) struct Engine {
-    pub(crate) pipeline: Pipeline,
+    pub(crate) pipeline: Arc<Pipeline>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) world: Arc<dyn World>,
@@ -52,7 +54,7 @@ impl Engine {
         let threads: [(&str, Work); 3] = [
             ("committer", Self::serve),
             ("committer", Self::serve),
-            ("checkpointer", |engine| engine.checkpointer.run(engine)),
+            ("checkpointer", |engine| engine.checkpointer.run()),
         ];
         for (name, work) in threads {
             let engine = self.clone();
@@ -108,10 +110,28 @@ impl Engine {
         committer.finish(&mut batch);
         self.pipeline.return_committer(committer);
         writer.write(&mut batch);
-        let mut publisher = self.pipeline.exchange(writer, batch.results.len())?;
-        publisher.publish(batch, self);
+        let publisher = self.pipeline.exchange(writer, batch.results.len())?;
+        self.publish(&publisher, batch);
         self.pipeline.return_publisher(publisher);
         Some(())
+    }
+
+    /// Runs the last stage of a written batch, and passes on what the batch leaves for the checkpointer and the queues.
+    pub(crate) fn publish(&self, publisher: &Publisher, mut batch: Batch) {
+        if batch.failed.is_none() || planted::is(Bug::ShowWhatFailed) {
+            publisher.make_visible(&mut batch);
+            self.checkpointer.take_work(&mut batch);
+        }
+        if batch.failed.is_some() {
+            self.pipeline.release();
+        }
+        publisher.send_results(&mut batch);
+
+        self.pipeline.return_capacity(batch.capacity);
+        if let Some(step) = batch.step {
+            self.pipeline.notify_stepped(step);
+        }
+        self.shared.frames.put_back(batch.frame);
     }
 
     /// Runs a commit on the caller's thread if the pipeline is idle; otherwise returns it. This blocks the caller for
@@ -132,9 +152,9 @@ impl Engine {
     /// Writes the layers in memory into the index and closes the store.
     pub(crate) fn shut(&self, mut stages: Stages) {
         // First write the sealed layer, then seal and write the active layer.
-        self.checkpointer.finish(self);
+        self.checkpointer.finish();
         self.run_empty_batch(&mut stages, Some(IdleTask::Seal));
-        self.checkpointer.finish(self);
+        self.checkpointer.finish();
         self.run_empty_batch(&mut stages, None);
         let Stages { committer, writer, publisher } = stages;
         drop(committer);
@@ -158,13 +178,7 @@ impl Engine {
         stages.committer.begin(&mut batch, &mut input);
         stages.committer.finish(&mut batch);
         stages.writer.write(&mut batch);
-        stages.publisher.publish(batch, self);
-    }
-
-    /// Stops the engine for good: commits are refused from now on.
-    pub(crate) fn fail(&self, reason: String) {
-        self.shared.failure.note(reason);
-        self.pipeline.release();
+        self.publish(&stages.publisher, batch);
     }
 
     /// Stops serving commits and releases the store, except for the views that readers hold.
@@ -194,7 +208,8 @@ struct StopGuard<'a>(&'a Engine);
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.0.fail("a thread of the engine ended by a panic".to_owned());
+            self.0.shared.failure.note("a thread of the engine ended by a panic".to_owned());
+            self.0.pipeline.release();
             self.0.pipeline.end();
             self.0.pipeline.notify_closed();
         }

@@ -27,9 +27,10 @@
 //! | module | |
 //! |---|---|
 //! | `local` | the public handle |
+//! | `engine` | the threads, which join the pipeline, its stages and the checkpointer |
 //! | `pipeline`, `lanes` | the commit queues, and which worker runs which stage |
 //! | `committer`, `writer`, `publisher` | the three stages of a `batch` |
-//! | `layer`, `stack`, `view` | the memtable, the read path over memory and disk, the published snapshot |
+//! | `layer`, `stack`, `view`, `hints` | the memtable, the read path over memory and disk, the published snapshot, what readers tell the committer |
 //! | `log`, `index`, `record` | the files on disk, and their encoding |
 //! | `checkpointer` | from memory into the index |
 //! | `replica` | the same log and index as the storage of a cluster's node |
@@ -61,6 +62,7 @@ mod error;
 mod expiry_lookup;
 mod folder;
 mod headroom;
+mod hints;
 mod index;
 mod lanes;
 mod layer;

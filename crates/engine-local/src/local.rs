@@ -1,7 +1,7 @@
 //! [`Local`], the engine's public handle: opens a folder, passes commits to the pipeline, and reads the published view.
 
 use crate::{
-    BackupError, Driver, EngineStats, OpenError, Options, backup,
+    Backup, BackupError, BackupUpdate, Driver, EngineStats, OpenError, Options, backup,
     batch::{IdleTask, NextState, Queued},
     checkpointer::Checkpointer,
     committer::Committer,
@@ -9,10 +9,11 @@ use crate::{
     error::from_io,
     folder::{self, Lock},
     headroom::Headroom,
+    hints::Hints,
     log::Preparation,
     pipeline::{Pipeline, Refused, Stages},
     publisher::Publisher,
-    shared::{Failure, FramePool, Hints, Shared},
+    shared::{Failure, FramePool, Shared},
     stats::EngineCounters,
     store::{self, Location, Store},
     time::Time,
@@ -145,11 +146,21 @@ impl Local {
         let stages = Stages {
             committer: Box::new(committer),
             writer: Box::new(Writer::new(log, world.clone(), shared.clone(), last.revision)),
-            publisher: Publisher::new(lock),
+            publisher: Publisher::new(shared.clone(), lock),
         };
+        let pipeline = Arc::new(Pipeline::new(stages, options));
+        let checkpointer = Checkpointer::new(
+            pipeline.clone(),
+            shared.clone(),
+            world.clone(),
+            disk.clone(),
+            index,
+            history.clone(),
+            options.log_bytes_kept,
+        );
         Ok(Arc::new(Engine {
-            pipeline: Pipeline::new(stages, options),
-            checkpointer: Checkpointer::new(index, history.clone(), options.log_bytes_kept),
+            pipeline,
+            checkpointer,
             shared,
             world,
             disk,
@@ -335,8 +346,18 @@ impl Local {
         }
     }
 
-    pub(crate) fn backup_source(&self) -> Result<backup::Source, ReadError> {
+    fn backup_source(&self) -> Result<backup::Source, ReadError> {
         Ok(backup::Source { view: self.current()?, history: self.engine.history.clone() })
+    }
+}
+
+impl Backup {
+    /// Writes what it lacks of `local`.
+    ///
+    /// # Errors
+    /// See [`BackupError`].
+    pub fn update_from_local(&self, local: &Local) -> Result<BackupUpdate, BackupError> {
+        self.update_from_source(&local.backup_source()?)
     }
 }
 

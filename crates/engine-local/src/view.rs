@@ -1,6 +1,6 @@
 //! A published snapshot of the store: shared by all readers until the next one, and valid for as long as it is held.
 
-use crate::{batch::NextState, folder::Lock, log::Position, shared::Hints, stack::Stack};
+use crate::{batch::NextState, folder::Lock, hints::Hints, log::Position, stack::Stack};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{

@@ -4,11 +4,11 @@ use super::{
     BackupError, Goal, Restored, Verified,
     manifest::BackupManifest,
     restore::{self, Selection},
-    take::{self, BackupUpdate, Increment},
+    take::{self, BackupUpdate, Increment, Source},
     verify::verify_backup,
 };
 use crate::{
-    Local, Options,
+    Options,
     folder::{self, Lock},
     log::Position,
 };
@@ -61,15 +61,12 @@ impl Backup {
         &*self.disk
     }
 
-    /// Writes what it lacks of `local`.
-    ///
-    /// # Errors
-    /// See [`BackupError`].
-    pub fn update_from_local(&self, local: &Local) -> Result<BackupUpdate, BackupError> {
-        take::prepare(&local.backup_source()?, &*self.disk, &self.place)
+    /// Writes what it lacks of `source`.
+    pub(crate) fn update_from_source(&self, source: &Source) -> Result<BackupUpdate, BackupError> {
+        take::prepare(source, &*self.disk, &self.place)
     }
 
-    /// The same for any `engine`, whose reads run on `runtime`. It is incremental if the engine [has its commits](KeySpace::commits_after).
+    /// Writes what it lacks of any `engine`, whose reads run on `runtime`. It is incremental if the engine [has its commits](KeySpace::commits_after).
     ///
     /// # Errors
     /// See [`BackupError`].

@@ -63,13 +63,10 @@ fn no_expiries_are_looked_up_once_the_store_is_closed() {
         .checkpointer
         .request_lookup(WantedExpiries { from: (Wall(10), Bytes::from_static(b"k")), stack });
     thread::scope(|scope| {
-        scope.spawn(|| engine.checkpointer.maintain_step(engine, &mut |_bytes| ()));
+        scope.spawn(|| engine.checkpointer.maintain_step(&mut |_bytes| ()));
         has_begun.recv().unwrap();
         engine.checkpointer.end();
         assert!(has_returned.load(Ordering::SeqCst));
     });
-    assert!(
-        !engine.checkpointer.maintain_step(engine, &mut |_bytes| ()),
-        "nothing is wanted any more"
-    );
+    assert!(!engine.checkpointer.maintain_step(&mut |_bytes| ()), "nothing is wanted any more");
 }
