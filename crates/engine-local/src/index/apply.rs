@@ -8,21 +8,16 @@ use super::{
     cell::{CellRef, Content, END, Family, Item, cut, encode_expiry, is_point},
     merge::MergedRows,
     run::Run,
-    table::Table,
-    values::{Values, ValuesWriter},
-    writer::TableWriter,
+    run_writer::{Paced, RunWriter},
 };
 use crate::{
     layer::{Cell, Key},
     planted::{self, Bug},
-    record::{self, ValuePointer},
+    record,
 };
 use bytes::{Bytes, BytesMut};
 use outrigger_keyspace::{Direction, ReadError};
 use std::sync::Arc;
-
-/// The bytes of work between two calls of the pace callback.
-const PACE_BYTES: usize = 256 << 10;
 
 impl Index {
     /// Writes a layer's ordered `cells` as a new run, and records that the index covers everything up to `checkpoint`.
@@ -71,14 +66,100 @@ impl Index {
             }
         });
         let mut rows = RunWriter::new(self, self.sizes.table_bytes);
-        rows.push_cells(state, Family::Rows, cells, pace)?;
+        push_cells(&mut rows, state, Family::Rows, cells, pace)?;
         let rows = rows.finish(state)?;
         let mut tables = RunWriter::new(self, self.sizes.table_bytes);
-        tables.push_cells(state, Family::Expiries, expiring.into_iter(), pace)?;
+        push_cells(&mut tables, state, Family::Expiries, expiring.into_iter(), pace)?;
         let mut tables = tables.finish(state)?;
         tables.extend(rows);
         Ok(Run { tables, from: Bytes::new() })
     }
+}
+
+/// Adds the entries of `family` for a layer's cells.
+fn push_cells<'c>(
+    writer: &mut RunWriter<'_>,
+    state: &mut State,
+    family: Family,
+    cells: impl Iterator<Item = (&'c Key, &'c Cell)>,
+    pace: &mut Paced<'_, '_>,
+) -> Result<(), IndexError> {
+    let below = state.runs.clone();
+    let mut joiner = ExtentJoiner::new(&below);
+    let mut sample = OverwriteSample::new(&below);
+    let mut narrow = NarrowExtents::new(&below);
+    let mut copies = ByteArena::default();
+    let mut name = Vec::new();
+    let mut head = Vec::new();
+    for (key, cell) in cells {
+        name.clear();
+        name.push(family as u8);
+        name.extend_from_slice(cut(key));
+        let value = match cell {
+            Cell::Live(value) => value,
+            Cell::Deleted { .. } if planted::is(Bug::ForgetRemovals) => continue,
+            Cell::Deleted { end } => {
+                let start = copies.copy(&name);
+                let end = family.end(end.as_deref().map(cut));
+                if start < end
+                    && let Some(extent) = joiner.push(start, end)?
+                {
+                    push_extent(writer, state, extent, &mut narrow, pace)?;
+                }
+                continue;
+            }
+        };
+        head.clear();
+        let rest = match (family, value.expires_at) {
+            (Family::Rows, expires_at) if writer.is_separated(value.bytes.len()) => {
+                let pointer = writer.push_value(state, &value.bytes, pace)?;
+                record::encode_separated(value.revision, expires_at, &pointer, &mut head);
+                &[]
+            }
+            (Family::Rows, expires_at) => {
+                record::encode_head(value.revision, expires_at, false, &mut head);
+                &value.bytes[..]
+            }
+            (Family::Expiries, Some(due)) => {
+                head.extend_from_slice(&encode_expiry(due));
+                &[]
+            }
+            (Family::Expiries, None) => continue,
+        };
+        if let Some(extent) = joiner.take() {
+            push_extent(writer, state, extent, &mut narrow, pace)?;
+        }
+        let cell = CellRef { key: &name, content: Content::Put(&head, rest) };
+        sample.observe(&name, name.len() + value.bytes.len())?;
+        writer.push(state, &cell, pace)?;
+    }
+    if let Some(extent) = joiner.take() {
+        push_extent(writer, state, extent, &mut narrow, pace)?;
+    }
+    writer.add_hidden_bytes(sample.hidden_bytes() + narrow.hidden_bytes());
+    Ok(())
+}
+
+/// Adds an extent, and estimates the bytes that it hides.
+fn push_extent(
+    writer: &mut RunWriter<'_>,
+    state: &mut State,
+    (start, end): (Bytes, Bytes),
+    narrow: &mut NarrowExtents<'_>,
+    pace: &mut Paced<'_, '_>,
+) -> Result<(), IndexError> {
+    let mut hidden = 0;
+    if !is_point(&start, &end) {
+        for run in &state.runs {
+            hidden += run.bytes_between(&start, &end)?;
+        }
+    }
+    if hidden == 0 {
+        narrow.observe(&start, &end)?;
+    }
+    writer.push(state, &CellRef { key: &start, content: Content::Deleted(&end) }, pace)?;
+    writer.add_hidden_bytes(hidden);
+    Ok(())
 }
 
 /// An arena that copies many small byte strings into each large allocation.
@@ -94,236 +175,6 @@ impl ByteArena {
         }
         self.0.extend_from_slice(bytes);
         self.0.split().freeze()
-    }
-}
-
-/// Counts the bytes of work and calls the pace callback.
-pub(super) struct Paced<'a, 'b> {
-    pace: &'a mut Pace<'b>,
-    bytes: usize,
-}
-
-impl<'a, 'b> Paced<'a, 'b> {
-    pub(super) fn new(pace: &'a mut Pace<'b>) -> Self {
-        Self { pace, bytes: 0 }
-    }
-
-    pub(super) fn add_work(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        if self.bytes >= PACE_BYTES {
-            (self.pace)(self.bytes);
-            self.bytes = 0;
-        }
-    }
-}
-
-/// The tables of a run being written.
-pub(super) struct RunWriter<'a> {
-    index: &'a Index,
-    table_bytes: u64,
-    writer: Option<TableWriter>,
-    values: Option<ValuesWriter>,
-    /// Bytes of large values that were stored inline with their rows.
-    inline: usize,
-    done: Vec<Arc<Table>>,
-    /// The approximate bytes in older runs that the current table's cells hide.
-    hidden: u64,
-}
-
-impl<'a> RunWriter<'a> {
-    pub(super) fn new(index: &'a Index, table_bytes: u64) -> Self {
-        Self {
-            index,
-            table_bytes,
-            writer: None,
-            values: None,
-            inline: 0,
-            done: Vec::new(),
-            hidden: 0,
-        }
-    }
-
-    /// The size of all tables so far, with their separated values.
-    pub(super) fn all_bytes(&self) -> u64 {
-        let done = self.done.iter().map(|table| table.info.all_bytes());
-        done.chain(self.writer.as_ref().map(TableWriter::all_bytes)).sum()
-    }
-
-    /// The size of the current table so far.
-    pub(super) fn open_bytes(&self) -> u64 {
-        self.writer.as_ref().map_or(0, TableWriter::bytes)
-    }
-
-    /// Adds the entries of `family` for a layer's cells.
-    fn push_cells<'c>(
-        &mut self,
-        state: &mut State,
-        family: Family,
-        cells: impl Iterator<Item = (&'c Key, &'c Cell)>,
-        pace: &mut Paced<'_, '_>,
-    ) -> Result<(), IndexError> {
-        let below = state.runs.clone();
-        let mut joiner = ExtentJoiner::new(&below);
-        let mut sample = OverwriteSample::new(&below);
-        let mut narrow = NarrowExtents::new(&below);
-        let mut copies = ByteArena::default();
-        let mut name = Vec::new();
-        let mut head = Vec::new();
-        for (key, cell) in cells {
-            name.clear();
-            name.push(family as u8);
-            name.extend_from_slice(cut(key));
-            let value = match cell {
-                Cell::Live(value) => value,
-                Cell::Deleted { .. } if planted::is(Bug::ForgetRemovals) => continue,
-                Cell::Deleted { end } => {
-                    let start = copies.copy(&name);
-                    let end = family.end(end.as_deref().map(cut));
-                    if start < end
-                        && let Some(extent) = joiner.push(start, end)?
-                    {
-                        self.push_extent(state, extent, &mut narrow, pace)?;
-                    }
-                    continue;
-                }
-            };
-            head.clear();
-            let rest = match (family, value.expires_at) {
-                (Family::Rows, expires_at) if self.is_separated(value.bytes.len()) => {
-                    let pointer = self.push_value(state, &value.bytes, pace)?;
-                    record::encode_separated(value.revision, expires_at, &pointer, &mut head);
-                    &[]
-                }
-                (Family::Rows, expires_at) => {
-                    record::encode_head(value.revision, expires_at, false, &mut head);
-                    &value.bytes[..]
-                }
-                (Family::Expiries, Some(due)) => {
-                    head.extend_from_slice(&encode_expiry(due));
-                    &[]
-                }
-                (Family::Expiries, None) => continue,
-            };
-            if let Some(extent) = joiner.take() {
-                self.push_extent(state, extent, &mut narrow, pace)?;
-            }
-            let cell = CellRef { key: &name, content: Content::Put(&head, rest) };
-            sample.observe(&name, name.len() + value.bytes.len())?;
-            self.push(state, &cell, pace)?;
-        }
-        if let Some(extent) = joiner.take() {
-            self.push_extent(state, extent, &mut narrow, pace)?;
-        }
-        self.add_hidden_bytes(sample.hidden_bytes() + narrow.hidden_bytes());
-        Ok(())
-    }
-
-    pub(super) fn push(
-        &mut self,
-        state: &mut State,
-        cell: &CellRef<'_>,
-        pace: &mut Paced<'_, '_>,
-    ) -> Result<(), IndexError> {
-        if self.open_bytes() >= self.table_bytes {
-            self.end_table()?;
-        }
-        let writer = match &mut self.writer {
-            Some(writer) => writer,
-            none => {
-                let disk = &*self.index.disk;
-                let id = Index::next_id(state);
-                none.insert(TableWriter::new(disk, id, self.index.sizes.block_bytes)?)
-            }
-        };
-        writer.push(cell)?;
-        pace.add_work(cell.bytes());
-        Ok(())
-    }
-
-    /// Whether the next value, of size `bytes`, goes into a value file.
-    fn is_separated(&mut self, bytes: usize) -> bool {
-        let sizes = &self.index.sizes;
-        let large = bytes >= sizes.separated_bytes;
-        if large && self.values.is_none() && self.inline + bytes <= sizes.inline_bytes {
-            self.inline += bytes;
-            return false;
-        }
-        large
-    }
-
-    /// Adds a separated value.
-    pub(super) fn push_value(
-        &mut self,
-        state: &mut State,
-        value: &[u8],
-        pace: &mut Paced<'_, '_>,
-    ) -> Result<ValuePointer, IndexError> {
-        if self.values.as_ref().is_some_and(|values| values.bytes() >= self.table_bytes) {
-            self.end_values(state)?;
-        }
-        let values = match &mut self.values {
-            Some(values) => values,
-            none => none.insert(ValuesWriter::new(&*self.index.disk, Index::next_id(state))?),
-        };
-        let pointer = values.push(value)?;
-        pace.add_work(value.len());
-        Ok(pointer)
-    }
-
-    fn end_values(&mut self, state: &mut State) -> Result<(), IndexError> {
-        if let Some(values) = self.values.take() {
-            state.written.push(Values::new(values.finish()?, self.index.disk.clone()));
-        }
-        Ok(())
-    }
-
-    /// Adds an extent, and estimates the bytes that it hides.
-    fn push_extent(
-        &mut self,
-        state: &mut State,
-        (start, end): (Bytes, Bytes),
-        narrow: &mut NarrowExtents<'_>,
-        pace: &mut Paced<'_, '_>,
-    ) -> Result<(), IndexError> {
-        let mut hidden = 0;
-        if !is_point(&start, &end) {
-            for run in &state.runs {
-                hidden += run.bytes_between(&start, &end)?;
-            }
-        }
-        if hidden == 0 {
-            narrow.observe(&start, &end)?;
-        }
-        self.push(state, &CellRef { key: &start, content: Content::Deleted(&end) }, pace)?;
-        self.add_hidden_bytes(hidden);
-        Ok(())
-    }
-
-    /// Adds `bytes` to the estimate of data hidden in older runs.
-    pub(super) fn add_hidden_bytes(&mut self, bytes: u64) {
-        self.hidden += bytes;
-    }
-
-    /// Ends the table being written, if there is one.
-    pub(super) fn end_table(&mut self) -> Result<(), IndexError> {
-        if let Some(mut writer) = self.writer.take() {
-            writer.add_hidden_bytes(std::mem::take(&mut self.hidden));
-            self.done.push(self.index.table(writer.finish()?));
-        }
-        Ok(())
-    }
-
-    /// Adds an existing table without rewriting it; its keys must come after all keys added before.
-    pub(super) fn add_existing_table(&mut self, table: Arc<Table>) -> Result<(), IndexError> {
-        self.end_table()?;
-        self.done.push(table);
-        Ok(())
-    }
-
-    pub(super) fn finish(mut self, state: &mut State) -> Result<Vec<Arc<Table>>, IndexError> {
-        self.end_values(state)?;
-        self.end_table()?;
-        Ok(self.done)
     }
 }
 

@@ -17,12 +17,6 @@ const KIND_DELETED: u8 = 2;
 const KIND_DELETED_KEY: u8 = 3;
 const CELL_HEAD_BYTES: usize = 7;
 
-/// The checksum of bytes at offset `at` of the file `file`; the same bytes elsewhere have a different checksum.
-pub(super) fn checksum(bytes: &[u8], file: u64, at: u64) -> u64 {
-    let seed = file.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ at;
-    xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed)
-}
-
 /// Builds a block at the end of its file's write buffer.
 #[derive(Debug, Default)]
 pub(super) struct BlockBuilder {

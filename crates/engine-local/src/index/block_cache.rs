@@ -1,24 +1,20 @@
-//! Block cache shared by all readers: bounds the memory of blocks, and of tables' block maps and Bloom filters (least
-//! recently used first). Also counts how much scans have read, which tells when runs are worth merging.
+//! Block cache shared by all readers: bounds the memory of blocks. Also counts how much scans have read, which tells
+//! when runs are worth merging.
 //!
 //! Blocks are cached direct-mapped: each block has one slot, and stays until another block needs that slot. This needs
 //! no accounting and no lock. Frequently read blocks mostly stay; an evicted block is read again.
 
-use super::{BLOCK_BYTES, block::Block, table::Table};
+use super::{BLOCK_BYTES, block::Block};
 use arc_swap::ArcSwapOption;
-use parking_lot::Mutex;
 use std::sync::{
-    Arc, Weak,
+    Arc,
     atomic::{AtomicU64, Ordering},
 };
 
 #[derive(Debug)]
 pub(super) struct BlockCache {
-    limit: usize,
-    clock: AtomicU64,
     /// The runs that scans have read since the last reset, not counting one per scan.
     scanned: AtomicU64,
-    held: Mutex<LoadedTables>,
     blocks: Box<[ArcSwapOption<CachedBlock>]>,
 }
 
@@ -33,19 +29,10 @@ struct CachedBlock {
 /// Blocks get the memory limit divided by this.
 const BLOCKS_SHARE: usize = 8;
 
-#[derive(Debug, Default)]
-struct LoadedTables {
-    bytes: usize,
-    tables: Vec<(Weak<Table>, usize)>,
-}
-
 impl BlockCache {
     pub(super) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
-            limit,
-            clock: AtomicU64::new(0),
             scanned: AtomicU64::new(0),
-            held: Mutex::default(),
             blocks: (0..limit / BLOCKS_SHARE / BLOCK_BYTES)
                 .map(|_| ArcSwapOption::empty())
                 .collect(),
@@ -84,42 +71,5 @@ impl BlockCache {
 
     pub(super) fn forget_scans(&self) {
         self.scanned.store(0, Ordering::Relaxed);
-    }
-
-    /// The logical clock that orders table uses.
-    pub(super) fn now(&self) -> u64 {
-        self.clock.load(Ordering::Relaxed)
-    }
-
-    /// Advances that clock, and returns its time before.
-    pub(super) fn tick(&self) -> u64 {
-        self.clock.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Records that `table` has loaded `bytes` of metadata, and evicts other tables' metadata until the total fits.
-    pub(super) fn put(&self, table: &Arc<Table>, bytes: usize) {
-        let mut held = self.held.lock();
-        let LoadedTables { bytes: total, tables } = &mut *held;
-        tables.retain(|(other, table_bytes)| {
-            // A table loaded by two readers at once is recorded twice, and a dropped table takes no memory.
-            let keep = other.upgrade().is_some_and(|other| !Arc::ptr_eq(&other, table));
-            if !keep {
-                *total = total.saturating_sub(*table_bytes);
-            }
-            keep
-        });
-        *total += bytes;
-        while *total > self.limit {
-            let used = |(at, (table, _)): (usize, &(Weak<Table>, usize))| {
-                (table.upgrade().map_or(0, |table| table.used()), at)
-            };
-            let Some((_, oldest)) = tables.iter().enumerate().map(used).min() else { break };
-            let (table, table_bytes) = tables.swap_remove(oldest);
-            *total = total.saturating_sub(table_bytes);
-            if let Some(table) = table.upgrade() {
-                table.forget();
-            }
-        }
-        tables.push((Arc::downgrade(table), bytes));
     }
 }

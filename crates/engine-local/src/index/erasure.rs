@@ -1,6 +1,6 @@
 //! Erasure: a compaction that leaves no deleted or overwritten data in the files, however little space that frees.
 
-use super::{State, maintain::Compaction};
+use super::{Compaction, State};
 use crate::log::History;
 use outrigger_keyspace::replica::Erasure;
 use parking_lot::{Mutex, MutexGuard};
@@ -53,8 +53,8 @@ impl Eraser {
                     Stage::Gathering { below: state.next_id }
                 }
                 Stage::Gathering { below } => {
-                    match state.unused().find(|(id, unused, _)| *id < below && *unused > 0) {
-                        Some((file, ..)) => return Some(Compaction::Gather(file)),
+                    match state.value_files().find(|file| file.id < below && file.unused > 0) {
+                        Some(file) => return Some(Compaction::Gather(file.id)),
                         None => Stage::Removing { below: state.next_id },
                     }
                 }

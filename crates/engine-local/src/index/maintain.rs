@@ -18,14 +18,13 @@
 //! once.
 
 use super::{
-    BUSY, Index, IndexError, Pace, State,
-    apply::{Paced, RunWriter},
+    BUSY, Compaction, Index, IndexError, Pace, State,
     cell::{CellRef, Content, END, Family, after, decode_expiry, decode_row, expiry_of},
     merge::{MergedCells, MergedRows},
-    refs,
     run::{Cursor, Run},
-    table::{HEAD_BYTES, Table},
-    values::ValuesInfo,
+    run_writer::{Paced, RunWriter},
+    space::Space,
+    table::Table,
 };
 use crate::record;
 use bytes::Bytes;
@@ -46,10 +45,6 @@ const BASE_FILES: u64 = 256;
 
 /// While the store is idle, the fixed allowance for dead data is divided by this.
 const IDLE_SLACK_DIVISOR: u64 = 12;
-
-/// A value file is gathered when its unused bytes reach its size divided by this. While all files are below that,
-/// unused data is at most a quarter of the live data.
-const UNUSED_DIVISOR: u64 = 5;
 
 /// The minimum and maximum runs in one fold. Folding more at once would leave fewer runs for the same writing, but
 /// write it all sooner: much of a store is never folded at all.
@@ -318,53 +313,6 @@ impl Index {
     fn table_bytes(&self, base: &Run) -> u64 {
         self.sizes.table_bytes.max(base.bytes() / BASE_FILES)
     }
-}
-
-impl State {
-    /// The space usage of the files. The base hides nothing, whatever its files hid before they became part of it.
-    fn space(&self) -> Space {
-        let above = self.runs.split_last().map_or(&[][..], |(_, above)| above);
-        let values = self.values.iter().map(|values| values.info.bytes);
-        let all: u64 = self.runs.iter().map(Run::bytes).chain(values).sum();
-        let hidden = above.iter().flat_map(|run| &run.tables).map(|table| table.info.hidden_bytes);
-        let hidden = hidden.sum();
-        let unused = self.unused().map(|(_, unused, _)| unused).sum();
-        Space { live: all.saturating_sub(hidden + unused), hidden, unused }
-    }
-
-    /// For each value file: its id, its unreferenced bytes, and its length.
-    pub(super) fn unused(&self) -> impl Iterator<Item = (u64, u64, u64)> {
-        let refs = refs(&self.runs);
-        self.values.iter().map(move |values| {
-            let ValuesInfo { id, bytes } = values.info;
-            let used = HEAD_BYTES as u64 + refs.get(&id).copied().unwrap_or(0);
-            (id, bytes.saturating_sub(used), bytes)
-        })
-    }
-
-    /// The value file with the most unused bytes, among those whose unused share is worth gathering.
-    fn most_unused(&self) -> Option<u64> {
-        let worth = self.unused().filter(|(_, unused, bytes)| unused * UNUSED_DIVISOR >= *bytes);
-        worth.max_by_key(|(id, unused, _)| (*unused, *id)).map(|(id, ..)| id)
-    }
-}
-
-/// The space usage of an index's files, in bytes.
-struct Space {
-    /// The approximate size of the visible data.
-    live: u64,
-    /// The approximate size of the data that newer runs hide.
-    hidden: u64,
-    /// The size of separated values that no row refers to.
-    unused: u64,
-}
-
-/// A kind of compaction that is due.
-pub(super) enum Compaction {
-    /// Drain the runs above the base into the base.
-    Drain,
-    /// Move the live values out of the value file with this id.
-    Gather(u64),
 }
 
 /// An estimate of the most bytes that a drain step writes: it ends within one base file and the data merged with it.

@@ -26,12 +26,15 @@ mod block_cache;
 mod cell;
 mod erasure;
 mod error;
+mod file;
 mod filter;
 mod maintain;
 mod manifest;
 mod merge;
 mod replace;
 mod run;
+mod run_writer;
+mod space;
 mod table;
 mod values;
 mod verify;
@@ -65,7 +68,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
-use table::{FILE_PREFIX, Table};
+use table::{FILE_PREFIX, MetaCache, Table};
 use values::{Refs, Values};
 
 /// The manifest's file.
@@ -146,12 +149,21 @@ pub(crate) struct Index {
     disk: Arc<dyn Disk>,
     sizes: Sizes,
     block_cache: Arc<BlockCache>,
+    meta_cache: Arc<MetaCache>,
     view: Mutex<Arc<IndexView>>,
     state: Mutex<State>,
     /// While the store is idle, its size outside the index; [`BUSY`] while it is written to.
     idle_other_bytes: AtomicU64,
     /// How many bytes were written to its files since it was opened.
     pub(crate) bytes_written: Arc<AtomicU64>,
+}
+
+/// A kind of compaction that is due.
+enum Compaction {
+    /// Drain the runs above the base into the base.
+    Drain,
+    /// Move the live values out of the value file with this id.
+    Gather(u64),
 }
 
 /// The store is being written to: compaction does only the necessary work.
@@ -210,11 +222,12 @@ impl Index {
 
     fn with(disk: Arc<dyn Disk>, options: &IndexOptions, manifest: Manifest) -> Self {
         let block_cache = BlockCache::new(options.cache_bytes);
+        let meta_cache = MetaCache::new(options.cache_bytes);
         let Manifest { checkpoint, next_id, runs, draining, values } = manifest;
         let mut values: Vec<_> =
             values.into_iter().map(|info| Values::new(info, disk.clone())).collect();
         values.sort_unstable_by_key(|values| values.info.id);
-        let table = |info| Table::new(info, disk.clone(), block_cache.clone());
+        let table = |info| Table::new(info, disk.clone(), block_cache.clone(), meta_cache.clone());
         let runs: Vec<Run> = runs
             .into_iter()
             .map(|RunInfo { from, tables }| Run {
@@ -248,6 +261,7 @@ impl Index {
             disk,
             sizes,
             block_cache,
+            meta_cache,
             view,
             state,
             idle_other_bytes,
@@ -397,7 +411,7 @@ impl Index {
     }
 
     fn table(&self, info: table::TableInfo) -> Arc<Table> {
-        Table::new(info, self.disk.clone(), self.block_cache.clone())
+        Table::new(info, self.disk.clone(), self.block_cache.clone(), self.meta_cache.clone())
     }
 }
 

@@ -1,6 +1,8 @@
 //! Atomic replacement of the whole index: the new files are written beside the old ones, and one manifest swaps them.
 
-use super::{Checkpoint, Index, IndexError, apply::Paced, run::Run, table::Table, values::Values};
+use super::{
+    Checkpoint, Index, IndexError, run::Run, run_writer::Paced, table::Table, values::Values,
+};
 use crate::layer::Layer;
 use bytes::Bytes;
 use std::{mem, sync::Arc};

@@ -5,15 +5,21 @@
 //! ```
 //!
 //! The manifest has the positions and checksums of the map and the filter ([`TableInfo`]); the map has the checksums of
-//! the blocks. Map and filter are loaded when first needed and cached while they are used; so are some of the blocks
-//! ([`super::block_cache`]). Other blocks are read each time, from the operating system's page cache. Every read
-//! verifies a checksum.
+//! the blocks. Map and filter are loaded when first needed and cached while they are used ([`meta_cache`]); so are some
+//! of the blocks ([`super::block_cache`]). Other blocks are read each time, from the operating system's page cache.
+//! Every read verifies a checksum.
+
+mod meta_cache;
+
+pub(super) use meta_cache::MetaCache;
 
 use super::{
-    block::{Block, checksum},
+    block::Block,
     block_cache::BlockCache,
     cell::Entry,
-    error, filter,
+    error,
+    file::{HEAD_BYTES, checksum, head_of},
+    filter,
     values::Refs,
 };
 use crate::planted::{self, Bug};
@@ -31,7 +37,6 @@ use std::{
 
 /// The magic bytes of a table file.
 pub(super) const MAGIC: [u8; 8] = *b"outr.run";
-pub(super) const HEAD_BYTES: usize = 32;
 
 /// A table's entry in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,8 +102,9 @@ pub(super) struct Table {
     pub(super) info: TableInfo,
     disk: Arc<dyn Disk>,
     block_cache: Arc<BlockCache>,
+    meta_cache: Arc<MetaCache>,
     meta: ArcSwapOption<TableMeta>,
-    /// When the table was last used, in ticks of the block cache.
+    /// When the table was last used, in ticks of the [`MetaCache`].
     used: AtomicU64,
 }
 
@@ -190,23 +196,24 @@ impl Table {
         info: TableInfo,
         disk: Arc<dyn Disk>,
         block_cache: Arc<BlockCache>,
+        meta_cache: Arc<MetaCache>,
     ) -> Arc<Self> {
         let meta = ArcSwapOption::empty();
         let used = AtomicU64::new(0);
-        Arc::new(Self { info, disk, block_cache, meta, used })
+        Arc::new(Self { info, disk, block_cache, meta_cache, meta, used })
     }
 
     pub(super) fn file_name(&self) -> String {
         file_name(self.info.id)
     }
 
-    /// When the table was last used, in ticks of the block cache.
-    pub(super) fn used(&self) -> u64 {
+    /// When the table was last used, in ticks of the [`MetaCache`].
+    fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
     /// Evicts the block map and filter; they are loaded again when needed.
-    pub(super) fn forget(&self) {
+    fn forget(&self) {
         self.meta.store(None);
     }
 
@@ -217,13 +224,13 @@ impl Table {
     }
 
     pub(super) fn meta(self: &Arc<Self>) -> Result<Arc<TableMeta>, ReadError> {
-        self.used.store(self.block_cache.tick(), Ordering::Relaxed);
+        self.used.store(self.meta_cache.tick(), Ordering::Relaxed);
         if let Some(meta) = self.meta.load_full() {
             return Ok(meta);
         }
         let meta = Arc::new(self.read_meta()?);
         self.meta.store(Some(meta.clone()));
-        self.block_cache.put(self, meta.bytes());
+        self.meta_cache.put(self, meta.bytes());
         Ok(meta)
     }
 
@@ -318,7 +325,7 @@ impl Table {
 
     /// The filter, if it is in memory and can exclude `key`. Unlike [`Table::meta`] it writes to no memory that readers share.
     pub(super) fn filter_for(&self, key: &[u8]) -> Option<Guard<Option<Arc<TableMeta>>>> {
-        let now = self.block_cache.now();
+        let now = self.meta_cache.now();
         if self.used() != now {
             self.used.store(now, Ordering::Relaxed);
         }
@@ -363,18 +370,6 @@ impl Table {
     fn unreadable(&self, error: &io::Error) -> ReadError {
         error::unreadable(&self.file_name(), error)
     }
-}
-
-/// The format of tables and value files. The manifest rejects a newer format before any such file is read.
-const FORMAT: u32 = 1;
-
-/// The header of the file `id`.
-pub(super) fn head_of(magic: [u8; 8], id: u64) -> [u8; HEAD_BYTES] {
-    let mut head = [0; HEAD_BYTES];
-    head[..8].copy_from_slice(&magic);
-    head[8..12].copy_from_slice(&FORMAT.to_le_bytes());
-    head[16..24].copy_from_slice(&id.to_le_bytes());
-    head
 }
 
 /// Adds a block to a map: the length of its first key (2 bytes), where it lies (8), its length (4), its checksum (8), the

@@ -10,9 +10,8 @@
 //! ([`super::maintain`]).
 
 use super::{
-    block::checksum,
     error,
-    table::{HEAD_BYTES, head_of},
+    file::{HEAD_BYTES, SYNC_BYTES, checksum, head_of},
 };
 use crate::record::ValuePointer;
 use bytes::Bytes;
@@ -156,7 +155,7 @@ impl ValuesWriter {
         self.file.write_at(&self.pending, self.pending_at)?;
         self.pending_at += self.pending.len() as u64;
         self.pending.clear();
-        if self.pending_at - self.synced_to >= super::writer::SYNC_BYTES as u64 {
+        if self.pending_at - self.synced_to >= SYNC_BYTES as u64 {
             self.file.sync()?;
             self.synced_to = self.pending_at;
         }

@@ -5,10 +5,11 @@
 //! log's own syncs would wait behind it.
 
 use super::{
-    block::{BlockBuilder, checksum},
+    block::BlockBuilder,
     cell::{CellRef, Content, is_point},
+    file::{SYNC_BYTES, checksum, head_of},
     filter,
-    table::{MAGIC, Section, TableInfo, add_to_map, file_name, head_of},
+    table::{MAGIC, Section, TableInfo, add_to_map, file_name},
     values::Refs,
 };
 use crate::planted::{self, Bug};
@@ -21,9 +22,6 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 /// The size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;
-/// The bytes written between two syncs. Commits wait behind each sync: with 4 MiB for 9 ms, which was their 99th
-/// percentile.
-pub(super) const SYNC_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct TableWriter {
