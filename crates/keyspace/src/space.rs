@@ -91,7 +91,8 @@ impl Space {
     /// Whether a key means the same row in `other`, so that one commit can serve both.
     #[must_use]
     pub fn has_same_keys(&self, other: &Self) -> bool {
-        let [own, other] = [&self.engine, &other.engine].map(|it| it.beneath().unwrap_or(it));
+        let [own, other] =
+            [&self.engine, &other.engine].map(|engine| engine.beneath().unwrap_or(engine));
         Arc::ptr_eq(own, other)
     }
 

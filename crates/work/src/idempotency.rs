@@ -283,9 +283,13 @@ impl Keys {
         let lifetime = request.lifetime;
         let own = self.inspect(&tx, lifetime, &request.key).await?;
         found.exists.store(own.is_some(), Ordering::Relaxed);
-        found.is_suspected.store(own.as_ref().is_some_and(|it| it.is_suspected), Ordering::Relaxed);
-        let may_have_expired =
-            self.details.first_sent.is_some_and(|it| self.space.now().since(it) >= lifetime);
+        found
+            .is_suspected
+            .store(own.as_ref().is_some_and(|entry| entry.is_suspected), Ordering::Relaxed);
+        let may_have_expired = self
+            .details
+            .first_sent
+            .is_some_and(|first_sent| self.space.now().since(first_sent) >= lifetime);
         let known = own.map(|entry| self.known_from(&entry, request));
         match known.or(may_have_expired.then_some(Known::Interrupted)) {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
@@ -319,10 +323,10 @@ impl Keys {
     async fn inspect(&self, tx: &Tx, lifetime: Duration, key: &Bytes) -> Decided<Option<Entry>> {
         let mut entry = self.read(tx, key).await?;
         let now = self.space.now();
-        let has_expired = |it: &Entry| !it.is_suspected && it.held_until_ms <= now.0;
+        let has_expired = |entry: &Entry| !entry.is_suspected && entry.held_until_ms <= now.0;
         // The store's time has been set back since.
         let is_from_future =
-            |it: &Entry| Wall(it.held_until_ms).since(now) > self.lease + AHEAD_MAX;
+            |entry: &Entry| Wall(entry.held_until_ms).since(now) > self.lease + AHEAD_MAX;
         if let Some(entry) = &mut entry
             && entry.holder != 0
             && (has_expired(entry) || is_from_future(entry))
@@ -417,8 +421,8 @@ impl Keys {
 
     /// The engine hides only what had expired at its last commit.
     fn live(&self, stored: Option<Value>) -> Result<Option<Entry>, outrigger_keyspace::Corrupt> {
-        let stored = stored.filter(|it| it.expires_at.is_none_or(|at| at > self.space.now()));
-        stored.map(|it| Entry::decode_record(it.bytes)).transpose()
+        let stored = stored.filter(|value| value.expires_at.is_none_or(|at| at > self.space.now()));
+        stored.map(|value| Entry::decode_record(value.bytes)).transpose()
     }
 
     async fn transact<T, F: Future<Output = Decided<T>>>(

@@ -57,7 +57,7 @@ impl Slots {
     pub fn until_needed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let needed = async {
-                if !self.status().await.is_ok_and(|it| it.slots.is_empty()) {
+                if !self.status().await.is_ok_and(|status| status.slots.is_empty()) {
                     self.until_regular_member(false, POLLS.0).await;
                 }
             };
@@ -90,10 +90,12 @@ impl Slots {
 
     async fn until_standby_is(&self, wanted: bool) {
         if let Some(standby) = self.standby.get() {
-            drop(standby.clone().wait_for(|it| *it == wanted).await.map(drop));
+            drop(
+                standby.clone().wait_for(|is_on_standby| *is_on_standby == wanted).await.map(drop),
+            );
         }
         if self.is_on_standby() != wanted
-            && self.standby.get().is_none_or(|it| it.has_changed().is_err())
+            && self.standby.get().is_none_or(|standby| standby.has_changed().is_err())
         {
             pending::<()>().await;
         }
@@ -106,9 +108,9 @@ impl Slots {
             self.space.world().sleep(POLL_INTERVAL).await;
             let both = self.status().await.ok().zip(self.members_on_standby().await.ok());
             let found = both.map(|(all, on_standby)| {
-                all.members
-                    .iter()
-                    .any(|it| it.name != self.member() && !on_standby.contains(&it.name))
+                all.members.iter().any(|member| {
+                    member.name != self.member() && !on_standby.contains(&member.name)
+                })
             });
             count = if found == Some(wanted) { count + 1 } else { 0 };
         }

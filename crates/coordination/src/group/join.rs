@@ -326,7 +326,8 @@ impl Groups {
                 !slot.row.session.is_empty() && slot.owner.is_none() && !slot.is_overdue(state.now)
             });
             let before: BTreeSet<_> = orphans.map(|slot| &slot.row.session).collect();
-            let before: Vec<_> = before.into_iter().map(|it| self.session_ends(&tx, it)).collect();
+            let before: Vec<_> =
+                before.into_iter().map(|session| self.session_ends(&tx, session)).collect();
             let mut same = Vec::new();
             for (key, slot) in slots {
                 let tx = &tx;

@@ -67,7 +67,7 @@ async fn revocation(snapshot: &dyn Snapshot, entry: Entry) -> Result<Write, Stor
     let expires_at = if session.is_empty() {
         value.expires_at
     } else {
-        snapshot.get(&SESSIONS.key(&(store, session))).await?.and_then(|it| it.expires_at)
+        snapshot.get(&SESSIONS.key(&(store, session))).await?.and_then(|value| value.expires_at)
     };
     if expires_at.is_none() {
         // Its session had ended before the backup.

@@ -248,7 +248,8 @@ impl Registry {
         // The default namespace is stored as the runtime was given it.
         let spellings =
             [app.namespace(), non_default_namespace(app.namespace()).unwrap_or_default()];
-        let keys = spellings.map(|it| KNOWN_APPS.key(&(it.to_owned(), app.id().to_owned())));
+        let keys =
+            spellings.map(|namespace| KNOWN_APPS.key(&(namespace.to_owned(), app.id().to_owned())));
         let found = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
         Ok(found.iter().any(Option::is_some))
     }

@@ -84,18 +84,20 @@ impl Backup {
             let first = page(KeyRange::all())?;
             let last = Committed { revision: snapshot.revision(), time: engine.now() };
             let pages = iter::successors(Some(Ok(first)), |before| {
-                let before = before.as_ref().ok().filter(|it| it.more)?;
+                let before = before.as_ref().ok().filter(|page| page.more)?;
                 Some(page(KeyRange::all().after(&before.entries.last()?.key)))
             });
             let entries = pages.flat_map(|page| match page {
-                Ok(page) => page.entries.into_iter().map(|it| Ok((it.key, it.value))).collect(),
+                Ok(page) => {
+                    page.entries.into_iter().map(|entry| Ok((entry.key, entry.value))).collect()
+                }
                 Err(error) => vec![Err(error)],
             });
             take::rows(entries, last, Position::START, &*self.disk, ordinal)
         };
         take::extend(store_id, &*self.disk, &self.place, full, |part, ordinal| {
             let Some(commits) = engine.commits_after(part.last.revision) else { return Ok(None) };
-            let mut commits = commits.map(|it| Ok(it?)).peekable();
+            let mut commits = commits.map(|plan| Ok(plan?)).peekable();
             if commits.peek().is_none() {
                 return Ok(Some(Increment::Nothing(part.last)));
             }

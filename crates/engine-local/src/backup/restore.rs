@@ -270,7 +270,7 @@ impl StoreBuilder<'_> {
 
     fn put(&mut self, mut plan: Plan) -> Result<(), BackupError> {
         for expiry in
-            plan.changes.iter_mut().filter_map(|it| it.value.as_mut()?.expires_at.as_mut())
+            plan.changes.iter_mut().filter_map(|change| change.value.as_mut()?.expires_at.as_mut())
         {
             *expiry = expiry.minus(self.rewind);
         }

@@ -32,7 +32,7 @@ impl Gate {
     }
 
     fn is_open(&self) -> bool {
-        self.opens.get().is_some_and(|it| it.expired(self.world.mono()))
+        self.opens.get().is_some_and(|opens| opens.expired(self.world.mono()))
     }
 
     async fn admit(&self) -> Result<(), ReadError> {

@@ -64,8 +64,8 @@ impl Reading {
             bounds.sort_unstable();
             bounds
         };
-        let least_us = sorted(|it| it.least_us)[readings.len().checked_sub(majority)?];
-        Some(Self { least_us, greatest_us: sorted(|it| it.greatest_us)[majority - 1] })
+        let least_us = sorted(|reading| reading.least_us)[readings.len().checked_sub(majority)?];
+        Some(Self { least_us, greatest_us: sorted(|reading| reading.greatest_us)[majority - 1] })
     }
 
     /// How far its bounds are apart.
@@ -125,7 +125,9 @@ impl TrackedClock {
 
     /// Moves as far as a trusted `reading` proves necessary.
     pub fn follow(&self, reading: Reading) {
-        let _always = self.offset_us.fetch_update(Relaxed, Relaxed, |it| Some(reading.nearest(it)));
+        let _always = self
+            .offset_us
+            .fetch_update(Relaxed, Relaxed, |offset_us| Some(reading.nearest(offset_us)));
     }
 
     /// The same for a clock that may be wrong for a while: a step is followed once all readings have shown it for `grace_period`.
@@ -135,7 +137,7 @@ impl TrackedClock {
         let mut step = self.step.lock();
         let offset_us = self.offset_us.load(Relaxed);
         if offset_us != UNKNOWN && !agrees(offset_us) {
-            let since = step.filter(|it| agrees(it.to_us)).map_or(uptime, |it| it.since);
+            let since = step.filter(|step| agrees(step.to_us)).map_or(uptime, |step| step.since);
             if uptime.since(since) < grace_period {
                 *step = Some(Step { to_us: reading.nearest(offset_us), since });
                 return;

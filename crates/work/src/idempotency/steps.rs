@@ -64,11 +64,12 @@ impl Keys {
             Some(step) => self.read(tx, step).await?.unwrap_or_default().entries,
             None => Vec::new(),
         };
-        entries.extend(entry.filter(|it| !entries.contains(it)).cloned());
+        entries.extend(entry.filter(|entry| !entries.contains(entry)).cloned());
         let mut undone = Vec::from_iter(step);
         let mut answered = Vec::new();
         for key in &entries {
-            match self.inspect(tx, lifetime, key).await?.map(|it| it.state(self.space.now())) {
+            match self.inspect(tx, lifetime, key).await?.map(|entry| entry.state(self.space.now()))
+            {
                 Some(Known::UnderWay) => return Ok(false),
                 Some(Known::Answered(_)) => answered.push(key),
                 _ => undone.push(key),

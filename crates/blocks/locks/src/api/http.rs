@@ -167,7 +167,7 @@ async fn list(x: &Exchange<'_>, request: Request<'_, ListLocks>) -> Result<Json<
         let held = names
             .iter()
             .zip(statuses)
-            .filter(|(_, it)| !it.holders.is_empty() || !it.waiting.is_empty());
+            .filter(|(_, status)| !status.holders.is_empty() || !status.waiting.is_empty());
         let locks =
             held.filter_map(|(name, status)| Some(status_of(store.own_name(name)?, status)));
         Ok(LockList { locks: locks.collect(), more: names.len() == LISTED_MAX })

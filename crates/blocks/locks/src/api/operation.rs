@@ -49,7 +49,7 @@ impl<'a> LockStore<'a> {
         let entries = [&codes::LOCK_NOT_CONFIGURED, &codes::LOCK_NOT_FOUND];
         let components = host.components.load();
         let component: Arc<LockComponent> = components::find(&components, "lock", name, entries)?;
-        let prefix = match components.of::<Scoping>().get(name).map(|it| it.applies()) {
+        let prefix = match components.of::<Scoping>().get(name).map(|scoping| scoping.applies()) {
             None | Some(Ok(true)) => component.prefix.clone(),
             Some(Ok(false)) => unscoped_prefix(),
             Some(Err(why)) => {

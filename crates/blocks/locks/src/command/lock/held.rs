@@ -260,7 +260,8 @@ impl LockedCommand {
         let poll = LongPoll { after: Some(token).into(), wait: Some(time.as_secs_f64()).into() };
         let client = client.within(time);
         let status = GetLock::call(&client, self.lock_name.path()).query(&poll).send("").await;
-        let lost = status.is_ok_and(|it| !it.holders.iter().any(|one| one.fencing_token == token));
+        let lost = status
+            .is_ok_and(|status| !status.holders.iter().any(|holder| holder.fencing_token == token));
         if !lost {
             world.sleep(until.since(world.mono())).await;
         }
