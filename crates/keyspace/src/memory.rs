@@ -69,7 +69,9 @@ impl Memory {
         let revision = state.sequencer.revision() + REVISIONS_SKIPPED;
         let mut sequencer = Sequencer::new(revision, Wall::default());
         for (key, value) in &state.map {
-            value.expires_at.into_iter().for_each(|at| sequencer.restore_expiry(key, at));
+            if let Some(at) = value.expires_at {
+                sequencer.restore_expiry(key, at);
+            }
         }
         *copy.state.lock() = State { sequencer, map: state.map.clone(), ..*state };
         copy.visible.send_replace(revision);

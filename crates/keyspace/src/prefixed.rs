@@ -49,7 +49,10 @@ impl Prefixed {
     }
 
     fn known_prefix(&self) -> Option<&Bytes> {
-        self.prefix.get().filter(|_| self.closed.get().is_none())
+        if self.closed.get().is_some() {
+            return None;
+        }
+        self.prefix.get()
     }
 
     async fn wait_for_prefix(&self) -> Result<(), ReadError> {
@@ -59,8 +62,8 @@ impl Prefixed {
         // This waits for the store, and fails as any request would.
         self.whole.ping().await?;
         let world = &**self.whole.world();
-        let known = within(world, Deadline::after(world, PREFIX_WITHIN), self.prefix.wait()).await;
-        known.map(drop).map_err(|_| {
+        let waited = within(world, Deadline::after(world, PREFIX_WITHIN), self.prefix.wait()).await;
+        waited.map(drop).map_err(|_| {
             ReadError::Unavailable("this runtime has not read its namespace yet".to_owned())
         })
     }

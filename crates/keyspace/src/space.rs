@@ -91,9 +91,9 @@ impl Space {
     /// Whether a key means the same row in `other`, so that one commit can serve both.
     #[must_use]
     pub fn has_same_keys(&self, other: &Self) -> bool {
-        let [own, other] =
+        let [left, right] =
             [&self.engine, &other.engine].map(|engine| engine.beneath().unwrap_or(engine));
-        Arc::ptr_eq(own, other)
+        Arc::ptr_eq(left, right)
     }
 
     /// The whole store, of which this space may be [a part](crate::Prefixed).
@@ -205,6 +205,7 @@ impl Space {
                     error.into()
                 }
                 Ok(Err(error)) => return Err(error),
+                // An earlier attempt has met a conflict, so that is where the time went.
                 Err(_) if attempt > read_retries => return Err(TransactError::Contended),
                 Err(_) => {
                     let reason = "reading took longer than the deadline allows";
@@ -309,7 +310,7 @@ impl Tx {
     /// # Errors
     /// When the engine cannot be read.
     pub async fn get_raw(&self, key: &Bytes) -> Result<Option<Value>, ReadError> {
-        self.update(|t| t.read_keys.push(key.clone()));
+        self.update(|transaction| transaction.read_keys.push(key.clone()));
         self.snapshot.get(key).await
     }
 
@@ -337,8 +338,8 @@ impl Tx {
         table: &Table<K, V>,
         key: &K,
     ) -> Result<Option<V>, TransactError<E>> {
-        let found = self.snapshot.get(&table.key(key)).await?;
-        Ok(found.map(|value| table.decode(value.bytes)).transpose()?)
+        let stored = self.snapshot.get(&table.key(key)).await?;
+        Ok(stored.map(|value| table.decode(value.bytes)).transpose()?)
     }
 
     /// Reads a key as [`Tx::get_raw`] does, but without a conflict check.
@@ -367,23 +368,23 @@ impl Tx {
             Some(last) if page.more => KeyRange { start: last.key.clone(), end: range.end.clone() },
             _ => range.clone(),
         };
-        self.update(|t| t.read_ranges.push(covered));
+        self.update(|transaction| transaction.read_ranges.push(covered));
         Ok(page)
     }
 
     /// Adds a raw write to the transaction.
     pub fn write(&self, write: Write) {
-        self.update(|t| t.writes.push(write));
+        self.update(|transaction| transaction.writes.push(write));
     }
 
     /// Declares that this transaction frees space, directly or later; see [`Transaction::makes_room`].
     pub fn making_room(&self) {
-        self.update(|t| t.makes_room = true);
+        self.update(|transaction| transaction.makes_room = true);
     }
 
     /// Makes this transaction [`Durability::Relaxed`], whatever the durability of the space.
     pub fn relaxed(&self) {
-        self.update(|t| t.durability = Durability::Relaxed);
+        self.update(|transaction| transaction.durability = Durability::Relaxed);
     }
 
     /// Sets a record.

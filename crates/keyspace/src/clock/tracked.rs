@@ -137,7 +137,11 @@ impl TrackedClock {
         let mut step = self.step.lock();
         let offset_us = self.offset_us.load(Relaxed);
         if offset_us != UNKNOWN && !agrees(offset_us) {
-            let since = step.filter(|step| agrees(step.to_us)).map_or(uptime, |step| step.since);
+            // The grace period starts again with a step to another time.
+            let since = match *step {
+                Some(step) if agrees(step.to_us) => step.since,
+                _ => uptime,
+            };
             if uptime.since(since) < grace_period {
                 *step = Some(Step { to_us: reading.nearest(offset_us), since });
                 return;

@@ -235,8 +235,10 @@ impl Run {
                 Err(format!("accepted in spite of {reasons:?}"))
             }
             Ok(committed) if !writes.iter().any(changes_something) => {
-                let known = committed.revision >= self.last_revision;
-                known.then_some(()).ok_or_else(|| "an old revision was answered".to_owned())
+                if committed.revision < self.last_revision {
+                    return Err("an old revision was answered".to_owned());
+                }
+                Ok(())
             }
             Ok(committed) if committed.revision <= self.last_revision => {
                 Err(format!("revision {} after {}", committed.revision, self.last_revision))

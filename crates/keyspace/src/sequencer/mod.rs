@@ -264,7 +264,7 @@ impl Sequencer {
     #[must_use]
     pub fn step_bytes(&self, now: Wall) -> Option<usize> {
         let bytes = self.expiry_index.due_bytes(self.target(now), DUE_BYTES_PER_STEP);
-        Some(bytes).filter(|bytes| *bytes > 0)
+        (bytes > 0).then_some(bytes)
     }
 
     /// Whether a key that `transaction` read or adds to may be due at `now` but not yet removed: for an engine whose
@@ -318,18 +318,21 @@ impl Sequencer {
     fn step(&mut self, target: Wall, latest: &dyn Latest) -> Result<Vec<Change>, ReadError> {
         let mut due = self.expiry_index.due(target, DUE_KEYS_PER_STEP, DUE_BYTES_PER_STEP);
         let last = due.last().map_or(target, |(at, _)| *at);
-        due.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+        // The changes of a plan are ordered by key.
+        due.sort_unstable_by(|(_, left), (_, right)| left.cmp(right));
         // All are asked for before any error counts, so that an engine can fetch those that it lacks together.
-        let found: Vec<_> = due.iter().map(|(_, key)| latest.expiry(key)).collect();
-        let found: Vec<_> = found.into_iter().collect::<Result<_, _>>()?;
+        let lookups: Vec<_> = due.iter().map(|(_, key)| latest.expiry(key)).collect();
+        let expiries: Vec<_> = lookups.into_iter().collect::<Result<_, _>>()?;
         let mut changes = Vec::new();
-        for ((_, key), expires_at) in due.into_iter().zip(found) {
+        for ((_, key), expires_at) in due.into_iter().zip(expiries) {
             // A key that expires later than its entry says is indexed again with its true expiry.
             let is_due =
                 expires_at.is_some_and(|at| at <= last) || planted::is(Bug::TrustTheAgenda);
-            self.expiry_index.set(&key, expires_at.filter(|_| !is_due));
             if is_due {
+                self.expiry_index.set(&key, None);
                 changes.push(Change { key, value: None });
+            } else {
+                self.expiry_index.set(&key, expires_at);
             }
         }
         // A step that leaves due keys stops at the expiry of its last key, or just before it if other keys are due at
@@ -356,17 +359,22 @@ impl Sequencer {
     ) -> Result<Plan, CommitError> {
         bounds::check(&transaction)?;
         // Check the id before conflicts: a duplicate's reads conflict with the writes of its first attempt.
-        let known = transaction.id.and_then(|id| self.answered(&id));
-        if let Some(committed) = known.filter(|_| !planted::is(Bug::IdsAfterConflicts)) {
+        let first_result = transaction.id.and_then(|id| self.answered(&id));
+        if let Some(committed) = first_result
+            && !planted::is(Bug::IdsAfterConflicts)
+        {
             return Ok(Plan::empty(committed));
         }
         if let Err(refusal) = self.check_reads(&transaction) {
-            if let Some(id) = transaction.id.filter(|_| planted::is(Bug::RememberRefused)) {
+            if let Some(id) = transaction.id
+                && planted::is(Bug::RememberRefused)
+            {
                 self.ids.remember(id, self.last(), mono);
             }
             return Err(refusal);
         }
-        if let Some(committed) = known {
+        // Only a planted bug lets a duplicate get this far.
+        if let Some(committed) = first_result {
             return Ok(Plan::empty(committed));
         }
         let expansion = Expansion::new(self.revision + 1, self.time, latest);
@@ -404,7 +412,9 @@ impl Sequencer {
         }
         let keys = changes.iter().map(|change| &change.key[..]);
         self.window.record(self.revision, mono, keys, &clears);
-        if let Some(id) = id.filter(|_| !planted::is(Bug::ForgetIds)) {
+        if let Some(id) = id
+            && !planted::is(Bug::ForgetIds)
+        {
             self.ids.remember(id, committed, mono);
         }
         Plan { committed, id, clears, changes }

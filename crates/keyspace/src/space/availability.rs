@@ -188,10 +188,14 @@ impl Space {
     }
 
     fn absence(&self) -> Option<(Mono, ReadError)> {
-        self.is_unavailable().then(|| self.availability.absence.lock().clone()).flatten()
+        if !self.is_unavailable() {
+            return None;
+        }
+        self.availability.absence.lock().clone()
     }
 
     async fn ping_until_back(self) {
+        // The count is 1 once this task has the last clone of the space.
         while self.is_unavailable() && Arc::strong_count(&self.availability) > 1 {
             let deadline = Deadline::after(&*self.world, PING_TIMEOUT);
             match within(&*self.world, deadline, self.ping()).await {

@@ -50,8 +50,9 @@ impl WatchIndex {
         let prefix = common_prefix(&range);
         let Self { cells, by_prefix, .. } = self;
         let same = |cell_id: &&CellId| cells[**cell_id].as_ref().is_some_and(|c| c.range == range);
-        let found = by_prefix.get(&prefix).and_then(|cell_ids| cell_ids.iter().find(same)).copied();
-        let cell_id = found.unwrap_or_else(|| self.add(prefix, range));
+        let existing =
+            by_prefix.get(&prefix).and_then(|cell_ids| cell_ids.iter().find(same)).copied();
+        let cell_id = existing.unwrap_or_else(|| self.add(prefix, range));
         if let Some(cell) = &mut self.cells[cell_id] {
             cell.watches.push(slot);
         }

@@ -207,7 +207,9 @@ impl File {
                             stale_blocks.insert(number);
                         }
                     }
-                    if let Some(length) = length.filter(|_| !stale_length) {
+                    if let Some(length) = *length
+                        && !stale_length
+                    {
                         match picker.survives(rank) {
                             true => content.length = length,
                             false => stale_length = true,

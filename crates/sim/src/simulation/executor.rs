@@ -114,7 +114,8 @@ impl Executor {
     /// Starts a task of a node's process; `None` if that process has ended.
     pub(super) fn spawn(
         &self,
-        (node, process): (usize, u64),
+        node: usize,
+        process: u64,
         name: &'static str,
         future: BoxFuture<'static, ()>,
     ) -> Option<u64> {
@@ -166,8 +167,7 @@ impl Executor {
             self.poll(id, future, &waker);
             return true;
         }
-        let due = state.events.first_key_value().is_some_and(|((at, _), _)| *at <= limit);
-        let Some(((at, _), event)) = due.then(|| state.events.pop_first()).flatten() else {
+        let Some((at, event)) = state.pop_event_due_by(limit) else {
             state.now = state.now.max(limit);
             return false;
         };
@@ -242,6 +242,16 @@ impl State {
         let delay = whole_nanos(delay);
         let key = (self.now.saturating_add(delay), self.next());
         self.events.insert(key, event);
+    }
+
+    /// Takes the next event with its time, unless it is later than `limit`.
+    fn pop_event_due_by(&mut self, limit: u64) -> Option<(u64, Event)> {
+        let next = self.events.first_entry()?;
+        let (at, _sequence) = *next.key();
+        if at > limit {
+            return None;
+        }
+        Some((at, next.remove()))
     }
 
     /// Collects the tasks that were woken.

@@ -171,9 +171,13 @@ impl World for Process {
     }
 
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> TaskHandle {
-        let started = self.core.spawn((self.node, self.process), name, task);
+        let started = self.core.spawn(self.node, self.process, name, task);
         let core = Arc::clone(&self.core);
-        TaskHandle::new(move || started.into_iter().for_each(|task| core.abort(task)))
+        TaskHandle::new(move || {
+            if let Some(task) = started {
+                core.abort(task);
+            }
+        })
     }
 }
 
@@ -189,7 +193,9 @@ struct Sleep {
 
 impl Sleep {
     fn stop(&mut self) {
-        self.timer.take().into_iter().for_each(|timer| self.core.cancel_timer(timer));
+        if let Some(timer) = self.timer.take() {
+            self.core.cancel_timer(timer);
+        }
     }
 }
 
@@ -207,7 +213,7 @@ impl Future for Sleep {
         }
         // The clock's rate may have changed since the last poll.
         let when = clock.when(self.until);
-        let is_current = self.timer.is_some_and(|timer| timer.0 == when);
+        let is_current = self.timer.is_some_and(|(at, _)| at == when);
         if !is_current || !self.waker.will_wake(context.waker()) {
             self.stop();
             self.waker = context.waker().clone();

@@ -32,7 +32,9 @@ impl Trace {
         for word in [who, what] {
             self.hash = word.bytes().fold(mix(self.hash ^ now), |h, b| mix(h ^ u64::from(b)));
         }
-        if let Some(lines) = self.lines.as_mut().filter(|_| self.count < LINES_MAX) {
+        if let Some(lines) = &mut self.lines
+            && self.count < LINES_MAX
+        {
             self.count += 1;
             // Writing to a string cannot fail.
             let _written = writeln!(lines, "{whole:>5}.{micros:06}  {who:<8} {what}");

@@ -77,9 +77,10 @@ impl Graph {
     fn single(&self, component: &[usize], inside: &HashSet<usize>) -> Option<Vec<usize>> {
         component.iter().find_map(|&reader| {
             self.edges[reader].iter().find_map(|&(writer, edge)| {
-                let candidate = edge == ReadWrite && inside.contains(&writer);
-                let back = candidate
-                    .then(|| self.path(writer, reader, &[WriteWrite, WriteRead], inside))??;
+                if edge != ReadWrite || !inside.contains(&writer) {
+                    return None;
+                }
+                let back = self.path(writer, reader, &[WriteWrite, WriteRead], inside)?;
                 Some(self.only_transactions(back))
             })
         })
