@@ -31,7 +31,7 @@ pub(crate) struct CommitterInput {
     pub(crate) step: Option<u64>,
     pub(crate) new_index: Option<NewIndex>,
     /// Expiries that were looked up.
-    pub(crate) found: Option<FoundExpiries>,
+    pub(crate) found_expiries: Option<FoundExpiries>,
     pub(crate) idle_task: Option<IdleTask>,
 }
 
@@ -40,7 +40,7 @@ impl CommitterInput {
         self.commits.is_empty()
             && self.step.is_none()
             && self.new_index.is_none()
-            && self.found.is_none()
+            && self.found_expiries.is_none()
             && self.idle_task.is_none()
     }
 }
@@ -87,7 +87,7 @@ pub(crate) struct Batch {
     pub(crate) retired: Option<Layer>,
     pub(crate) step: Option<u64>,
     /// Expiries that should be looked up.
-    pub(crate) wanted: Option<WantedExpiries>,
+    pub(crate) expiry_request: Option<WantedExpiries>,
     /// The end of the log after the batch.
     pub(crate) position: Option<Position>,
     /// The error, if the batch could not be written.

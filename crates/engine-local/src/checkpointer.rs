@@ -70,7 +70,7 @@ struct Tasks {
     /// The sealed layer to write. At most one: the next layer is not sealed until this layer is in the index.
     job: Option<(Sealed, Position)>,
     /// The pending or running expiry lookup.
-    wanted: Option<Arc<WantedExpiries>>,
+    lookup: Option<Arc<WantedExpiries>>,
     /// Layers that no view refers to any more. Dropping them takes a while.
     retired: Vec<Layer>,
     /// Whether the index may need compaction.
@@ -87,7 +87,7 @@ struct Tasks {
 impl Tasks {
     fn is_idle(&self) -> bool {
         self.job.is_none()
-            && self.wanted.is_none()
+            && self.lookup.is_none()
             && self.retired.is_empty()
             && !self.needs_compaction
             && !self.is_stopped
@@ -126,7 +126,7 @@ impl Checkpointer {
         if let Some(layer) = batch.retired.take() {
             self.retire(layer);
         }
-        if let Some(wanted) = batch.wanted.take() {
+        if let Some(wanted) = batch.expiry_request.take() {
             self.request_lookup(wanted);
         }
         if let (Some(sealed), Some(position)) = (batch.sealed.take(), batch.position) {
@@ -138,7 +138,8 @@ impl Checkpointer {
     /// was written for a while.
     fn submit(&self, sealed: Sealed, position: Position, is_store_idle: bool) {
         let mut tasks = self.tasks.lock();
-        (tasks.job, tasks.is_store_idle) = (Some((sealed, position)), is_store_idle);
+        tasks.job = Some((sealed, position));
+        tasks.is_store_idle = is_store_idle;
         drop(tasks);
         self.wakeup.notify_one();
     }
@@ -149,14 +150,14 @@ impl Checkpointer {
     }
 
     pub(crate) fn request_lookup(&self, wanted: WantedExpiries) {
-        self.tasks.lock().wanted = Some(Arc::new(wanted));
+        self.tasks.lock().lookup = Some(Arc::new(wanted));
         self.wakeup.notify_one();
     }
 
     /// Runs the pending expiry lookup; returns whether there was one.
     fn look_up(&self) -> bool {
         let lookup_lock = self.lookup_lock.lock();
-        let Some(wanted) = self.tasks.lock().wanted.clone() else { return false };
+        let Some(wanted) = self.tasks.lock().lookup.clone() else { return false };
         let found = match expiry_lookup::find(&wanted, &mut || self.do_urgent_work()) {
             Ok(found) => found,
             Err(ReadError::Unavailable(reason)) => {
@@ -173,7 +174,7 @@ impl Checkpointer {
                 Some(FoundExpiries { expiries: Vec::new(), horizon: None })
             }
         };
-        self.tasks.lock().wanted = None;
+        self.tasks.lock().lookup = None;
         drop(lookup_lock);
         if let Some(found) = found {
             self.pipeline.offer_expiries(found);
@@ -237,19 +238,14 @@ impl Checkpointer {
     pub(crate) fn write(&self, pace: &mut dyn FnMut(usize)) -> bool {
         let mut index = self.index.lock();
         let job = self.tasks.lock().job.take();
-        match (&mut *index, job) {
-            (Some(index), Some((sealed, position))) => {
-                let unwritten = self.checkpoint(index, sealed, position, pace);
-                let is_written = unwritten.is_none();
-                if let Some(sealed) = unwritten {
-                    // Put the job back only on failure: after a success the next layer may have been submitted already.
-                    let mut tasks = self.tasks.lock();
-                    (tasks.job, tasks.lacks_room) = (Some((sealed, position)), true);
-                }
-                is_written
-            }
-            _ => false,
-        }
+        let (Some(index), Some((sealed, position))) = (&mut *index, job) else { return false };
+        let Some(unwritten) = self.checkpoint(index, sealed, position, pace) else { return true };
+
+        // Put the job back only on failure: after a success the next layer may have been submitted already.
+        let mut tasks = self.tasks.lock();
+        tasks.job = Some((unwritten, position));
+        tasks.lacks_room = true;
+        false
     }
 
     /// Writes the sealed layer without pauses; if another thread is writing it, that thread stops pausing too.
@@ -262,8 +258,10 @@ impl Checkpointer {
     pub(crate) fn maintain_step(&self, pace: &mut dyn FnMut(usize)) -> bool {
         let looked_up = self.look_up();
         let mut index = self.index.lock();
-        let asked = std::mem::take(&mut self.tasks.lock().needs_compaction);
-        let Some(index) = index.as_mut().filter(|_| asked) else { return looked_up };
+        if !std::mem::take(&mut self.tasks.lock().needs_compaction) {
+            return looked_up;
+        }
+        let Some(index) = index.as_mut() else { return looked_up };
         let before = index.view();
         match index.maintain(pace) {
             Ok(more) => {
@@ -295,8 +293,8 @@ impl Checkpointer {
 
     /// Sleeps briefly so that others can use the disk, unless a commit or other work is waiting.
     fn pause(&self) {
-        let asked = |tasks: &Tasks| tasks.job.is_some() || tasks.wanted.is_some();
-        let waits = || self.pipeline.is_held() || asked(&self.tasks.lock());
+        let has_work = |tasks: &Tasks| tasks.job.is_some() || tasks.lookup.is_some();
+        let waits = || self.pipeline.is_held() || has_work(&self.tasks.lock());
         if !self.is_urgent.load(Ordering::Relaxed) && !waits() {
             thread::sleep(PAUSE);
         }
@@ -363,7 +361,8 @@ impl Checkpointer {
     /// Stops the thread, and drops the index once no lookup reads it.
     pub(crate) fn end(&self) {
         let mut tasks = self.tasks.lock();
-        (tasks.is_stopped, tasks.wanted) = (true, None);
+        tasks.is_stopped = true;
+        tasks.lookup = None;
         drop(tasks);
         self.wakeup.notify_all();
         drop(self.lookup_lock.lock());

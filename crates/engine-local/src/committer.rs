@@ -149,6 +149,7 @@ impl Committer {
     /// Begins a batch, after all that were begun before.
     pub(crate) fn begin(&mut self, batch: &mut Batch, input: &mut CommitterInput) {
         self.shared.time.begin();
+        // Commits that an earlier batch has put off go before the new ones.
         if !self.pending.is_empty() {
             std::mem::swap(&mut self.pending, &mut input.commits);
             input.commits.extend(self.pending.drain(..));
@@ -162,7 +163,7 @@ impl Committer {
         if let Some(new_index) = input.new_index.take() {
             self.take_index(batch, new_index);
         }
-        if let Some(found) = input.found.take() {
+        if let Some(found) = input.found_expiries.take() {
             self.expiry_lookup.note(found);
         }
         self.expiry_lookup.take(&mut self.sequencer, &self.shared.time);
@@ -170,7 +171,8 @@ impl Committer {
             Some(IdleTask::Flush) => batch.writes_mark = true,
             Some(IdleTask::Seal) => {
                 // Flush pending writes even if there is nothing to seal.
-                (batch.seals, batch.flush) = (true, Flush::Yes);
+                batch.seals = true;
+                batch.flush = Flush::Yes;
             }
             None => {}
         }
@@ -181,8 +183,10 @@ impl Committer {
         }
         batch.seals |= mono.since(self.layer_begun) >= LAYER_AGE_MAX;
         let now = self.shared.time.decide(wall, |now| {
-            let each = input.commits.iter().map(|(_, queued)| &queued.transaction);
-            each.filter_map(|transaction| self.sequencer.valid_until(transaction, now)).min()
+            let transactions = input.commits.iter().map(|(_, queued)| &queued.transaction);
+            transactions
+                .filter_map(|transaction| self.sequencer.valid_until(transaction, now))
+                .min()
         });
         let now = now.max(wall);
         let reached = match self.shared.failure.reason() {
@@ -233,7 +237,9 @@ impl Committer {
             self.headroom.promise(batch.frame.len());
             self.unwritten_steps = 0;
             // The frame of a batch that seals counts for the sealed layer, not for the new layer.
-            self.logged_bytes += if batch.sealed.is_some() { 0 } else { batch.frame.len() };
+            if batch.sealed.is_none() {
+                self.logged_bytes += batch.frame.len();
+            }
         }
         let last = self.last();
         batch.last = last.revision;
@@ -245,7 +251,7 @@ impl Committer {
             let generation = self.generation;
             batch.next_state = Some(NextState { last, next_due, stack, generation });
         }
-        batch.wanted =
+        batch.expiry_request =
             self.expiry_lookup.bound(&mut self.sequencer, &self.shared.time, &self.stack);
         self.shared.statistics.note_memory(&self.stack);
     }

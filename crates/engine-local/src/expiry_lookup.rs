@@ -88,9 +88,9 @@ impl Nearest {
     /// The last kept key, if the result is full and all of it has the instant of `from`: later keys need not be offered
     /// then.
     fn last_of_one_instant(&self) -> Option<&Bytes> {
-        let from = self.from.as_ref()?;
+        let (from, _) = self.from.as_ref()?;
         let (last, key) = self.kept.peek()?;
-        (!self.is_complete && from.0 == *last).then_some(key)
+        (!self.is_complete && from == last).then_some(key)
     }
 
     pub(crate) fn found(mut self) -> FoundExpiries {
@@ -143,8 +143,9 @@ pub(crate) fn find(
     let nearest = Nearest::new(Some(from.clone()), FOUND_MAX);
     let mut search = Search { nearest, seen: 0, serve_others, is_cancelled: false };
     // Scan the keys from the horizon's key on first: enough of them may expire at the horizon's own instant.
-    let behind = KeyRange { start: from.1.clone(), end: None };
-    let before = KeyRange { start: Bytes::new(), end: Some(from.1.clone()) };
+    let (_, first_key) = from;
+    let behind = KeyRange { start: first_key.clone(), end: None };
+    let before = KeyRange { start: Bytes::new(), end: Some(first_key.clone()) };
     for range in [behind, before] {
         for layer in std::iter::once(active).chain(sealed) {
             search.visit_layer(layer, &range);
@@ -190,7 +191,8 @@ impl ExpiryLookup {
         if left == 0 {
             sequencer.end_filling(found.horizon.take());
             time.set_horizon(sequencer.horizon());
-            (self.found, self.is_requested) = (None, false);
+            self.found = None;
+            self.is_requested = false;
         }
     }
 

@@ -63,10 +63,12 @@ pub(crate) struct Pipeline {
 
 struct PipelineState {
     lanes: Lanes<Queued>,
-    /// The numbers of time steps requested, and passed on to the committer.
-    steps: (u64, u64),
+    /// The number of time steps that readers have requested.
+    steps_requested: u64,
+    /// How many of them were passed on to the committer.
+    steps_passed_on: u64,
     new_index: Option<NewIndex>,
-    found: Option<FoundExpiries>,
+    found_expiries: Option<FoundExpiries>,
     idle_task: Option<IdleTask>,
     committer: Option<Box<Committer>>,
     writer: Option<Box<Writer>>,
@@ -151,9 +153,10 @@ impl Pipeline {
         let Stages { committer, writer, publisher } = stages;
         let state = PipelineState {
             lanes: Lanes::new(bounds),
-            steps: (0, 0),
+            steps_requested: 0,
+            steps_passed_on: 0,
             new_index: None,
-            found: None,
+            found_expiries: None,
             idle_task: None,
             committer: Some(committer),
             writer: Some(writer),
@@ -197,6 +200,7 @@ impl Pipeline {
             Ok(permit) => permit,
             Err(_) => room.acquire_many(units).await.map_err(|_| Refused)?,
         };
+        // The units come back with the batch, in `return_capacity`.
         permit.forget();
         Ok(())
     }
@@ -249,10 +253,10 @@ impl Pipeline {
         if state.phase != Phase::Open {
             return Err(Refused);
         }
-        state.steps.0 += 1;
-        let asked = state.steps.0;
+        state.steps_requested += 1;
+        let request = state.steps_requested;
         self.wake_worker(state);
-        Ok(asked)
+        Ok(request)
     }
 
     pub(crate) fn stepped(&self) -> watch::Receiver<u64> {
@@ -310,6 +314,7 @@ impl Pipeline {
             };
             state.idle -= 1;
             state.is_notified = false;
+            // The engine is idle only if no batch began, and no other worker took this idle step, during the wait.
             if elapsed && before == (state.begun, state.idle_stage) {
                 if std::mem::take(&mut state.blocks_caller) {
                     return WorkerTask::Relieve;
@@ -442,6 +447,7 @@ impl Pipeline {
     /// Hands a newer index to the committer.
     pub(crate) fn offer_index(&self, mut new_index: NewIndex) {
         let mut state = self.state.lock();
+        // This replaces an offer that the committer has not taken yet. It must still learn that the sealed layer is written.
         new_index.holds_sealed |=
             state.new_index.as_ref().is_some_and(|before| before.holds_sealed);
         state.new_index = Some(new_index);
@@ -451,7 +457,7 @@ impl Pipeline {
     /// Hands over expiries that were looked up.
     pub(crate) fn offer_expiries(&self, found: FoundExpiries) {
         let mut state = self.state.lock();
-        state.found = Some(found);
+        state.found_expiries = Some(found);
         self.wake_worker(state);
     }
 
@@ -477,7 +483,8 @@ impl Pipeline {
     /// Ends backpressure for good: a commit that waits for memory would wait forever.
     pub(crate) fn release(&self) {
         let mut state = self.state.lock();
-        (state.held, state.is_backpressure_off) = (Held::Nothing, true);
+        state.held = Held::Nothing;
+        state.is_backpressure_off = true;
         self.wake_worker(state);
     }
 
@@ -486,11 +493,14 @@ impl Pipeline {
         let mut state = self.state.lock();
         state.phase = Phase::Over;
         state.lanes = Lanes::new(state.lanes.bounds());
-        (state.committer, state.writer, state.publisher) = (None, None, None);
+        state.committer = None;
+        state.writer = None;
+        state.publisher = None;
         drop(state);
         self.capacity.iter().for_each(Semaphore::close);
         self.work.notify_all();
         self.stage.notify_all();
+        // Readers that wait for a time step would wait forever.
         self.notify_stepped(u64::MAX);
     }
 
@@ -574,9 +584,9 @@ impl PipelineState {
 
     /// Whether nothing waits but commits.
     fn has_only_commits(&self) -> bool {
-        self.steps.0 == self.steps.1
+        self.steps_requested == self.steps_passed_on
             && self.new_index.is_none()
-            && self.found.is_none()
+            && self.found_expiries.is_none()
             && self.idle_task.is_none()
             && self.phase == Phase::Open
     }
@@ -584,12 +594,12 @@ impl PipelineState {
     /// Moves the waiting work into `input`; returns whether there is any.
     fn take_input(&mut self, load: &mut Load, input: &mut CommitterInput) -> bool {
         self.lanes.take(load, self.held, &mut input.commits);
-        if self.steps.0 > self.steps.1 {
-            self.steps.1 = self.steps.0;
-            input.step = Some(self.steps.1);
+        if self.steps_requested > self.steps_passed_on {
+            self.steps_passed_on = self.steps_requested;
+            input.step = Some(self.steps_passed_on);
         }
         input.new_index = self.new_index.take();
-        input.found = self.found.take();
+        input.found_expiries = self.found_expiries.take();
         input.idle_task = self.idle_task.take();
         !input.is_empty()
     }

@@ -166,7 +166,7 @@ fn take_clears(bytes: &mut &[u8]) -> Result<Vec<KeyRange>, Malformed> {
 
 /// Appends `value`: its head, then its bytes.
 pub(crate) fn encode_value(value: &Value, out: &mut Vec<u8>) {
-    encode_head(value.revision, value.expires_at, false, out);
+    encode_inline_head(value.revision, value.expires_at, out);
     out.extend_from_slice(&value.bytes);
 }
 
@@ -224,20 +224,21 @@ pub(crate) fn encode_separated(
     pointer: &ValuePointer,
     out: &mut Vec<u8>,
 ) {
-    encode_head(revision, expires_at, true, out);
+    encode_head(ValueHead { revision, expires_at, is_separated: true }, out);
     for number in [pointer.file, pointer.at, pointer.bytes] {
         put_number(number, out);
     }
     out.extend_from_slice(&pointer.checksum.to_le_bytes());
 }
 
+/// Appends the head of a value whose bytes follow it.
+pub(crate) fn encode_inline_head(revision: u64, expires_at: Option<Wall>, out: &mut Vec<u8>) {
+    encode_head(ValueHead { revision, expires_at, is_separated: false }, out);
+}
+
 /// Appends a value's head: flags, revision and expiry.
-pub(crate) fn encode_head(
-    revision: u64,
-    expires_at: Option<Wall>,
-    is_separated: bool,
-    out: &mut Vec<u8>,
-) {
+fn encode_head(head: ValueHead, out: &mut Vec<u8>) {
+    let ValueHead { revision, expires_at, is_separated } = head;
     let separated = if is_separated { VALUE_IS_SEPARATED } else { 0 };
     out.push(separated | if expires_at.is_some() { VALUE_HAS_EXPIRY } else { 0 });
     put_number(revision, out);

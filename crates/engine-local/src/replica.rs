@@ -310,7 +310,10 @@ impl Replacement for Received {
         self.write()?;
         let checkpoint = Checkpoint { committed: last, log: Position::decode(from), ids };
         self.map.index.replace(mem::take(&mut self.files), checkpoint).map_err(to_io)?;
-        self.map.take_index(|state| (state.stack.active, state.last) = (Layer::default(), last));
+        self.map.take_index(|state| {
+            state.stack.active = Layer::default();
+            state.last = last;
+        });
         Ok(())
     }
 }

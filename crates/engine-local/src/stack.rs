@@ -67,8 +67,8 @@ impl Stack {
     /// The value stored at `key`, even if it has expired.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
         for layer in std::iter::once(&self.active).chain(&self.sealed) {
-            if let Some(known) = layer.get(key) {
-                return Ok(known.cloned());
+            if let Some(value) = layer.get(key) {
+                return Ok(value.cloned());
             }
         }
         self.index.get(key)
@@ -77,8 +77,8 @@ impl Stack {
     /// The expiry of the value stored at `key`, if it has one.
     fn expiry(&self, key: &[u8]) -> Result<Option<Wall>, ReadError> {
         for layer in std::iter::once(&self.active).chain(&self.sealed) {
-            if let Some(known) = layer.get(key) {
-                return Ok(known.and_then(|value| value.expires_at));
+            if let Some(value) = layer.get(key) {
+                return Ok(value.and_then(|value| value.expires_at));
             }
         }
         self.index.expiry(key)

@@ -59,15 +59,15 @@ pub(crate) struct Location<'a> {
     pub(crate) path: &'a Path,
 }
 
-/// Opens the store, creating it if there is none. A layout newer than `known` is refused.
+/// Opens the store, creating it if there is none. A layout newer than `format_max` is refused.
 pub(crate) fn open(
     location: &Location<'_>,
-    known: u32,
+    format_max: u32,
     world: &dyn World,
     options: &Options,
     preparation: Preparation,
 ) -> Result<Store, OpenError> {
-    match find(location, known)? {
+    match find(location, format_max)? {
         Some(id) => recover(location, id, world, options, preparation),
         None => {
             let (log, index) = create(location, world, options, preparation, |_, _| Ok(()))?;
@@ -99,11 +99,11 @@ enum FolderContent {
 }
 
 /// Classifies the folder's content without changing it.
-fn inspect(location: &Location<'_>, known: u32) -> Result<FolderContent, OpenError> {
+fn inspect(location: &Location<'_>, format_max: u32) -> Result<FolderContent, OpenError> {
     let names = location.disk.list().map_err(|error| from_io(location.path, error))?;
     let has = |name: &str| names.iter().any(|listed| listed == name);
     if has(FORMAT_FILE) {
-        read_format(location, known).map(FolderContent::Store)
+        read_format(location, format_max).map(FolderContent::Store)
     } else if has(UNFINISHED_FILE) {
         Ok(FolderContent::Unfinished)
     } else if names.iter().any(|name| is_store_file(name)) {
@@ -114,8 +114,8 @@ fn inspect(location: &Location<'_>, known: u32) -> Result<FolderContent, OpenErr
 }
 
 /// The id of the existing store, if any. The files of an unfinished store are removed.
-fn find(location: &Location<'_>, known: u32) -> Result<Option<[u8; 16]>, OpenError> {
-    match inspect(location, known)? {
+fn find(location: &Location<'_>, format_max: u32) -> Result<Option<[u8; 16]>, OpenError> {
+    match inspect(location, format_max)? {
         FolderContent::Store(id) => return Ok(Some(id)),
         FolderContent::Nothing => return Ok(None),
         FolderContent::Unfinished => {}
@@ -134,7 +134,7 @@ fn is_store_file(name: &str) -> bool {
     log::owns(name) || index::owns(name)
 }
 
-fn read_format(location: &Location<'_>, known: u32) -> Result<[u8; 16], OpenError> {
+fn read_format(location: &Location<'_>, format_max: u32) -> Result<[u8; 16], OpenError> {
     let failed = |error| from_io(location.path, error);
     let file = location.disk.open(FORMAT_FILE).map_err(failed)?;
     let length = file.length().map_err(failed)?.min(FORMAT_BYTES_MAX);
@@ -146,15 +146,20 @@ fn read_format(location: &Location<'_>, known: u32) -> Result<[u8; 16], OpenErro
     let name = words.next();
     let version = words.next();
     let id = words.next();
-    let version = version.filter(|_| name == Some(FORMAT_NAME)).and_then(|text| text.parse().ok());
+    if name != Some(FORMAT_NAME) {
+        return Err(unreadable());
+    }
+    let version = version.and_then(|text| text.parse().ok());
     let path = location.path.to_owned();
     match version.ok_or_else(unreadable)? {
-        found if (FORMAT..=known).contains(&found) => {
+        found if (FORMAT..=format_max).contains(&found) => {
             let id = id.filter(|id| id.len() == 32);
             let id = id.and_then(|id| u128::from_str_radix(id, 16).ok()).ok_or_else(unreadable)?;
             Ok(id.to_be_bytes())
         }
-        found if found > known => Err(OpenError::NewerFormat { path, found, known }),
+        found if found > format_max => {
+            Err(OpenError::NewerFormat { path, found, known: format_max })
+        }
         found => Err(OpenError::EarlyFormat { path, found }),
     }
 }
@@ -221,7 +226,9 @@ fn recover(
         }
         last = plan.committed;
         stack.active.apply(&plan);
-        ids.extend(plan.id.map(|id| (id, plan.committed)));
+        if let Some(id) = plan.id {
+            ids.push((id, plan.committed));
+        }
         let changes = plan.changes.into_iter();
         expiring.extend(changes.filter_map(|change| Some((change.value?.expires_at?, change.key))));
         Ok::<(), LogError>(())
@@ -272,8 +279,10 @@ fn restore_expiries(
         nearest.offer(at, key);
         ControlFlow::Continue(())
     })?;
-    for (at, key) in expiring.into_iter().filter(|_| !planted::is(Bug::ForgetExpiryAtReplay)) {
-        nearest.offer(at, &key);
+    if !planted::is(Bug::ForgetExpiryAtReplay) {
+        for (at, key) in expiring {
+            nearest.offer(at, &key);
+        }
     }
     let expiry_lookup::FoundExpiries { expiries, horizon } = nearest.found();
     for (at, key) in expiries {

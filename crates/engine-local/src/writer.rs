@@ -92,12 +92,12 @@ impl Writer {
         self.unflushed_since.is_some_and(|since| many || long(since))
     }
 
-    fn flush(&mut self, counts: bool) -> io::Result<()> {
+    fn flush(&mut self, is_waited_for: bool) -> io::Result<()> {
         if self.unflushed_since.is_none() {
             return Ok(());
         }
         self.log.sync()?;
-        if counts {
+        if is_waited_for {
             self.shared.statistics.note_flush();
         }
         self.unflushed_since = None;

@@ -84,7 +84,10 @@ impl Backup {
             let first = page(KeyRange::all())?;
             let last = Committed { revision: snapshot.revision(), time: engine.now() };
             let pages = iter::successors(Some(Ok(first)), |before| {
-                let before = before.as_ref().ok().filter(|page| page.more)?;
+                let before = before.as_ref().ok()?;
+                if !before.more {
+                    return None;
+                }
                 Some(page(KeyRange::all().after(&before.entries.last()?.key)))
             });
             let entries = pages.flat_map(|page| match page {

@@ -176,9 +176,9 @@ fn plans_since(
     plans(last, iter::once(Ok(first)).chain(rest), end, disk, ordinal).map(Some)
 }
 
-/// Writes the plans that follow `last`.
+/// Writes the plans that follow `previous`.
 pub(super) fn plans(
-    last: &Part,
+    previous: &Part,
     plans: impl Iterator<Item = Result<Plan, BackupError>>,
     position: Position,
     disk: &dyn Disk,
@@ -187,8 +187,8 @@ pub(super) fn plans(
     let name = format!("{}-{ordinal:06}", PartKind::Plans.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
-    let from = last.last.revision;
-    let mut last = last.last;
+    let from = previous.last.revision;
+    let mut last = previous.last;
     for plan in plans {
         let plan = plan?;
         writer.push(|out| encode_plan(&plan, out)).map_err(failed)?;

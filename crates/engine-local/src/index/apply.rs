@@ -31,6 +31,7 @@ impl Index {
     ) -> Result<Arc<IndexView>, IndexError> {
         self.change(|state| {
             let pace = &mut Paced::new(pace);
+            // Every run slows reads down, so a flush does the compaction itself once that has fallen far behind.
             while state.runs.len() > 2 * self.sizes.runs_max + 1 {
                 if !self.step(state, pace)? {
                     break;
@@ -38,7 +39,9 @@ impl Index {
             }
             let run = self.write_run(state, cells, pace)?;
             let mut runs = Vec::with_capacity(state.runs.len() + 1);
-            runs.extend((!run.tables.is_empty()).then_some(run));
+            if !run.tables.is_empty() {
+                runs.push(run);
+            }
             runs.extend(state.runs.iter().cloned());
             let draining = state.draining;
             self.publish(state, runs, draining, checkpoint)
@@ -68,9 +71,11 @@ impl Index {
         let mut rows = RunWriter::new(self, self.sizes.table_bytes);
         push_cells(&mut rows, state, Family::Rows, cells, pace)?;
         let rows = rows.finish(state)?;
-        let mut tables = RunWriter::new(self, self.sizes.table_bytes);
-        push_cells(&mut tables, state, Family::Expiries, expiring.into_iter(), pace)?;
-        let mut tables = tables.finish(state)?;
+        let mut expiries = RunWriter::new(self, self.sizes.table_bytes);
+        push_cells(&mut expiries, state, Family::Expiries, expiring.into_iter(), pace)?;
+
+        // The tables of a run are ordered by key, and the family of expiries sorts first.
+        let mut tables = expiries.finish(state)?;
         tables.extend(rows);
         Ok(Run { tables, from: Bytes::new() })
     }
@@ -117,7 +122,7 @@ fn push_cells<'c>(
                 &[]
             }
             (Family::Rows, expires_at) => {
-                record::encode_head(value.revision, expires_at, false, &mut head);
+                record::encode_inline_head(value.revision, expires_at, &mut head);
                 &value.bytes[..]
             }
             (Family::Expiries, Some(due)) => {
@@ -199,7 +204,7 @@ struct OverwriteSample<'a> {
     rows: u64,
     bytes: u64,
     sampled: u64,
-    found: u64,
+    overwritten: u64,
 }
 
 /// The first rows, up to this number, are all sampled; after them one in [`SAMPLE_EACH`].
@@ -208,7 +213,7 @@ const SAMPLE_EACH: u64 = 128;
 
 impl<'a> OverwriteSample<'a> {
     fn new(below: &'a [Run]) -> Self {
-        Self { below, rows: 0, bytes: 0, sampled: 0, found: 0 }
+        Self { below, rows: 0, bytes: 0, sampled: 0, overwritten: 0 }
     }
 
     fn observe(&mut self, key: &[u8], bytes: usize) -> Result<(), ReadError> {
@@ -218,12 +223,12 @@ impl<'a> OverwriteSample<'a> {
             return Ok(());
         }
         self.sampled += 1;
-        self.found += u64::from(row_bytes(self.below, key)? > 0);
+        self.overwritten += u64::from(row_bytes(self.below, key)? > 0);
         Ok(())
     }
 
     fn hidden_bytes(&self) -> u64 {
-        self.bytes / self.sampled.max(1) * self.found
+        self.bytes / self.sampled.max(1) * self.overwritten
     }
 }
 
@@ -336,13 +341,14 @@ impl<'a> ExtentJoiner<'a> {
             if self.skipped < self.probe_interval {
                 return Ok(false);
             }
-            (self.skipped, self.probe_interval) =
-                (0, PROBE_INTERVAL_MAX.min(2 * self.probe_interval));
+            self.skipped = 0;
+            self.probe_interval = PROBE_INTERVAL_MAX.min(2 * self.probe_interval);
         }
         let next = self.next_row_from(from)?;
         let empty = next.is_none_or(|next| next >= *to);
         if empty {
-            (self.credit, self.probe_interval) = (CREDIT_MAX, PROBE_INTERVAL_MIN);
+            self.credit = CREDIT_MAX;
+            self.probe_interval = PROBE_INTERVAL_MIN;
         } else {
             self.credit = self.credit.saturating_sub(1);
         }

@@ -8,7 +8,7 @@
 //! A block carries no checksum of its own: the table's block map has it, and the manifest has that of the map. So a
 //! block that was lost, misplaced or left over from another file is detected like a flipped bit.
 
-use super::cell::{CellRef, Content, Entry, Item, after, is_point};
+use super::cell::{CellRef, Content, Entry, Item, Starts, after, is_point};
 use bytes::Bytes;
 use outrigger_keyspace::ReadError;
 
@@ -143,14 +143,13 @@ impl Block {
         Ok(Entry { key, item })
     }
 
-    /// How many cells start before `key`, or at it when `or_at`.
-    pub(super) fn before(&self, key: &[u8], or_at: bool) -> Result<usize, ReadError> {
+    /// How many cells start before `key`, or at it if `starts` says so.
+    pub(super) fn before(&self, key: &[u8], starts: Starts) -> Result<usize, ReadError> {
         let mut low = 0;
         let mut high = self.count;
         while low < high {
             let middle = low.midpoint(high);
-            let this = self.key(middle)?;
-            if this < key || (or_at && this == key) {
+            if starts.holds(self.key(middle)?, key) {
                 low = middle + 1;
             } else {
                 high = middle;

@@ -48,7 +48,9 @@ impl BlockCache {
 
     /// Caches a block, unless it is one of the few large blocks.
     pub(super) fn keep(&self, table: u64, at: u64, block: &Block) {
-        if let Some(slot) = self.slot(table, at).filter(|_| block.bytes() < 2 * BLOCK_BYTES) {
+        if block.bytes() < 2 * BLOCK_BYTES
+            && let Some(slot) = self.slot(table, at)
+        {
             slot.store(Some(Arc::new(CachedBlock { table, at, block: block.clone() })));
         }
     }

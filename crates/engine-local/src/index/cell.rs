@@ -103,6 +103,23 @@ impl Entry {
     }
 }
 
+/// Where a cell, block or table must start, relative to the key of a search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Starts {
+    Before,
+    AtOrBefore,
+}
+
+impl Starts {
+    /// Whether that is true of something that starts at `start`.
+    pub(super) fn holds(self, start: &[u8], key: &[u8]) -> bool {
+        match self {
+            Self::Before => start < key,
+            Self::AtOrBefore => start <= key,
+        }
+    }
+}
+
 /// Whether the extent from `start` to `end` covers exactly one key.
 pub(super) fn is_point(start: &[u8], end: &[u8]) -> bool {
     end.len() == start.len() + 1 && end[start.len()] == 0 && end.starts_with(start)
@@ -177,8 +194,8 @@ pub(super) fn decode_row(payload: &[u8], files: &[Arc<Values>]) -> Result<Value,
 
 /// When the row with `payload` expires, if it does.
 pub(super) fn decode_row_expiry(payload: &[u8]) -> Result<Option<Wall>, ReadError> {
-    let head = record::decode_head(payload).map_err(|_| malformed("a row"))?;
-    Ok(head.0.expires_at)
+    let (head, _) = record::decode_head(payload).map_err(|_| malformed("a row"))?;
+    Ok(head.expires_at)
 }
 
 /// Like `decode_row_expiry`, for callers that ignore corruption.

@@ -19,7 +19,7 @@
 
 use super::{
     BUSY, Compaction, Index, IndexError, Pace, State,
-    cell::{CellRef, Content, END, Family, after, decode_expiry, decode_row, expiry_of},
+    cell::{CellRef, Content, END, Family, Starts, after, decode_expiry, decode_row, expiry_of},
     merge::{MergedCells, MergedRows},
     run::{Cursor, Run},
     run_writer::{Paced, RunWriter},
@@ -160,10 +160,11 @@ impl Index {
             Some(tables) => tables,
             None => self.fold_tables(state, &folded, pace)?,
         };
-        let run = (!tables.is_empty()).then(|| Run { tables, from: Bytes::new() });
-        let newer = &state.runs[..at.start];
-        let older = &state.runs[at.end..];
-        let runs = newer.iter().cloned().chain(run).chain(older.iter().cloned()).collect();
+        let mut runs = state.runs[..at.start].to_vec();
+        if !tables.is_empty() {
+            runs.push(Run { tables, from: Bytes::new() });
+        }
+        runs.extend_from_slice(&state.runs[at.end..]);
         let draining = state.draining;
         let checkpoint = state.checkpoint.clone();
         self.publish(state, runs, draining, checkpoint)?;
@@ -181,8 +182,8 @@ impl Index {
         while let Some(entry) = cells.next_cell()? {
             tables.push(state, &entry.written(), pace)?;
         }
-        let before = folded.iter().flat_map(|run| &run.tables);
-        let hidden: u64 = before.map(|table| table.info.hidden_bytes).sum();
+        let old_tables = folded.iter().flat_map(|run| &run.tables);
+        let hidden: u64 = old_tables.map(|table| table.info.hidden_bytes).sum();
         // The data that the folded runs hid in each other is gone now.
         let before: u64 = folded.iter().map(Run::all_bytes).sum();
         tables.add_hidden_bytes(hidden.saturating_sub(before.saturating_sub(tables.all_bytes())));
@@ -203,7 +204,7 @@ impl Index {
             None => return Ok(()),
         };
         let from = drained.first().map(|run| run.from.clone()).unwrap_or_default();
-        let done = base.tables_before(&from, false);
+        let done = base.tables_before(&from, Starts::Before);
         let mut step = DrainStep {
             index: self,
             tables: RunWriter::new(self, self.table_bytes(&base)),
@@ -212,14 +213,7 @@ impl Index {
             from,
             written: 0,
             step_bytes_max,
-            dead_before: Wall(
-                state
-                    .checkpoint
-                    .committed
-                    .time
-                    .0
-                    .saturating_sub(EXPIRED_RETENTION.as_millis() as u64),
-            ),
+            dead_before: state.checkpoint.committed.time.minus(EXPIRED_RETENTION),
         };
         step.run(state, pace)?;
         let DrainStep { tables, rest, from, .. } = step;
@@ -355,6 +349,15 @@ fn cheapest_fold(sizes: &[u64], bytes_max: u64) -> Option<(u64, Range<usize>)> {
     best.map(|(_, bytes, folded)| (bytes, folded))
 }
 
+/// Where a merge within a drain ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MergeEnd {
+    /// Only at its last key: a file of the base is replaced as a whole.
+    AtKey,
+    /// Earlier, once the step has written enough.
+    AtKeyOrEnough,
+}
+
 /// One step of a drain.
 struct DrainStep<'a> {
     index: &'a Index,
@@ -411,7 +414,7 @@ impl DrainStep<'_> {
         } else {
             let mut runs = self.drained.to_vec();
             runs.push(Run { tables: vec![table], from: Bytes::new() });
-            self.merge(state, &runs, &until, false, pace)?;
+            self.merge(state, &runs, &until, MergeEnd::AtKey, pace)?;
         }
         self.from = until;
         Ok(())
@@ -441,23 +444,23 @@ impl DrainStep<'_> {
             let firsts = firsts.map(|table| &table.info.first).filter(|first| **first > key);
             let stop = firsts.min().map_or(&until, |first| first.min(&until)).clone();
             let drained = self.drained.to_vec();
-            self.merge(state, &drained, &stop, true, pace)?;
+            self.merge(state, &drained, &stop, MergeEnd::AtKeyOrEnough, pace)?;
         }
         Ok(())
     }
 
-    /// Merges `runs` up to `until`. If `may_stop`, stops earlier once the step has written enough.
+    /// Merges `runs` up to `until`.
     fn merge(
         &mut self,
         state: &mut State,
         runs: &[Run],
         until: &Bytes,
-        may_stop: bool,
+        end: MergeEnd,
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         let mut rows = MergedRows::through(runs, self.from.clone(), until.clone())?;
         while let Some((key, payload)) = rows.next_row()? {
-            if may_stop && self.is_enough() {
+            if end == MergeEnd::AtKeyOrEnough && self.is_enough() {
                 self.from = key;
                 return Ok(());
             }

@@ -69,7 +69,7 @@ impl Manifest {
         let (first, second) = file.split_at(file.len() / 2);
         match decode_copy(first) {
             Err(Unreadable::Damaged) => decode_copy(second),
-            known => known,
+            decoded => decoded,
         }
     }
 
@@ -169,8 +169,13 @@ fn decode_copy(copy: &[u8]) -> Result<Manifest, Unreadable> {
     if format > FORMAT {
         return Err(Unreadable::Newer(format));
     }
-    let content = decoder.take(12).and_then(|_| decoder.manifest());
-    content.filter(|_| decoder.rest.is_empty()).ok_or(Unreadable::Damaged)
+    // The rest of the head is the zero field and the length of the content.
+    decoder.take(12).ok_or(Unreadable::Damaged)?;
+    let manifest = decoder.manifest().ok_or(Unreadable::Damaged)?;
+    if !decoder.rest.is_empty() {
+        return Err(Unreadable::Damaged);
+    }
+    Ok(manifest)
 }
 
 /// The unread rest of a manifest.
@@ -247,8 +252,9 @@ impl<'a> Decoder<'a> {
         let filter = self.section()?;
         let first = self.bytes()?;
         let last = self.bytes()?;
-        let hull = (self.bytes()?, self.bytes()?);
-        let hull = (hull.0 < hull.1).then_some(hull);
+        let hull_start = self.bytes()?;
+        let hull_end = self.bytes()?;
+        let hull = (hull_start < hull_end).then_some((hull_start, hull_end));
         let refs = self.values(|file, bytes| (file, bytes))?.into_iter().collect();
         Some(TableInfo {
             id,

@@ -80,9 +80,12 @@ impl<'a> MergedRows<'a> {
             (Direction::Backward, Item::Put(_)) => entry.key >= self.start,
             (Direction::Backward, Item::Deleted(end)) => *end > self.start,
         });
-        let Some(entry) = cursor.take().filter(|_| inside) else {
-            self.heap.clear();
-            return Ok(None);
+        let entry = match cursor.take() {
+            Some(entry) if inside => entry,
+            _ => {
+                self.heap.clear();
+                return Ok(None);
+            }
         };
         cursor.step()?;
         self.sift_down(0);
@@ -261,7 +264,8 @@ impl<'a> MergedCells<'a> {
                     }
                 }
                 Item::Put(_) => {
-                    (self.done, self.is_past) = (entry.key.clone(), true);
+                    self.done = entry.key.clone();
+                    self.is_past = true;
                     let Some((start, end)) = self.open.take() else { return Ok(Some(entry)) };
                     let done = self.done_up_to();
                     if end > done {

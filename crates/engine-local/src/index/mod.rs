@@ -339,9 +339,9 @@ impl Index {
     ) -> Result<Arc<IndexView>, IndexError> {
         // Value files that no table refers to become obsolete.
         let refs = refs(&runs);
-        let known = state.values.iter().chain(&state.written);
+        let value_files = state.values.iter().chain(&state.written);
         let (values, unused): (Vec<_>, Vec<_>) =
-            known.cloned().partition(|values| refs.contains_key(&values.info.id));
+            value_files.cloned().partition(|values| refs.contains_key(&values.info.id));
         put_manifest(
             &*self.disk,
             &Manifest {
@@ -373,11 +373,13 @@ impl Index {
                 state.obsolete.push(table.clone());
             }
         }
+        // A file is removed only when its list has the last reference to it.
         drop(before);
         state.values = values;
         state.written.clear();
         state.obsolete_values.extend(unused);
-        (state.draining, state.checkpoint) = (draining, checkpoint);
+        state.draining = draining;
+        state.checkpoint = checkpoint;
         self.remove_obsolete(state)?;
         Ok(view)
     }
@@ -441,9 +443,11 @@ fn read_manifest_file(disk: &dyn Disk) -> Result<Vec<u8>, IndexError> {
         file => file.map_err(reading)?,
     };
     let length = file.length().map_err(reading)?;
-    let length = Some(length).filter(|length| *length <= MANIFEST_BYTES_MAX);
-    let length = length.and_then(|length| usize::try_from(length).ok());
-    let mut bytes = vec![0; length.ok_or_else(|| unreadable(Unreadable::Damaged))?];
+    if length > MANIFEST_BYTES_MAX {
+        return Err(unreadable(Unreadable::Damaged));
+    }
+    let length = usize::try_from(length).map_err(|_| unreadable(Unreadable::Damaged))?;
+    let mut bytes = vec![0; length];
     file.read_at(&mut bytes, 0).map_err(reading)?;
     Ok(bytes)
 }
@@ -482,26 +486,26 @@ fn sweep(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
         .chain(manifest.values.iter().map(|info| values::file_name(info.id)))
         .collect();
     named.sort_unstable();
-    let mut found = 0;
-    let mut left = Vec::new();
+    let mut present = 0;
+    let mut leftovers = Vec::new();
     for name in disk.list()? {
         if named.binary_search(&name).is_ok() {
-            found += 1;
+            present += 1;
         } else if name != FILE && owns(&name) {
-            left.push(name);
+            leftovers.push(name);
         }
     }
     named.dedup();
-    if found < named.len() {
-        let missing = named.len() - found;
+    if present < named.len() {
+        let missing = named.len() - present;
         return Err(ReadError::Damaged(format!("{missing} files of the index are missing")).into());
     }
-    if !left.is_empty() {
+    if !leftovers.is_empty() {
         // The process that wrote the manifest may have ended before the rename was durable; the files of the previous
         // manifest must not be removed before it is.
         disk.sync_folder()?;
     }
-    for name in left {
+    for name in leftovers {
         disk.remove(&name)?;
     }
     Ok(())

@@ -6,7 +6,7 @@
 
 use super::{
     block::Block,
-    cell::{Entry, Item},
+    cell::{Entry, Item, Starts},
     filter,
     manifest::RunInfo,
     table::{ReadAhead, Table, TableMeta},
@@ -45,16 +45,13 @@ impl Run {
 
     /// The table that may cover `key`.
     fn table_of(&self, key: &[u8]) -> Option<&Arc<Table>> {
-        let table = self.tables.get(self.tables_before(key, true).checked_sub(1)?)?;
+        let table = self.tables.get(self.tables_before(key, Starts::AtOrBefore).checked_sub(1)?)?;
         (key >= &self.from[..] && !table.info.is_before(key)).then_some(table)
     }
 
-    /// How many tables begin before `key`, or at it when `or_at`.
-    pub(super) fn tables_before(&self, key: &[u8], or_at: bool) -> usize {
-        self.tables.partition_point(|table| {
-            let first = &table.info.first[..];
-            first < key || (or_at && first == key)
-        })
+    /// How many tables begin before `key`, or at it if `starts` says so.
+    pub(super) fn tables_before(&self, key: &[u8], starts: Starts) -> usize {
+        self.tables.partition_point(|table| starts.holds(&table.info.first, key))
     }
 
     /// Roughly how many bytes lie between two keys.
@@ -77,13 +74,13 @@ pub(super) fn newest(runs: &[Run], key: &[u8]) -> Result<Option<Entry>, ReadErro
     let hash = filter::hash(key);
     let mut tables = runs.iter().filter_map(|run| run.table_of(key)).peekable();
     while tables.peek().is_some() {
-        let some: [_; PROBED_TOGETHER] = std::array::from_fn(|_| tables.next());
-        let filters = some.map(|table| table?.filter_for(key));
+        let probed: [_; PROBED_TOGETHER] = std::array::from_fn(|_| tables.next());
+        let filters = probed.map(|table| table?.filter_for(key));
         let excluded = filters.each_ref().map(|filter| {
             filter.as_deref().and_then(Option::as_ref).is_some_and(|meta| !meta.may_hold(hash))
         });
         drop(filters);
-        for (table, _) in some.iter().flatten().zip(excluded).filter(|(_, excluded)| !excluded) {
+        for (table, _) in probed.iter().flatten().zip(excluded).filter(|(_, excluded)| !excluded) {
             if let Some(entry) = table.get(key, hash)? {
                 return Ok(Some(entry));
             }
@@ -153,7 +150,7 @@ impl<'a> Cursor<'a> {
     /// Moves to the first cell that covers a key from `key` on. An extent that begins earlier is clipped.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
         let key = key.max(&self.run.from);
-        self.find(key, true)?;
+        self.find(key, Starts::AtOrBefore)?;
         let Some(entry) = self.entry()? else {
             self.current = None;
             return Ok(());
@@ -171,7 +168,7 @@ impl<'a> Cursor<'a> {
 
     /// Moves to the last cell that covers a key before `end`. An extent that reaches further is clipped.
     pub(super) fn seek_back(&mut self, end: &[u8]) -> Result<(), ReadError> {
-        self.find(end, false)?;
+        self.find(end, Starts::Before)?;
         let entry = self.entry()?.filter(|entry| &entry.key[..] < end);
         self.current = entry.map(|entry| match entry.item {
             Item::Deleted(extent_end) if &extent_end[..] > end => {
@@ -201,9 +198,13 @@ impl<'a> Cursor<'a> {
                 self.current = Some(block.entry(at)?);
                 return Ok(());
             }
-            (self.block, self.block_at, self.entry_at) = (None, self.block_at + 1, 0);
+            self.block = None;
+            self.block_at += 1;
+            self.entry_at = 0;
             if self.meta.as_ref().is_none_or(|meta| self.block_at >= meta.blocks()) {
-                (self.meta, self.table, self.block_at) = (None, self.table + 1, 0);
+                self.meta = None;
+                self.table += 1;
+                self.block_at = 0;
             }
         }
     }
@@ -223,7 +224,10 @@ impl<'a> Cursor<'a> {
                     self.meta = None;
                     return Ok(());
                 };
-                (self.table, self.meta, self.block_at) = (table, None, usize::MAX);
+                self.table = table;
+                self.meta = None;
+                // `load` lowers this to the table's last block.
+                self.block_at = usize::MAX;
             }
             let Some(block) = self.load()? else { return Ok(()) };
             self.entry_at = block.count() - 1;
@@ -243,19 +247,22 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Moves to the last cell that starts before `key`, or at it when `or_at`; to the first cell if there is none.
-    fn find(&mut self, key: &[u8], or_at: bool) -> Result<(), ReadError> {
-        let table = self.run.tables_before(key, or_at).saturating_sub(1);
+    /// Moves to the last cell that starts before `key`, or at it if `starts` says so; to the first cell if there is none.
+    fn find(&mut self, key: &[u8], starts: Starts) -> Result<(), ReadError> {
+        let table = self.run.tables_before(key, starts).saturating_sub(1);
         if table != self.table {
-            (self.table, self.meta, self.block) = (table, None, None);
+            self.table = table;
+            self.meta = None;
+            self.block = None;
         }
         let Some(meta) = self.meta()? else { return Ok(()) };
-        let block_at = meta.block_before(key, or_at);
+        let block_at = meta.block_before(key, starts);
         if block_at != self.block_at {
-            (self.block_at, self.block) = (block_at, None);
+            self.block_at = block_at;
+            self.block = None;
         }
         let Some(block) = self.load()? else { return Ok(()) };
-        self.entry_at = block.before(key, or_at)?.saturating_sub(1);
+        self.entry_at = block.before(key, starts)?.saturating_sub(1);
         Ok(())
     }
 

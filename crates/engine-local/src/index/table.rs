@@ -16,7 +16,7 @@ pub(super) use meta_cache::MetaCache;
 use super::{
     block::Block,
     block_cache::BlockCache,
-    cell::Entry,
+    cell::{Entry, Starts},
     error,
     file::{HEAD_BYTES, checksum, head_of},
     filter,
@@ -173,15 +173,15 @@ impl TableMeta {
         entry(self.map.get(begin..)?).map(|(section, key, _)| (section, key))
     }
 
-    /// The block in which the last cell that starts before `key` lies, or at it when `or_at`; the first block when there
+    /// The block in which the last cell that starts before `key` lies, or at it if `starts` says so; the first block when there
     /// is no such cell.
-    pub(super) fn block_before(&self, key: &[u8], or_at: bool) -> usize {
+    pub(super) fn block_before(&self, key: &[u8], starts: Starts) -> usize {
         let mut low = 0;
         let mut high = self.entry_offsets.len();
         while low < high {
             let middle = low.midpoint(high);
             let first = self.block_entry(middle).map_or(&[][..], |(_, first)| first);
-            if first < key || (or_at && first == key) {
+            if starts.holds(first, key) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -276,11 +276,11 @@ impl Table {
         read_ahead: &mut Option<ReadAhead>,
     ) -> Result<Block, ReadError> {
         let (section, _) = meta.block_entry(index).ok_or_else(|| self.damaged(self.info.map.at))?;
-        if let Some(found) =
+        if let Some(block) =
             read_ahead.as_ref().and_then(|read_ahead| read_ahead.get(self.info.id, section))
         {
-            self.check(&found, section)?;
-            return Block::new(found);
+            self.check(&block, section)?;
+            return Block::new(block);
         }
         let end = section.at.saturating_add(bytes as u64);
         let next = (index + 1..meta.blocks()).map_while(|index| meta.block_entry(index));
@@ -294,10 +294,10 @@ impl Table {
             at: section.at,
             bytes: self.read(&*meta.file, whole)?,
         };
-        let found = read.get(self.info.id, section).ok_or_else(|| self.damaged(section.at))?;
+        let block = read.get(self.info.id, section).ok_or_else(|| self.damaged(section.at))?;
         *read_ahead = Some(read);
-        self.check(&found, section)?;
-        Block::new(found)
+        self.check(&block, section)?;
+        Block::new(block)
     }
 
     fn section(&self, file: &dyn DiskFile, section: Section) -> Result<Bytes, ReadError> {
@@ -338,8 +338,10 @@ impl Table {
         if !self.info.is_in_hull(key) && !meta.may_hold(hash) {
             return Ok(None);
         }
-        let block = self.block(&meta, meta.block_before(key, true))?;
-        let Some(index) = block.before(key, true)?.checked_sub(1) else { return Ok(None) };
+        let block = self.block(&meta, meta.block_before(key, Starts::AtOrBefore))?;
+        let Some(index) = block.before(key, Starts::AtOrBefore)?.checked_sub(1) else {
+            return Ok(None);
+        };
         let entry = block.entry(index)?;
         Ok(entry.reaches(key).then_some(entry))
     }
@@ -357,7 +359,7 @@ impl Table {
             return Ok(0);
         }
         let meta = self.meta()?;
-        let block_entry = |key| meta.block_entry(meta.block_before(key, false));
+        let block_entry = |key| meta.block_entry(meta.block_before(key, Starts::Before));
         let at = |key| block_entry(key).map_or(0, |(section, _)| section.at);
         let bytes = at(end).saturating_sub(at(start));
         Ok(bytes.saturating_mul(self.info.all_bytes().div_ceil(self.info.bytes.max(1))))

@@ -228,16 +228,16 @@ impl Log {
         let recovered = recover::recover(&disk, store_id, from, visit, keep)?;
         let opened = recovered.opened;
         let end = recovered.end;
-        let found = recovered.segment;
+        let last_segment = recovered.segment;
         let segment_pool =
             SegmentPool::new(disk, store_id, options, recovered.begun, recovered.ready);
         segment_pool.note_indexed(from.segment);
         let last_revision = opened.last.map_or(0, |last| last.revision);
-        let file = Arc::clone(&found.file);
-        let size = found.header.bytes;
+        let file = Arc::clone(&last_segment.file);
+        let size = last_segment.header.bytes;
         let mut log = Self::from_parts(segment_pool, file, size, end, last_revision)?;
         let begun = log.write(Kind::Opening, &mut Frame::note(&nonce.to_le_bytes()));
-        begun.map_err(LogError::io(found.name))?;
+        begun.map_err(LogError::io(last_segment.name))?;
         log.records = records;
         Ok((log, opened))
     }

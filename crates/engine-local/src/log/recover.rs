@@ -65,7 +65,9 @@ pub(crate) fn recover<E: From<LogError>>(
     for file in &files.unfinished {
         disk.remove(file).map_err(LogError::io(file))?;
     }
-    if let Some(cut) = cut.filter(|_| !planted::is(Bug::LeaveTornTail)) {
+    if let Some(cut) = cut
+        && !planted::is(Bug::LeaveTornTail)
+    {
         cut.apply()?;
     }
     if !planted::is(Bug::ShowUnsyncedTail) {

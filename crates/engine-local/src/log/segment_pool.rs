@@ -257,6 +257,7 @@ impl SegmentPool {
     fn lock_work_urgently(&self) -> (MutexGuard<'_, ()>, UrgentGuard<'_>) {
         self.is_urgent.store(true, Ordering::SeqCst);
         let work = self.work.lock();
+        // An urgent caller that held the lock meanwhile has cleared the flag.
         self.is_urgent.store(true, Ordering::SeqCst);
         (work, UrgentGuard(&self.is_urgent))
     }
@@ -393,11 +394,12 @@ impl SegmentPool {
         });
         state.preallocating = wanted.map(|wanted| wanted.number);
         drop(state);
-        let done = wanted.map_or(Ok(()), |wanted| {
-            self.create_segment(wanted).map(|bytes| {
+        let done = match wanted {
+            Some(wanted) => self.create_segment(wanted).map(|bytes| {
                 self.state.lock().ready.insert(wanted.number, bytes);
-            })
-        });
+            }),
+            None => Ok(()),
+        };
         self.state.lock().preallocating = None;
         if let Err(error) = done.and_then(|()| self.trim()) {
             let error = self.record_failure(error);

@@ -74,7 +74,8 @@ impl SpaceBudget {
     /// Records the log's new end.
     pub(super) fn note(&self, segment: u64, size: u64, offset: u64) {
         let mut state = self.state.lock();
-        (state.segment, state.size) = (segment, size);
+        state.segment = segment;
+        state.size = size;
         state.left = size.saturating_sub(offset + RESERVED_BYTES + SLACK_BYTES);
     }
 
