@@ -58,11 +58,11 @@ impl Fence {
     /// Whether the lock or slot is stored in `space`, so that a commit there can be fenced by it.
     #[must_use]
     pub fn is_of(&self, space: &Space) -> bool {
-        let own = match &self.claim {
+        let claim_space = match &self.claim {
             Claim::Lock { locks, .. } => locks.space(),
             Claim::Slot { groups, .. } => groups.space(),
         };
-        own.has_same_keys(space)
+        claim_space.has_same_keys(space)
     }
 
     /// Whether the lock or slot is still owned. Call it in the transaction to protect, which then commits only if that
@@ -74,7 +74,7 @@ impl Fence {
         match &self.claim {
             Claim::Lock { locks, resource } => locks.is_held(tx, resource, self.token).await,
             Claim::Slot { groups, group, slot, until_taken } => {
-                groups.is_owned(tx, (group, *slot, self.token), *until_taken).await
+                groups.is_owned(tx, group, *slot, self.token, *until_taken).await
             }
         }
     }

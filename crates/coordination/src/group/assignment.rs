@@ -104,14 +104,14 @@ fn give_up(
     surplus: usize,
 ) -> impl Iterator<Item = usize> {
     let affinity = |piece: &Piece| {
-        let own = candidates[member].scorer.of(piece.slot);
-        let best = candidates.iter().all(|other| other.scorer.of(piece.slot) >= own);
-        (best, Reverse(own))
+        let score = candidates[member].scorer.of(piece.slot);
+        let best = candidates.iter().all(|other| other.scorer.of(piece.slot) >= score);
+        (best, Reverse(score))
     };
-    let own = pieces.iter().enumerate().filter(|(_, piece)| piece.owner == Some(member));
-    let mut own: Vec<_> = own.map(|(at, piece)| (affinity(piece), at)).collect();
-    own.sort_unstable();
-    own.into_iter().take(surplus).map(|(_, at)| at)
+    let owned = pieces.iter().enumerate().filter(|(_, piece)| piece.owner == Some(member));
+    let mut ranked: Vec<_> = owned.map(|(at, piece)| (affinity(piece), at)).collect();
+    ranked.sort_unstable();
+    ranked.into_iter().take(surplus).map(|(_, at)| at)
 }
 
 #[cfg(test)]

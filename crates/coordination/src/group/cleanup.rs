@@ -52,19 +52,19 @@ impl Groups {
         // Members that join concurrently all write this row, and must not conflict. So the commit depends on the row
         // only if the group may be created or removed meanwhile; a group that has members is not removed for a minute.
         let active = tx.peek(&GROUPS, &key).await?.filter(|row| row.abandoned_ms == 0);
-        let known = match active {
+        let stored = match active {
             Some(row) => Some(row),
             None => tx.get(&GROUPS, &key).await?.map(|(row, _)| row),
         };
-        let creates = known.is_none();
+        let creates = stored.is_none();
         if creates {
             self.reserve_slots(joining.slots as usize).await?;
             for extent in ranges::equal(joining.slots) {
                 let row = SlotRow { start: extent.start, ..SlotRow::default() };
-                tx.put(&SLOTS, &(key.0.clone(), key.1.clone(), extent.slot), &row, None);
+                tx.put(&SLOTS, &(self.store(), joining.group.clone(), extent.slot), &row, None);
             }
         }
-        let mut row = known.unwrap_or_default();
+        let mut row = stored.unwrap_or_default();
         // A test runtime does not wait for further members, since every test would have to wait with it.
         if moves && self.space.world().sandbox().is_none() {
             if row.settled_ms <= now.0 {
@@ -88,8 +88,8 @@ impl Groups {
 
     /// Fails if `slots` more slots would exceed the store's limit.
     pub(super) async fn reserve_slots(&self, slots: usize) -> Result<(), Refused> {
-        let all = SLOTS.range(&(self.store(),));
-        if self.capacity.reserve(&self.space, all, slots, STORE_SLOTS_MAX).await? {
+        let range = SLOTS.range(&(self.store(),));
+        if self.capacity.reserve(&self.space, range, slots, STORE_SLOTS_MAX).await? {
             return Ok(());
         }
         Err(TransactError::Refused(GroupError::TooManySlots))
@@ -97,26 +97,30 @@ impl Groups {
 
     /// Cleans up the next few groups. Failures are left to the next call.
     pub(super) async fn clean_up_others(&self, cleanup: &Cleanup, deadline: Deadline) {
-        let own = Deadline::after(&**self.space.world(), CLEANUP_TIMEOUT);
-        if let Err(error) = self.clean_up_some(cleanup, deadline.earliest(own)).await {
+        let timeout = Deadline::after(&**self.space.world(), CLEANUP_TIMEOUT);
+        if let Err(error) = self.clean_up_some(cleanup, deadline.earliest(timeout)).await {
             tracing::debug!(%error, "abandoned groups could not be cleaned up");
         }
     }
 
     async fn clean_up_some(&self, cleanup: &Cleanup, deadline: Deadline) -> Result<(), GroupError> {
-        let cleaned_up = || self.cleaned_up.lock();
-        let all = GROUPS.range(&(self.store(),));
-        let last = cleaned_up().clone();
-        let next = last.map_or_else(|| all.clone(), |last| all.after(&last));
+        let mut next = GROUPS.range(&(self.store(),));
+        if let Some(last) = &*self.cleaned_up.lock() {
+            next = next.after(last);
+        }
         let body = async |tx: Tx| {
             let page = tx.scan(&next, cleanup.groups, Direction::Forward).await?;
             let names = page.entries.iter().map(|entry| GROUPS.decode_key(&entry.key));
             let names = names.collect::<Result<Vec<_>, _>>()?;
             // After the last group, start again with the first.
-            Ok((names, page.entries.last().filter(|_| page.more).map(|last| last.key.clone())))
+            let last = match page.entries.last() {
+                Some(last) if page.more => Some(last.key.clone()),
+                _ => None,
+            };
+            Ok((names, last))
         };
-        let (names, last) = self.transact(deadline, body).await?.0;
-        *cleaned_up() = last;
+        let (names, last) = self.transact(deadline, body).await?;
+        *self.cleaned_up.lock() = last;
         for key in names {
             let body = async |tx: Tx| self.clean_up(&tx, &key, cleanup.retention).await;
             self.transact(deadline, body).await?;

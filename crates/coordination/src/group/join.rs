@@ -40,6 +40,22 @@ struct Reconciled {
     changed: bool,
 }
 
+/// What a join does if another live session has the member's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfNameTaken {
+    /// A new member takes the name over, as after a restart.
+    Replace,
+    /// A member that had a session has been replaced itself.
+    Fail,
+}
+
+/// What the write of a member's row has done besides.
+struct MemberWrite {
+    /// The live session that had the member's name.
+    replaced: Option<String>,
+    created_group: bool,
+}
+
 impl Groups {
     /// Adds or renews a member, takes and gives up slots for it, and returns how the slots it owns differ from those it
     /// works on. Long-polls until there is a difference, or for `wait` (at most half a lifetime, so that the member can
@@ -80,14 +96,17 @@ impl Groups {
                             if assignment.stop.is_empty()
                                 && self.sessions.is_nearly_lost(&assignment.session) =>
                         {
-                            (session, wait) = (Some(assignment.session), Duration::ZERO);
+                            session = Some(assignment.session);
+                            wait = Duration::ZERO;
                         }
                         result => return result,
                     }
                 }
             };
-            let Some(session) = joining.session.as_ref().filter(|_| busy) else {
-                return retrying.await;
+            let session = match &joining.session {
+                Some(session) if busy => session,
+                // A member without work has nothing to stop when its lease ends.
+                _ => return retrying.await,
             };
             let confirmed = self.sessions.while_relied_on(session, retrying).await;
             confirmed.unwrap_or_else(|| {
@@ -169,7 +188,8 @@ impl Groups {
             }
         }
         let new = self.sessions.open(&joining.member, joining.lifetime, deadline).await?.id;
-        let entered = self.write_member(joining, (&new, session.is_some()), since, deadline).await;
+        let if_taken = if session.is_some() { IfNameTaken::Fail } else { IfNameTaken::Replace };
+        let entered = self.write_member(joining, &new, if_taken, since, deadline).await;
         let obsolete = match &entered {
             Ok(replaced) => replaced.as_deref(),
             Err(_) => Some(&*new),
@@ -188,19 +208,19 @@ impl Groups {
         since: &mut Mono,
         deadline: Deadline,
     ) -> Result<String, GroupError> {
-        let entered = self.write_member(joining, (session, true), since, deadline).await;
+        let entered = self.write_member(joining, session, IfNameTaken::Fail, since, deadline).await;
         if matches!(entered, Err(GroupError::Replaced(_))) {
             self.sessions.close(session, deadline).await?;
         }
         entered.map(|_| session.to_owned())
     }
 
-    /// Writes the member's row with `session`, unless it is up to date. Returns the live session that it replaced; a
-    /// member that `rejoins` replaces none, and fails instead.
+    /// Writes the member's row with `session`, unless it is up to date. Returns the live session that it replaced.
     async fn write_member(
         &self,
         joining: &Joining,
-        (session, rejoins): (&str, bool),
+        session: &str,
+        if_taken: IfNameTaken,
         since: &mut Mono,
         deadline: Deadline,
     ) -> Result<Option<String>, GroupError> {
@@ -209,38 +229,40 @@ impl Groups {
         let body = async |tx: Tx| {
             let now = self.space.now();
             let key = (self.store(), joining.group.clone(), joining.member.clone());
-            let known = tx.get(&MEMBERS, &key).await?.map(|(row, _)| row);
+            let stored = tx.get(&MEMBERS, &key).await?.map(|(row, _)| row);
             let mut replaced = None;
             let mut row = joining.row(session, now);
             let mut moves = true;
-            if let Some(known) = known {
-                moves = known.capacity != row.capacity;
-                if known.session == session {
-                    row.since_ms = known.since_ms;
-                    if row == known {
+            if let Some(stored) = stored {
+                moves = stored.capacity != row.capacity;
+                if stored.session == session {
+                    row.since_ms = stored.since_ms;
+                    if row == stored {
                         return Ok(None);
                     }
-                } else if self.session_ends(&tx, &known.session).await?.is_some() {
-                    if rejoins {
+                } else if self.session_ends(&tx, &stored.session).await?.is_some() {
+                    if if_taken == IfNameTaken::Fail {
                         let member = joining.member.clone();
                         return Err(TransactError::Refused(GroupError::Replaced(member)));
                     }
-                    replaced = Some(known.session);
+                    replaced = Some(stored.session);
                 }
             } else {
                 self.make_room(&tx, &joining.group, &counted, deadline).await?;
             }
             tx.put(&MEMBERS, &key, &row, None);
-            let created = self.delay_moves(&tx, joining, moves, now).await?;
-            Ok(Some((replaced, created)))
+            let created_group = self.delay_moves(&tx, joining, moves, now).await?;
+            Ok(Some(MemberWrite { replaced, created_group }))
         };
         let entered = self.transact(deadline, body).await;
         match &entered {
-            Ok((Some((_, true)), _)) => self.clean_up_others(&ROUTINE, deadline).await,
+            Ok(Some(write)) if write.created_group => {
+                self.clean_up_others(&ROUTINE, deadline).await
+            }
             Err(GroupError::TooManySlots) => self.clean_up_others(&WHEN_FULL, deadline).await,
             _ => {}
         }
-        let Some((replaced, _)) = entered?.0 else { return Ok(None) };
+        let Some(MemberWrite { replaced, .. }) = entered? else { return Ok(None) };
         *since = self.space.world().mono();
         Ok(replaced)
     }
@@ -319,36 +341,38 @@ impl Groups {
     ) -> Result<bool, GroupError> {
         let key = |at: usize| (self.store(), group.to_owned(), state.slots[at].extent.slot);
         let body = async |tx: Tx| {
-            let own_key = (self.store(), group.to_owned());
+            let group_key = (self.store(), group.to_owned());
             let slots = changes.rows.iter().map(|(at, _)| (key(*at), &state.slots[*at]));
             // Reading their sessions makes the end of each a condition of the commit, in case of a last-moment renewal.
             let orphans = slots.clone().map(|(_, slot)| slot).filter(|slot| {
                 !slot.row.session.is_empty() && slot.owner.is_none() && !slot.is_overdue(state.now)
             });
-            let before: BTreeSet<_> = orphans.map(|slot| &slot.row.session).collect();
-            let before: Vec<_> =
-                before.into_iter().map(|session| self.session_ends(&tx, session)).collect();
-            let mut same = Vec::new();
+            let orphaned_sessions: BTreeSet<_> = orphans.map(|slot| &slot.row.session).collect();
+            let former_owners: Vec<_> = orphaned_sessions
+                .into_iter()
+                .map(|session| self.session_ends(&tx, session))
+                .collect();
+            let mut unchanged = Vec::new();
             for (key, slot) in slots {
                 let tx = &tx;
-                same.push(async move {
-                    let found = tx.get(&SLOTS, &key).await?;
-                    Ok(found.is_some_and(|(_, value)| value.revision == slot.revision))
+                unchanged.push(async move {
+                    let stored = tx.get(&SLOTS, &key).await?;
+                    Ok(stored.is_some_and(|(_, value)| value.revision == slot.revision))
                 });
             }
-            let (alive, own, same, before) = try_join4(
+            let (alive, group_row, unchanged, former_owners) = try_join4(
                 self.session_ends(&tx, &state.members[me].row.session),
-                tx.get(&GROUPS, &own_key),
-                try_join_all(same),
-                try_join_all(before),
+                tx.get(&GROUPS, &group_key),
+                try_join_all(unchanged),
+                try_join_all(former_owners),
             )
             .await?;
             if alive.is_none() {
                 return Err(TransactError::Refused(GroupError::SessionGone));
             }
-            if own.is_none_or(|(_, value)| value.revision != state.revision)
-                || same.contains(&false)
-                || before.iter().any(Option::is_some)
+            if group_row.is_none_or(|(_, value)| value.revision != state.revision)
+                || unchanged.contains(&false)
+                || former_owners.iter().any(Option::is_some)
             {
                 return Ok(false);
             }
@@ -363,6 +387,6 @@ impl Groups {
             }
             Ok(true)
         };
-        Ok(self.transact(deadline, body).await?.0)
+        self.transact(deadline, body).await
     }
 }

@@ -5,7 +5,7 @@ use super::{
     check_slots, tables::MemberRow,
 };
 use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_millis};
 use std::time::Duration;
 
 /// The request that a member sends with each join.
@@ -75,7 +75,7 @@ impl Joining {
         MemberRow {
             session: session.to_owned(),
             capacity: self.capacity,
-            drain_ms: self.drain.as_millis() as u64,
+            drain_ms: whole_millis(self.drain),
             since_ms: since.0,
         }
     }

@@ -30,7 +30,7 @@ impl Groups {
             }
             self.free(&tx, group, session, slots).await
         };
-        Ok(self.transact(deadline, body).await?.0)
+        self.transact(deadline, body).await
     }
 
     /// Ends a membership and releases all its slots. Returns false if there is no such member.
@@ -52,20 +52,20 @@ impl Groups {
             let is_member = async |tx: &Tx| {
                 Ok(tx.get(&MEMBERS, &key).await?.is_some_and(|(row, _)| row.session == session))
             };
-            if !self.transact(deadline, async |tx: Tx| is_member(&tx).await).await?.0 {
+            if !self.transact(deadline, async |tx: Tx| is_member(&tx).await).await? {
                 return Ok(false);
             }
             // Close the session first, so that the member can take no more slots. Its slots are free from here on; the
             // commit below wakes the other members.
             self.sessions.close(session, deadline).await?;
-            let own = self.slots_of(group, session).await?;
+            let owned_slots = self.slots_of(group, session).await?;
             let body = async |tx: Tx| {
                 tx.making_room();
-                self.free(&tx, group, session, &own).await?;
+                self.free(&tx, group, session, &owned_slots).await?;
                 if is_member(&tx).await? {
                     tx.delete(&MEMBERS, &key);
                 }
-                if own.is_empty() {
+                if owned_slots.is_empty() {
                     self.touch(&tx, group).await?;
                 }
                 Ok(())
@@ -129,13 +129,14 @@ impl Groups {
     async fn slots_of(&self, group: &str, session: &str) -> Result<Vec<u32>, GroupError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let range = SLOTS.range(&(self.store(), group.to_owned()));
-        let mut own = Vec::new();
+        let mut owned_slots = Vec::new();
         for entry in snapshot.scan(&range, ROWS_MAX, Direction::Forward).await?.entries {
             if SLOTS.decode(entry.value.bytes)?.session == session {
-                own.push(SLOTS.decode_key(&entry.key)?.2);
+                let (_, _, slot) = SLOTS.decode_key(&entry.key)?;
+                owned_slots.push(slot);
             }
         }
-        Ok(own)
+        Ok(owned_slots)
     }
 
     /// Releases those of `slots` that `session` owns. Returns how many.

@@ -163,15 +163,15 @@ impl Groups {
     }
 
     /// Runs one transaction on groups.
-    async fn transact<T, F, Fut>(&self, deadline: Deadline, body: F) -> Result<(T, u64), GroupError>
+    async fn transact<T, F, Fut>(&self, deadline: Deadline, body: F) -> Result<T, GroupError>
     where
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<GroupError>>>,
     {
-        let own = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
-        let done = self.space.transact(deadline.earliest(own), body).await;
-        let (result, committed) = done.map_err(TransactError::into_error)?;
-        Ok((result, committed.revision))
+        let timeout = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
+        let done = self.space.transact(deadline.earliest(timeout), body).await;
+        let (result, _committed) = done.map_err(TransactError::into_error)?;
+        Ok(result)
     }
 
     /// When the session expires unless it is renewed; `None` if it has ended. The commit of `tx` depends on the result.

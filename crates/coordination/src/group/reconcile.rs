@@ -48,7 +48,7 @@ impl<'a> Reconciler<'a> {
     /// The changes to commit now.
     pub(super) fn changes(&self) -> SlotChanges {
         let mut changes = SlotChanges::default();
-        let settled = self.state.now >= self.state.settled_at;
+        let settled = self.is_settled();
         for (span, planned) in self.spans.iter().zip(self.plan) {
             let mine = *planned == self.me;
             if settled && mine && span.len() > 1 && span.clone().all(|at| self.is_mine_or_free(at))
@@ -57,7 +57,7 @@ impl<'a> Reconciler<'a> {
                 continue;
             }
             for at in span.clone() {
-                if let Some(row) = self.step(at, mine, settled) {
+                if let Some(row) = self.step(at, *planned) {
                     changes.rows.push((at, Some(row)));
                 }
             }
@@ -86,8 +86,15 @@ impl<'a> Reconciler<'a> {
         SlotRow { session, epoch: 0, drain_until_ms: 0, ..self.state.slots[at].row.clone() }
     }
 
-    /// The new row of a slot, if it changes.
-    fn step(&self, at: usize, mine: bool, settled: bool) -> Option<SlotRow> {
+    /// Whether the wait for further members is over, so that slots may move.
+    fn is_settled(&self) -> bool {
+        self.state.now >= self.state.settled_at
+    }
+
+    /// The new row of a slot that is planned for the member `planned`, if it changes.
+    fn step(&self, at: usize, planned: usize) -> Option<SlotRow> {
+        let mine = planned == self.me;
+        let settled = self.is_settled();
         let slot = &self.state.slots[at];
         let released = || SlotRow { session: String::new(), drain_until_ms: 0, ..slot.row.clone() };
         match slot.owner {
@@ -100,6 +107,7 @@ impl<'a> Reconciler<'a> {
                     None if mine || !settled => None,
                     None if runs => {
                         let time = Duration::from_millis(self.state.members[self.me].row.drain_ms);
+                        // In the row, 0 means that the slot is not draining.
                         let until = self.state.now.plus(time).0.max(1);
                         Some(SlotRow {
                             epoch: slot.epoch,

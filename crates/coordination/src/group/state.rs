@@ -81,8 +81,8 @@ impl GroupState {
         let members = tx.scan(&members, 2 * MEMBERS_MAX, Direction::Forward);
         let slots = tx.scan(&slots, ROWS_MAX, Direction::Forward);
         let pages = async { Ok::<_, Refused>(try_join(members, slots).await?) };
-        let (own, (members, slots)) = try_join(tx.get(&GROUPS, &key), pages).await?;
-        let (revision, settled_at) = own
+        let (group_row, (members, slots)) = try_join(tx.get(&GROUPS, &key), pages).await?;
+        let (revision, settled_at) = group_row
             .map_or_else(Default::default, |(row, value)| (value.revision, Wall(row.settled_ms)));
         let mut state = Self {
             now,
@@ -116,17 +116,18 @@ impl GroupState {
         let members = self.members.iter().enumerate();
         let owners: BTreeMap<&str, usize> =
             members.map(|(at, member)| (&*member.row.session, at)).collect();
+        // When the sessions end that no member has. The empty one is that of a free slot.
         let mut others = BTreeMap::from([(String::new(), None)]);
         for entry in page.entries {
             let (_, _, slot) = SLOTS.decode_key(&entry.key)?;
             let revision = entry.value.revision;
             let row: SlotRow = SLOTS.decode(entry.value.bytes)?;
             let overdue = is_overdue(&row, self.now);
-            let owner = owners.get(&*row.session).copied().filter(|_| !overdue);
+            let owner = if overdue { None } else { owners.get(&*row.session).copied() };
             let held_until = if overdue || owner.is_some() {
                 None
-            } else if let Some(known) = others.get(&row.session) {
-                *known
+            } else if let Some(ends_at) = others.get(&row.session) {
+                *ends_at
             } else {
                 let ends_at = groups.session_ends(tx, &row.session).await?;
                 others.insert(row.session.clone(), ends_at);
@@ -178,9 +179,6 @@ impl Groups {
         group: &str,
         deadline: Deadline,
     ) -> Result<GroupState, GroupError> {
-        Ok(self
-            .transact(deadline, async |tx: Tx| GroupState::read(self, &tx, group).await)
-            .await?
-            .0)
+        self.transact(deadline, async |tx: Tx| GroupState::read(self, &tx, group).await).await
     }
 }

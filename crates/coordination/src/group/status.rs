@@ -47,7 +47,10 @@ impl GroupStatus {
     #[must_use]
     pub fn slot_of(&self, key: &str) -> Option<&SlotStatus> {
         let hash = ranges::hash(key.as_bytes());
-        self.slots.iter().find(|slot| (slot.slot.hashes.0..=slot.slot.hashes.1).contains(&hash))
+        self.slots.iter().find(|status| {
+            let (first, last) = status.slot.hashes;
+            (first..=last).contains(&hash)
+        })
     }
 
     fn of(state: &GroupState) -> Self {
@@ -79,9 +82,9 @@ impl Groups {
     /// When the store cannot be read.
     pub async fn names(&self, prefix: &str, max: usize) -> Result<Vec<String>, GroupError> {
         let range_of = |name: &str| SLOTS.range(&(self.store(), name.to_owned()));
-        let name_of = |key: &[u8]| Ok(SLOTS.decode_key(key)?.1);
-        Ok(names(&self.space, (SLOTS.range(&(self.store(),)), prefix, max), range_of, name_of)
-            .await?)
+        let name_of = |key: &[u8]| SLOTS.decode_key(key).map(|(_, group, _)| group);
+        let range = SLOTS.range(&(self.store(),));
+        Ok(names(&self.space, range, prefix, max, range_of, name_of).await?)
     }
 
     /// The current status of the group.
@@ -131,7 +134,9 @@ impl Groups {
     pub(crate) async fn is_owned<E>(
         &self,
         tx: &Tx,
-        (group, slot, epoch): (&str, u32, u64),
+        group: &str,
+        slot: u32,
+        epoch: u64,
         until_taken: bool,
     ) -> Result<bool, TransactError<E>> {
         let key = (self.store(), group.to_owned(), slot);

@@ -55,8 +55,8 @@ struct Table {
 impl LastReads {
     pub(super) fn of(&self, group: &str) -> Arc<LastRead> {
         let mut table = self.0.lock();
-        if let Some(known) = table.by_group.get(group).and_then(Weak::upgrade) {
-            return known;
+        if let Some(read) = table.by_group.get(group).and_then(Weak::upgrade) {
+            return read;
         }
         if table.by_group.len() >= table.prune_at {
             table.by_group.retain(|_, read| read.strong_count() > 0);

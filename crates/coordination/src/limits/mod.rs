@@ -92,8 +92,8 @@ impl SharedLimits {
     #[must_use]
     pub fn holder(self: &Arc<Self>, name: LimitName, terms: ShareTerms) -> Arc<ShareHolder> {
         let mut state = self.state.lock();
-        let known = |held: &&HeldShare| held.name == name && *held.holder.terms() == terms;
-        if let Some(held) = state.holders.iter().find(known) {
+        let is_same = |held: &&HeldShare| held.name == name && *held.holder.terms() == terms;
+        if let Some(held) = state.holders.iter().find(is_same) {
             return Arc::clone(&held.holder);
         }
         let holder = Arc::new(ShareHolder::new(terms, OnLoss::LastShare));
@@ -117,16 +117,19 @@ impl SharedLimits {
 
     /// Releases all shares, at shutdown.
     pub async fn close(&self) {
-        let all = {
+        let holders = {
             let mut state = self.state.lock();
             state.closed = true;
             std::mem::take(&mut state.holders)
         };
-        self.release(&all).await;
+        self.release(&holders).await;
     }
 
     async fn release(&self, held: &[HeldShare]) {
-        let Some(ledgers) = self.ledgers.as_ref().filter(|_| !held.is_empty()) else { return };
+        let Some(ledgers) = &self.ledgers else { return };
+        if held.is_empty() {
+            return;
+        }
         let shares: Vec<_> = held.iter().map(|held| (held.name.clone(), held.node)).collect();
         let deadline = Deadline::after(&*self.world, RELEASE_TIMEOUT);
         match within(&*self.world, deadline, ledgers.release(&shares, deadline)).await {
@@ -174,10 +177,10 @@ impl SharedLimits {
     /// Removes and returns the holders that only this list still refers to.
     fn take_unused(&self) -> Vec<HeldShare> {
         let mut state = self.state.lock();
-        let gone = |held: &HeldShare| Arc::strong_count(&held.holder) == 1;
-        let (gone, used) = std::mem::take(&mut state.holders).into_iter().partition(gone);
+        let is_unused = |held: &HeldShare| Arc::strong_count(&held.holder) == 1;
+        let (unused, used) = std::mem::take(&mut state.holders).into_iter().partition(is_unused);
         state.holders = used;
-        gone
+        unused
     }
 
     /// Whether there is nothing left to renew; if so, the next limit restarts the task.
@@ -192,7 +195,7 @@ impl SharedLimits {
 impl fmt::Debug for SharedLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<LimitName> =
-            self.state.lock().holders.iter().map(|h| h.name.clone()).collect();
+            self.state.lock().holders.iter().map(|held| held.name.clone()).collect();
         f.debug_struct("SharedLimits").field("holders", &names).finish_non_exhaustive()
     }
 }

@@ -55,7 +55,7 @@ impl Locks {
         deadline: Deadline,
     ) -> Result<Option<Held>, LockError> {
         let body = async |tx: Tx| self.try_grant(&tx, request, pending.grant(), until).await;
-        let (outcome, revision) = self.transact(deadline, body).await?;
+        let (outcome, revision) = self.transact_with_revision(deadline, body).await?;
         if let Outcome::Queued { ahead } = outcome {
             pending.queued(ahead.unwrap_or(Stamp { revision, index: 0 }));
         }
@@ -101,9 +101,10 @@ impl Locks {
         }
         let Some(until) = until else {
             // The lock would be available for sharing, but has the maximum number of holders.
-            let full = request.mode == Mode::Shared && state.has_max_shared_holders();
-            let refused = || TransactError::Refused(LockError::TooManySharing);
-            return if full { Err(refused()) } else { Ok(Outcome::Unavailable) };
+            if request.mode == Mode::Shared && state.has_max_shared_holders() {
+                return Err(TransactError::Refused(LockError::TooManySharing));
+            }
+            return Ok(Outcome::Unavailable);
         };
         if let Some(steps) = state.deadlock(&request.owner, request.mode).await? {
             return Err(TransactError::Refused(LockError::Deadlock(steps)));

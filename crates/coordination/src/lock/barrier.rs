@@ -80,7 +80,7 @@ impl Locks {
         let mut guard =
             Arrival { locks: self.clone(), barrier: barrier.to_owned(), id: arrival, ended: false };
         let body = async |tx: Tx| self.arrive_once(&tx, barrier, &row, until).await;
-        let stamp = match self.transact(deadline, body).await {
+        let stamp = match self.transact_with_revision(deadline, body).await {
             Ok((Some(place), generation)) => {
                 guard.ended = true;
                 return Ok(Passed { generation, place });
@@ -119,7 +119,7 @@ impl Locks {
         check_names(barrier, "-")?;
         let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         let body = async |tx: Tx| self.arrivals(&tx, barrier).await;
-        let arrivals = self.transact(deadline, body).await?.0;
+        let arrivals = self.transact(deadline, body).await?;
         let parties = arrivals.first().map_or(0, |(_, row)| row.parties);
         Ok(BarrierStatus {
             parties,
@@ -167,7 +167,7 @@ impl Locks {
             }
             Ok(counts)
         };
-        Ok(self.relaxed().transact(deadline, body).await?.0)
+        self.relaxed().transact(deadline, body).await
     }
 
     /// Opens the barrier if `row` is the last party, and returns its position; else queues it.
@@ -222,12 +222,12 @@ impl Arrival {
             }
             for (stamp, row) in self.locks.arrivals(&tx, &self.barrier).await? {
                 if row.arrival == self.id {
-                    tx.delete(&ARRIVALS, &(key.0.clone(), key.1.clone(), stamp));
+                    tx.delete(&ARRIVALS, &(self.locks.store(), self.barrier.clone(), stamp));
                 }
             }
             Ok(None)
         };
-        Ok(self.locks.transact(deadline, body).await?.0)
+        self.locks.transact(deadline, body).await
     }
 }
 

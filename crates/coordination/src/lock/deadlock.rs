@@ -30,14 +30,14 @@ impl LockState<'_> {
         if !matches!(mode, Mode::Permit { .. }) {
             return self.find_cycle(owner, holders).await;
         }
-        let mut found = None;
+        let mut cycle = None;
         for holder in holders {
             match self.find_cycle(owner, vec![holder]).await? {
-                Some(steps) => found = found.or(Some(steps)),
+                Some(steps) => cycle = cycle.or(Some(steps)),
                 None => return Ok(None),
             }
         }
-        Ok(found)
+        Ok(cycle)
     }
 
     /// The path by which one of `holders` waits for a lock that `owner` holds: a bounded breadth-first search.
@@ -100,7 +100,8 @@ impl LockState<'_> {
         while let Some(holds) = found_at.get(who) {
             steps.push(format!("{who} holds {holds} and waits for {wants}"));
             let Some(before) = waited_for_by.get(holds) else { break };
-            (who, wants) = (before, holds);
+            who = before;
+            wants = holds;
         }
         steps.reverse();
         steps
@@ -125,7 +126,8 @@ impl Locks {
             let session = OWNER_WAITS.decode(entry.value.bytes)?.session;
             if session.is_empty() || self.sessions.read::<LockError>(tx, &session).await?.is_some()
             {
-                wanted.insert(OWNER_WAITS.decode_key(&entry.key)?.2);
+                let (_, _, resource, _) = OWNER_WAITS.decode_key(&entry.key)?;
+                wanted.insert(resource);
             }
         }
         Ok(wanted)

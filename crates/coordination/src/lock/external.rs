@@ -144,7 +144,10 @@ fn held_until(world: &dyn World, ttl: Duration) -> Held {
 }
 
 fn reject_token(token: Option<u64>) -> Result<(), LockError> {
-    token.map_or(Ok(()), |_| Err(LockError::Unsupported("fencing tokens")))
+    if token.is_some() {
+        return Err(LockError::Unsupported("fencing tokens"));
+    }
+    Ok(())
 }
 
 async fn with_deadline<T>(

@@ -196,13 +196,27 @@ impl Locks {
     }
 
     /// Runs one transaction on locks.
-    async fn transact<T, F, Fut>(&self, deadline: Deadline, body: F) -> Result<(T, u64), LockError>
+    async fn transact<T, F, Fut>(&self, deadline: Deadline, body: F) -> Result<T, LockError>
     where
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<LockError>>>,
     {
-        let own = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
-        let done = self.space.transact(deadline.earliest(own), body).await;
+        let (result, _revision) = self.transact_with_revision(deadline, body).await?;
+        Ok(result)
+    }
+
+    /// The same, and also returns the revision of the commit.
+    async fn transact_with_revision<T, F, Fut>(
+        &self,
+        deadline: Deadline,
+        body: F,
+    ) -> Result<(T, u64), LockError>
+    where
+        F: FnMut(Tx) -> Fut,
+        Fut: Future<Output = Result<T, TransactError<LockError>>>,
+    {
+        let timeout = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
+        let done = self.space.transact(deadline.earliest(timeout), body).await;
         let (result, committed) = done.map_err(TransactError::into_error)?;
         Ok((result, committed.revision))
     }

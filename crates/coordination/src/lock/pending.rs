@@ -76,7 +76,8 @@ impl PendingRequest {
 
     /// Leaves the queue. Returns the lock if it was granted meanwhile.
     pub(super) async fn leave(mut self) -> Result<Option<Held>, LockError> {
-        let left = leave(&self.locks, &self.request, self.grant, self.stamp(), false).await;
+        let left =
+            leave(&self.locks, &self.request, self.grant, self.stamp(), IfGranted::Keep).await;
         self.disarmed = left.is_ok();
         left
     }
@@ -97,7 +98,7 @@ impl Drop for PendingRequest {
         let stamp = self.stamp();
         let world = Arc::clone(self.locks.space.world());
         let leaving = async move {
-            if let Err(error) = leave(&locks, &request, grant, stamp, true).await {
+            if let Err(error) = leave(&locks, &request, grant, stamp, IfGranted::Release).await {
                 let resource = request.resource;
                 tracing::debug!(resource, %error, "an entry of a lock's queue is left to expire");
             }
@@ -114,20 +115,26 @@ pub(super) enum RequestState {
     Gone,
 }
 
-/// Removes a request from the queue. If it was granted the lock already, returns the lock, or with `release_lock`
-/// releases it.
+/// What becomes of a lock that was granted to a request just before it left the queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfGranted {
+    Keep,
+    Release,
+}
+
+/// Removes a request from the queue. Returns the lock if it was granted already, and is kept.
 async fn leave(
     locks: &Locks,
     request: &LockRequest,
     grant: u64,
     stamp: Option<Stamp>,
-    release_lock: bool,
+    if_granted: IfGranted,
 ) -> Result<Option<Held>, LockError> {
     let world = &**locks.space.world();
     let try_leave = async || {
         let deadline = Deadline::after(world, LEAVE_TIMEOUT);
-        let body = async |tx: Tx| withdraw(locks, &tx, request, grant, stamp, release_lock).await;
-        Ok::<_, LockError>(locks.transact(deadline, body).await?.0)
+        let body = async |tx: Tx| withdraw(locks, &tx, request, grant, stamp, if_granted).await;
+        locks.transact(deadline, body).await
     };
     let mut before = try_leave().await?;
     if stamp.is_none() && matches!(before, RequestState::Gone) {
@@ -154,12 +161,12 @@ async fn withdraw(
     request: &LockRequest,
     grant: u64,
     stamp: Option<Stamp>,
-    release_lock: bool,
+    if_granted: IfGranted,
 ) -> Result<RequestState, Refused> {
     tx.making_room();
     let mut state = LockState::read(locks, tx, &request.resource).await?;
     if let Some(holder) = state.holders.iter().find(|holder| holder.row.grant == grant).cloned() {
-        if !release_lock {
+        if if_granted == IfGranted::Keep {
             return Ok(RequestState::Holding(Held::of(&holder)));
         }
         // Release once only: earlier reentrant holds of the owner stay.
@@ -172,11 +179,16 @@ async fn withdraw(
     }
     tx.delete(&OWNER_WAITS, &key);
     match stamp {
-        Some(stamp) => tx.delete(&WAITERS, &(key.0, key.2, WAITS, stamp)),
+        Some(stamp) => {
+            let (store, _, resource, _) = key;
+            tx.delete(&WAITERS, &(store, resource, WAITS, stamp));
+        }
         None => {
-            let waiters = state.waiters(WAITING_MAX).await?;
-            let own = waiters.iter().filter(|(_, waiter)| waiter.grant == grant);
-            own.for_each(|(stamp, waiter)| state.remove_waiter(*stamp, waiter));
+            for (stamp, waiter) in state.waiters(WAITING_MAX).await? {
+                if waiter.grant == grant {
+                    state.remove_waiter(stamp, &waiter);
+                }
+            }
         }
     }
     Ok(RequestState::Waiting)

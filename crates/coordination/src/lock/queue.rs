@@ -93,6 +93,6 @@ impl Locks {
             state.grant_next().await?;
             Ok(state.holders.iter().map(|holder| holder.expires_at).min())
         };
-        Ok(self.transact(deadline, body).await?.0)
+        self.transact(deadline, body).await
     }
 }

@@ -56,7 +56,7 @@ impl Locks {
                     depth => Released::Still { depth },
                 })
             };
-            Ok(self.transact(deadline, body).await?.0)
+            self.transact(deadline, body).await
         })
     }
 
@@ -89,7 +89,7 @@ impl Locks {
                 state.put_holder(holder);
                 Ok(Some(held))
             };
-            Ok(self.transact(deadline, body).await?.0)
+            self.transact(deadline, body).await
         })
     }
 
@@ -108,13 +108,13 @@ impl Locks {
             state.grant_next().await?;
             Ok(slots.len())
         };
-        Ok(self.transact(deadline, body).await?.0)
+        self.transact(deadline, body).await
     }
 }
 
 /// The hold of `owner` with `token`; without a token, its oldest hold.
 fn find(state: &LockState<'_>, owner: &str, token: Option<u64>) -> Option<HolderEntry> {
-    let own = state.holders.iter().filter(|holder| holder.row.owner == owner);
-    let matching = own.filter(|holder| token.is_none_or(|token| token == holder.token));
+    let holds = state.holders.iter().filter(|holder| holder.row.owner == owner);
+    let matching = holds.filter(|holder| token.is_none_or(|token| token == holder.token));
     matching.min_by_key(|holder| holder.token).cloned()
 }

@@ -67,7 +67,7 @@ impl Locks {
         let world = &**self.space.world();
         let deadline = Deadline::after(world, super::COMMIT_TIMEOUT);
         let body = async |tx: Tx| self.sessions.read(&tx, id).await;
-        let alive = self.transact(deadline, body).await?.0.ok_or(LockError::SessionGone)?;
+        let alive = self.transact(deadline, body).await?.ok_or(LockError::SessionGone)?;
         let left = alive.expires_at.since(self.space.now()).max(Duration::from_millis(1));
         Ok(Some(Deadline::after(world, left)))
     }
@@ -84,7 +84,8 @@ impl Locks {
             let page = snapshot.scan(&range, ROWS_PER_STEP, Direction::Forward).await?;
             let mut resources = BTreeSet::new();
             for entry in &page.entries {
-                resources.insert(SESSION_LOCKS.decode_key(&entry.key)?.2);
+                let (_, _, resource, _) = SESSION_LOCKS.decode_key(&entry.key)?;
+                resources.insert(resource);
             }
             let mut removed = 0;
             for resource in &resources {
@@ -95,7 +96,7 @@ impl Locks {
                     state.grant_next().await?;
                     Ok(removed)
                 };
-                removed += self.transact(deadline, body).await?.0;
+                removed += self.transact(deadline, body).await?;
             }
             // Other processes may do the same. If nothing was removed, another read would return the same rows.
             if !page.more || removed == 0 {
@@ -109,16 +110,16 @@ impl Locks {
         let world = self.space.world();
         let deadline = Deadline::after(&**world, CLEANUP_TIMEOUT);
         let snapshot = self.space.snapshot(Level::Local).await?;
-        let all = SESSION_LOCKS.range(&(self.store(),));
+        let store_range = SESSION_LOCKS.range(&(self.store(),));
         let random_start =
             SESSION_LOCKS.start_with(&(self.store(), format!("{:016x}", world.random())));
-        let mut range = KeyRange { start: random_start, end: all.end };
+        let mut range = KeyRange { start: random_start, end: store_range.end };
         for _ in 0..SAMPLED_SESSIONS {
             let page = snapshot.scan(&range, 1, Direction::Forward).await?;
             let Some(first) = page.entries.first() else { return Ok(()) };
             let (store, session, ..) = SESSION_LOCKS.decode_key(&first.key)?;
             let body = async |tx: Tx| self.sessions.read(&tx, &session).await;
-            if self.transact(deadline, body).await?.0.is_none() {
+            if self.transact(deadline, body).await?.is_none() {
                 self.release_session_locks(&session, deadline).await?;
             }
             let Some(next) = SESSION_LOCKS.range(&(store, session)).end else { return Ok(()) };

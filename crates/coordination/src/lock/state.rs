@@ -113,8 +113,11 @@ impl<'a> LockState<'a> {
             }
         };
         let holder = HolderEntry { slot, row, token, expires_at: expires_at.unwrap_or_default() };
-        let lives = holder.expires_at > self.now;
-        if lives { &mut self.holders } else { &mut self.expired }.push(holder);
+        if holder.expires_at > self.now {
+            self.holders.push(holder);
+        } else {
+            self.expired.push(holder);
+        }
         Ok(())
     }
 
@@ -205,6 +208,7 @@ impl<'a> LockState<'a> {
         let store = self.locks.store();
         let resource = self.resource.to_owned();
         let session = row.session.clone();
+        // A hold under a session ends with the session, so its row has no expiry of its own.
         let expires_at = session.is_empty().then_some(*expires_at);
         let key = (store.clone(), resource.clone(), HOLDS, *slot);
         self.tx.put(&HOLDERS, &key, row, expires_at);
@@ -267,7 +271,8 @@ impl<'a> LockState<'a> {
             let waiters = self.waiters(limit).await?;
             for (stamp, waiter) in waiters.iter().skip(seen) {
                 let mode = Mode::from_number(waiter.mode);
-                let shared = upgrade::is_ahead(*stamp).then(|| self.sole_holder(waiter)).flatten();
+                let shared =
+                    if upgrade::is_ahead(*stamp) { self.sole_holder(waiter) } else { None };
                 if shared.is_none() && !self.is_free_for(mode) {
                     return Ok(());
                 }

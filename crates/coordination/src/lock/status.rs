@@ -46,11 +46,12 @@ impl Locks {
     /// When the store cannot be read.
     pub async fn resources(&self, prefix: &str, max: usize) -> Result<Vec<String>, LockError> {
         let range_of = |name: &str| HOLDERS.range(&(self.store(), name.to_owned()));
-        let name_of = |key: &[u8]| {
-            HOLDERS.decode_key(key).map(|key| key.1).or_else(|_| Ok(WAITERS.decode_key(key)?.1))
+        let name_of = |key: &[u8]| match HOLDERS.decode_key(key) {
+            Ok((_, resource, ..)) => Ok(resource),
+            Err(_) => WAITERS.decode_key(key).map(|(_, resource, ..)| resource),
         };
-        Ok(names(&self.space, (HOLDERS.range(&(self.store(),)), prefix, max), range_of, name_of)
-            .await?)
+        let range = HOLDERS.range(&(self.store(),));
+        Ok(names(&self.space, range, prefix, max, range_of, name_of).await?)
     }
 
     /// The current status of a lock, with at most `waiting` entries of its queue.
@@ -73,7 +74,7 @@ impl Locks {
                 holders.sort_by_key(|holder| holder.token);
                 Ok(LockStatus { holders, waiting })
             };
-            Ok(self.transact(deadline, body).await?.0)
+            self.transact(deadline, body).await
         })
     }
 

@@ -51,7 +51,8 @@ impl Locks {
             let waited = within(world, until, granted.changed()).await;
             if waited.is_err() && deadline.expired(world.mono()) {
                 // If the lock was granted at the last moment, return it.
-                return pending.leave().await?.ok_or(LockError::TimedOut).map(Some);
+                let held = pending.leave().await?.ok_or(LockError::TimedOut)?;
+                return Ok(Some(held));
             }
             let renewed = renew_at.expired(world.mono()).then(|| self.entry_expiry(deadline));
             match self.request_state(request, &pending, renewed).await {
@@ -111,7 +112,7 @@ impl Locks {
             Ok(RequestState::Waiting)
         };
         let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
-        Ok(self.relaxed().transact(deadline, body).await?.0)
+        self.relaxed().transact(deadline, body).await
     }
 
     /// A handle with relaxed durability, for renewals, which need not wait for the disk.

@@ -33,10 +33,10 @@ impl Heartbeat {
     /// Decodes a heartbeat; `None` if the bytes are invalid.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
-        let fits = bytes.len() <= HEARTBEAT_BYTES_MAX;
-        fits.then(|| Self::decode(bytes).ok())
-            .flatten()
-            .filter(|heartbeat| !heartbeat.from.is_empty())
+        if bytes.len() > HEARTBEAT_BYTES_MAX {
+            return None;
+        }
+        Self::decode(bytes).ok().filter(|heartbeat| !heartbeat.from.is_empty())
     }
 
     /// Encodes the heartbeat.

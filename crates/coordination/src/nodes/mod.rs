@@ -153,7 +153,7 @@ impl Membership {
             if id == self.id {
                 self.incarnation = incarnation;
             } else if incarnation > 0 {
-                let known = before.remove(id).filter(|peer| peer.incarnation == incarnation);
+                let existing = before.remove(id).filter(|peer| peer.incarnation == incarnation);
                 let new = || Peer {
                     incarnation,
                     detector: Detector::new(self.settings.detection, now),
@@ -162,7 +162,7 @@ impl Membership {
                     exchanges: Exchanges::default(),
                     last: None,
                 };
-                self.peers.insert(id.to_owned(), known.unwrap_or_else(new));
+                self.peers.insert(id.to_owned(), existing.unwrap_or_else(new));
             }
         }
         let rounds = self.rounds();
@@ -251,9 +251,11 @@ impl Membership {
             _ => {}
         }
         let fault = fault.or_else(|| self.unheard(now));
-        let new =
+        let is_new =
             fault.is_some_and(|fault| self.fault.is_none_or(|old| old.name() != fault.name()));
-        self.faults += u64::from(new);
+        if is_new {
+            self.faults += 1;
+        }
         self.fault = fault;
         let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {

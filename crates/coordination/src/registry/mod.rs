@@ -116,9 +116,9 @@ impl Registry {
             // Allowed even in a full store: processes have to find each other to drain it.
             tx.making_room();
             let key = (instance.id.clone(),);
-            let known = tx.get(&INSTANCES, &key).await?.map(|(known, _)| known);
-            let incarnation = match &known {
-                Some(known) if known.incarnation > 0 => known.incarnation,
+            let stored = tx.get(&INSTANCES, &key).await?.map(|(row, _)| row);
+            let incarnation = match &stored {
+                Some(row) if row.incarnation > 0 => row.incarnation,
                 _ => next_incarnation(&tx).await?,
             };
             let row = InstanceRow {
@@ -131,14 +131,15 @@ impl Registry {
                 node: instance.node.clone(),
                 isolates: true,
             };
-            if known.as_ref() != Some(&row) {
+            if stored.as_ref() != Some(&row) {
                 tx.put(&INSTANCES, &key, &row, None);
             }
             let mut hosted = apps_of(&tx, &instance.id).await?;
             for (key, row) in &wanted {
                 if hosted.remove(key).as_ref() != Some(row) {
                     tx.put(&APPS, key, row, None);
-                    tx.put(&KNOWN_APPS, &(key.1.clone(), key.2.clone()), &(), None);
+                    let (_, namespace, app_id) = key;
+                    tx.put(&KNOWN_APPS, &(namespace.clone(), app_id.clone()), &(), None);
                 }
             }
             hosted.keys().for_each(|key| tx.delete(&APPS, key));
@@ -250,8 +251,8 @@ impl Registry {
             [app.namespace(), non_default_namespace(app.namespace()).unwrap_or_default()];
         let keys =
             spellings.map(|namespace| KNOWN_APPS.key(&(namespace.to_owned(), app.id().to_owned())));
-        let found = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
-        Ok(found.iter().any(Option::is_some))
+        let rows = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
+        Ok(rows.iter().any(Option::is_some))
     }
 
     /// The namespace of the app that `write` registers, if it does.

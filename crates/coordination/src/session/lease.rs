@@ -41,7 +41,8 @@ impl Lease {
     pub(super) fn renewed(&mut self, sent_at: Mono, alive: Option<Alive>) {
         match alive {
             Some(alive) => {
-                (self.sent_at, self.expires_at) = (sent_at, alive.expires_at);
+                self.sent_at = sent_at;
+                self.expires_at = alive.expires_at;
                 self.confirmed(sent_at);
             }
             None => self.lost = true,
@@ -211,7 +212,7 @@ impl Sessions {
     }
 
     fn without_jumps(&self, time: Wall) -> Wall {
-        Wall(time.0.saturating_sub(sandbox::skipped(&**self.space.world()).as_millis() as u64))
+        time.minus(sandbox::skipped(&**self.space.world()))
     }
 }
 

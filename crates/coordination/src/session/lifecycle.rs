@@ -60,8 +60,8 @@ impl Sessions {
             if !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&ttl) {
                 return Err(SessionError::Ttl(ttl));
             }
-            let all = SESSIONS.range(&(self.store(),));
-            if !self.capacity.reserve(&self.space, all, 1, SESSIONS_MAX).await? {
+            let range = SESSIONS.range(&(self.store(),));
+            if !self.capacity.reserve(&self.space, range, 1, SESSIONS_MAX).await? {
                 return Err(SessionError::TooMany);
             }
             let world = self.space.world();
@@ -135,16 +135,15 @@ impl Sessions {
                     // Allowed even in a full store: the write is small, and everything that depends on the sessions would
                     // be lost.
                     tx.making_room();
-                    let mut all = Vec::with_capacity(chunk.len());
+                    let mut renewals = Vec::with_capacity(chunk.len());
                     for id in chunk {
-                        all.push(self.renew_one(&tx, id).await?);
+                        renewals.push(self.renew_one(&tx, id).await?);
                     }
-                    Ok(all)
+                    Ok(renewals)
                 };
                 let sent_at = self.space.world().mono();
-                for (id, alive) in
-                    chunk.iter().zip(transact(&self.relaxed, deadline, body).await?.0)
-                {
+                let (renewals, _revision) = transact(&self.relaxed, deadline, body).await?;
+                for (id, alive) in chunk.iter().zip(renewals) {
                     match alive {
                         Some((ttl, alive)) => {
                             self.leases.write(id, ttl, sent_at, self.for_lease(alive))
@@ -186,7 +185,8 @@ impl Sessions {
                 }
                 Ok(was_alive)
             };
-            Ok(transact(&self.space, deadline, body).await?.0)
+            let (was_alive, _revision) = transact(&self.space, deadline, body).await?;
+            Ok(was_alive)
         })
     }
 
@@ -226,8 +226,8 @@ impl Sessions {
     /// # Errors
     /// When the store cannot be read.
     pub async fn peek(&self, tx: &Tx, id: &str) -> Result<bool, ReadError> {
-        let found = tx.peek_raw(&SESSIONS.key(&(self.store(), id.to_owned()))).await?;
-        Ok(found.is_some_and(|value| value.expires_at.is_some_and(|at| at > self.space.now())))
+        let stored = tx.peek_raw(&SESSIONS.key(&(self.store(), id.to_owned()))).await?;
+        Ok(stored.is_some_and(|value| value.expires_at.is_some_and(|at| at > self.space.now())))
     }
 
     /// A watch that fires at every change of the session: its renewals and its end. An expiry fires only with the next
@@ -246,8 +246,8 @@ impl Sessions {
             return Ok(None);
         }
         let now = self.space.now();
-        let found = tx.get(&SESSIONS, &(self.store(), id.to_owned())).await?;
-        Ok(found.and_then(|(row, value)| {
+        let stored = tx.get(&SESSIONS, &(self.store(), id.to_owned())).await?;
+        Ok(stored.and_then(|(row, value)| {
             let token = if row.token == 0 { value.revision } else { row.token };
             // Expired rows may be visible until the next commit.
             let expires_at = value.expires_at.filter(|at| *at > now)?;
@@ -280,7 +280,8 @@ impl Sessions {
                 && self.renew(session, deadline).await.is_ok()
             {}
         };
-        join(work, renewing).await.0
+        let (output, ()) = join(work, renewing).await;
+        output
     }
 }
 
@@ -294,8 +295,8 @@ where
     F: FnMut(Tx) -> Fut,
     Fut: Future<Output = Result<T, Refused>>,
 {
-    let own = Deadline::after(&**space.world(), COMMIT_TIMEOUT);
-    let done = space.transact(deadline.earliest(own), body).await;
+    let timeout = Deadline::after(&**space.world(), COMMIT_TIMEOUT);
+    let done = space.transact(deadline.earliest(timeout), body).await;
     let (result, committed) = done.map_err(TransactError::into_error)?;
     Ok((result, committed.revision))
 }

@@ -109,11 +109,11 @@ impl Shared {
             if let Some((_, next)) = &mut state.task {
                 *next = Mono::default();
             }
-            let known = state
+            let leases = state
                 .open_sessions
                 .iter()
-                .filter_map(|one| Some((Arc::clone(one), self.lease(one)?)));
-            known.filter(|(_, lease)| lease.is_nearly_due(sent_at)).collect()
+                .filter_map(|session| Some((Arc::clone(session), self.lease(session)?)));
+            leases.filter(|(_, lease)| lease.is_nearly_due(sent_at)).collect()
         };
         let mut succeeded = true;
         if let Some(shortest) = due.iter().map(|(_, lease)| lease.ttl()).min() {
@@ -134,8 +134,8 @@ impl Shared {
             }
         }
         let mut state = self.state.lock();
-        let known = state.open_sessions.iter().filter_map(|session| self.lease(session));
-        let next = known.filter(|lease| !lease.is_lost()).map(|lease| lease.due()).min();
+        let leases = state.open_sessions.iter().filter_map(|session| self.lease(session));
+        let next = leases.filter(|lease| !lease.is_lost()).map(|lease| lease.due()).min();
         let earliest =
             self.world().mono().plus(if succeeded { Duration::ZERO } else { RETRY_AFTER });
         let next = next.map(|next| next.max(earliest));

@@ -14,7 +14,7 @@ impl Fixture {
         let body = async |tx: Tx| {
             Fence::lock(self.locks.clone(), resource, token).holds::<LockError>(&tx).await
         };
-        self.locks.transact(self.within(SECOND), body).await.unwrap().0
+        self.locks.transact(self.within(SECOND), body).await.unwrap()
     }
 }
 

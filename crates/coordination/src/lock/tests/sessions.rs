@@ -48,12 +48,12 @@ async fn a_lock_is_held_as_long_as_its_session_lives() {
     let body = async |tx: outrigger_keyspace::Tx| {
         Fence::lock(f.locks.clone(), "r", held.token).holds::<LockError>(&tx).await
     };
-    assert!(f.locks.transact(f.within(SECOND), body).await.unwrap().0);
+    assert!(f.locks.transact(f.within(SECOND), body).await.unwrap());
     let began = f.world.mono();
     let next = f.acquire(&request("r", "b")).await.unwrap();
     assert!(f.world.mono().since(began) <= 2 * SECOND);
     assert!(next.token > held.token);
-    assert!(!f.locks.transact(f.within(SECOND), body).await.unwrap().0);
+    assert!(!f.locks.transact(f.within(SECOND), body).await.unwrap());
     assert_eq!(f.release("r", "a").await, Released::HeldByOthers);
     assert_eq!(f.rows_under_sessions().await, 0);
     let late = f.locks.try_acquire(&under(&session, "r2", "a"), f.within(SECOND)).await;
