@@ -100,17 +100,17 @@ impl Caller<'_> {
         let mut backoff = UNAVAILABLE_BACKOFF;
         let left = || due.remaining(self.world.mono());
         loop {
-            let missing = match self.try_call(due, &class, &mut attempt).await {
+            let no_answer = match self.try_call(due, &class, &mut attempt).await {
                 Ok(answer) => return Ok(answer),
-                Err(missing) => missing,
+                Err(no_answer) => no_answer,
             };
-            let pause = match missing {
-                NoAnswer::Failed(_) => return Err(missing),
+            let pause = match no_answer {
+                NoAnswer::Failed(_) => return Err(no_answer),
                 NoAnswer::Away(_) => {
                     let pause = backoff.fail();
                     // The remaining time must cover the pause and an attempt, or a timeout would hide the reason.
                     if !waits_for_app || left() <= pause * 2 {
-                        return Err(missing);
+                        return Err(no_answer);
                     }
                     pause
                 }
@@ -119,11 +119,11 @@ impl Caller<'_> {
             };
             tokio::select! {
                 biased;
-                () = self.leaving.cancelled() => return Err(missing),
+                () = self.leaving.cancelled() => return Err(no_answer),
                 () = self.world.sleep(pause.min(left())) => {}
             }
             if left().is_zero() {
-                return Err(missing);
+                return Err(no_answer);
             }
         }
     }

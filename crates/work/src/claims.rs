@@ -70,7 +70,8 @@ impl Slots {
         let mut was_missing = false;
         loop {
             if let Some(status) = until_done(world, &self.joining.group, status).await {
-                (expires_at, was_missing) = (Some(status.alive.expires_at), false);
+                expires_at = Some(status.alive.expires_at);
+                was_missing = false;
                 let left = status.alive.expires_at.since(self.space.now());
                 let until = Deadline::after(world, left.max(Duration::from_millis(50)));
                 let _changed = within(world, until, changes.changed()).await;

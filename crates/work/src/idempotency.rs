@@ -138,7 +138,7 @@ impl Entry {
 
 /// What the transaction of a claim has seen of its entry.
 #[derive(Default)]
-struct Found {
+struct ClaimFindings {
     exists: AtomicBool,
     is_suspected: AtomicBool,
 }
@@ -234,19 +234,20 @@ impl Keys {
         request: &Request,
         handler: impl Future<Output = (Ending, T)>,
     ) -> Result<Result<T, Known>, StoreFault> {
+        // In an entry, 0 means that there is no claim.
         let holder = self.space.world().random() | 1;
-        let found = &Found::default();
-        let claim = || self.transact(move |tx| self.claim(tx, request, holder, found));
+        let findings = &ClaimFindings::default();
+        let claim = || self.transact(move |tx| self.claim(tx, request, holder, findings));
         let mut claimed = claim().await;
         // Whether the holder of an expired claim is lost shows within its last lease.
         if matches!(claimed, Ok(Some(Known::UnderWay)))
-            && found.is_suspected.load(Ordering::Relaxed)
+            && findings.is_suspected.load(Ordering::Relaxed)
         {
             self.space.world().sleep(self.lease).await;
             claimed = claim().await;
         }
         // An attempt that does nothing leaves an earlier one as unknown as it was.
-        let not_done = if found.exists.load(Ordering::Relaxed) {
+        let not_done = if findings.exists.load(Ordering::Relaxed) {
             Ending::Interrupted
         } else {
             Ending::NotDone
@@ -255,6 +256,7 @@ impl Keys {
             Ok(None) => {}
             Ok(Some(known)) => return Ok(Err(known)),
             Err(fault) => {
+                // The claim may still be committed for as long as a transaction may take, and must then be ended.
                 if fault.is_uncertain() {
                     self.end_later(request, holder, not_done, TRANSACTION_AGE_MAX);
                 }
@@ -278,20 +280,25 @@ impl Keys {
         tx: Tx,
         request: &Request,
         holder: u64,
-        found: &Found,
+        findings: &ClaimFindings,
     ) -> Decided<Option<Known>> {
         let lifetime = request.lifetime;
-        let own = self.inspect(&tx, lifetime, &request.key).await?;
-        found.exists.store(own.is_some(), Ordering::Relaxed);
+        let entry = self.inspect(&tx, lifetime, &request.key).await?;
+        findings.exists.store(entry.is_some(), Ordering::Relaxed);
         found
             .is_suspected
-            .store(own.as_ref().is_some_and(|entry| entry.is_suspected), Ordering::Relaxed);
+            .store(entry.as_ref().is_some_and(|entry| entry.is_suspected), Ordering::Relaxed);
         let may_have_expired = self
             .details
             .first_sent
             .is_some_and(|first_sent| self.space.now().since(first_sent) >= lifetime);
-        let known = own.map(|entry| self.known_from(&entry, request));
-        match known.or(may_have_expired.then_some(Known::Interrupted)) {
+        let known = match entry {
+            Some(entry) => Some(self.known_from(&entry, request)),
+            // The first attempt is so old that its entry may be gone, so its outcome is unknown.
+            None if may_have_expired => Some(Known::Interrupted),
+            None => None,
+        };
+        match known {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
             Some(known) => return Ok(Some(known)),
             None => {}

@@ -62,11 +62,11 @@ impl Reservation {
         deadline: Deadline,
     ) -> Result<Self, StoreFault> {
         let reserve = async |tx: Tx| {
-            let known = try_join_all(wanted.keys().map(|key| recall::<V, StoreFault>(&tx, key)));
+            let results = try_join_all(wanted.keys().map(|key| recall::<V, StoreFault>(&tx, key)));
             let mut new = BTreeMap::new();
-            for ((key, window), known) in wanted.iter().zip(known.await?) {
-                match known {
-                    Some(known) if known.result == *pending => return Ok(Err(key)),
+            for ((key, window), stored) in wanted.iter().zip(results.await?) {
+                match stored {
+                    Some(stored) if stored.result == *pending => return Ok(Err(key)),
                     Some(_) => {}
                     None => drop(new.insert(key.clone(), *window)),
                 }

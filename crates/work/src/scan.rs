@@ -110,10 +110,13 @@ impl<'a, K: KeyTuple, V: Record> Scan<'a, K, V> {
     async fn read_page(&mut self) -> Result<(), StoreFault> {
         let Some(range) = &self.rest else { return Ok(()) };
         let page = self.snapshot.scan(range, self.left.rows, self.direction).await?;
-        self.rest = page.entries.last().filter(|_| page.more).map(|last| match self.direction {
-            Direction::Forward => range.after(&last.key),
-            Direction::Backward => KeyRange::new(range.start.clone(), last.key.clone()),
-        });
+        self.rest = match page.entries.last() {
+            Some(last) if page.more => Some(match self.direction {
+                Direction::Forward => range.after(&last.key),
+                Direction::Backward => KeyRange::new(range.start.clone(), last.key.clone()),
+            }),
+            _ => None,
+        };
         self.page = page.entries.into_iter();
         Ok(())
     }

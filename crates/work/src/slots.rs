@@ -51,7 +51,9 @@ struct Task {
 impl Drop for Task {
     fn drop(&mut self) {
         self.draining.cancel();
-        self.handle.take().into_iter().for_each(TaskHandle::abort);
+        if let Some(handle) = self.handle.take() {
+            handle.abort();
+        }
     }
 }
 
@@ -156,16 +158,23 @@ impl Slots {
                     }
                     // An interrupted request has opened a session of which this loop has not heard. Joining without one
                     // replaces it.
-                    joining.session.take_if(|_| matches!(error, GroupError::Replaced(_)));
+                    if matches!(error, GroupError::Replaced(_)) {
+                        joining.session = None;
+                    }
                     tasks.clear();
                     continue;
                 }
             };
             is_failing = false;
             joining.session = Some(session);
-            lost.iter().for_each(|running| drop(tasks.remove(&running.slot)));
-            let drained = drain.iter().filter_map(|owned| tasks.get(&owned.slot));
-            drained.for_each(|task| task.draining.cancel());
+            for running in lost {
+                tasks.remove(&running.slot);
+            }
+            for owned in drain {
+                if let Some(task) = tasks.get(&owned.slot) {
+                    task.draining.cancel();
+                }
+            }
             for owned in start {
                 let running = Running { slot: owned.slot, epoch: owned.epoch };
                 let (started, ended) = self.start(running, &task);

@@ -11,8 +11,10 @@ use tokio::sync::watch;
 
 /// How often a process on standby looks at the group.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// For how many polls the group has no regular member before a process stands in, and has one before it steps back.
-const POLLS: (u32, u32) = (10, 2);
+/// For how many polls the group has no regular member before a process stands in.
+const POLLS_TO_STAND_IN: u32 = 10;
+/// For how many polls the group has a regular member before that process steps back.
+const POLLS_TO_STEP_BACK: u32 = 2;
 
 impl Slots {
     /// Has this process be on standby while `standby` holds `true`. Only the first call counts.
@@ -58,7 +60,7 @@ impl Slots {
         Box::pin(async move {
             let needed = async {
                 if !self.status().await.is_ok_and(|status| status.slots.is_empty()) {
-                    self.until_regular_member(false, POLLS.0).await;
+                    self.until_regular_member(false, POLLS_TO_STAND_IN).await;
                 }
             };
             tokio::select! {
@@ -77,7 +79,7 @@ impl Slots {
                 tokio::select! {
                     biased;
                     () = self.until_standby_is(false) => {}
-                    () = self.until_regular_member(true, POLLS.1) => return,
+                    () = self.until_regular_member(true, POLLS_TO_STEP_BACK) => return,
                 }
             }
         })
@@ -94,6 +96,7 @@ impl Slots {
                 standby.clone().wait_for(|is_on_standby| *is_on_standby == wanted).await.map(drop),
             );
         }
+        // Without a sender, the value will never be the wanted one.
         if self.is_on_standby() != wanted
             && self.standby.get().is_none_or(|standby| standby.has_changed().is_err())
         {

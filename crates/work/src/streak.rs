@@ -24,12 +24,15 @@ impl Streak {
         if self.cause.is_none() || now.since(self.last) > ENDS_AFTER {
             self.first = now;
         }
-        (self.last, self.cause) = (now, Some(cause));
+        self.last = now;
+        self.cause = Some(cause);
     }
 
     /// Ends the streak, unless there was a failure at or after `time`.
     pub fn has_worked_since(&mut self, time: Wall) {
-        self.cause.take_if(|_| self.last < time);
+        if self.last < time {
+            self.cause = None;
+        }
     }
 
     /// The time of the first failure and the cause of the last, if they have gone on for long enough to be reported.
@@ -37,7 +40,10 @@ impl Streak {
     pub fn lasting(&self, now: Wall) -> Option<(Wall, &str)> {
         let is_lasting =
             self.last.since(self.first) >= REPORTED_AFTER && now.since(self.last) <= ENDS_AFTER;
-        Some((self.first, self.cause.as_deref().filter(|_| is_lasting)?))
+        if !is_lasting {
+            return None;
+        }
+        Some((self.first, self.cause.as_deref()?))
     }
 }
 

@@ -36,7 +36,7 @@ pub struct Timers<K: 'static, V: 'static> {
 }
 
 /// What a look at the timers found.
-struct Found<K, V> {
+struct DueTimers<K, V> {
     due: Vec<Row<K, V>>,
     /// If none is due, the time until the first one is.
     wait: Option<Duration>,
@@ -107,9 +107,9 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
     async fn wait(&mut self, limit: Limit, is_busy: impl Fn(&K) -> bool) -> Vec<Row<K, V>> {
         loop {
             let world = self.space.world();
-            let found = until_done(&**world, "timers", || self.look(limit, &is_busy)).await;
-            if !found.due.is_empty() {
-                return found.due;
+            let timers = until_done(&**world, "timers", || self.look(limit, &is_busy)).await;
+            if !timers.due.is_empty() {
+                return timers.due;
             }
             let starts_over = self.cursor.as_ref().map(|(until, _)| until.remaining(world.mono()));
             if starts_over == Some(Duration::ZERO) {
@@ -117,7 +117,7 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
                 continue;
             }
             let at_most = starts_over.unwrap_or(SLEEP_MAX);
-            let timer = match (found.wait, starts_over) {
+            let timer = match (timers.wait, starts_over) {
                 (Some(wait), _) => sleep_until_due(&**world, wait, at_most),
                 (None, Some(_)) => world.sleep(at_most),
                 (None, None) => Box::pin(std::future::pending()),
@@ -134,11 +134,13 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
         &self,
         limit: Limit,
         is_busy: &impl Fn(&K) -> bool,
-    ) -> Result<Found<K, V>, StoreFault> {
+    ) -> Result<DueTimers<K, V>, StoreFault> {
         let now = self.now();
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let range = self.cursor.as_ref().map(|(_, key)| self.range.after(key));
-        let range = range.unwrap_or_else(|| self.range.clone());
+        let range = match &self.cursor {
+            Some((_, key)) => self.range.after(key),
+            None => self.range.clone(),
+        };
         let mut due = Vec::new();
         let mut next = self.first_time(&*snapshot, &range).await?;
         if next.is_some_and(|time| time <= now) {
@@ -164,7 +166,7 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
             next = if due.is_empty() { self.first_time(&*snapshot, &later).await? } else { None };
         }
         let micros = |time: u64| time.saturating_sub(self.now()).saturating_mul(self.unit as u64);
-        Ok(Found { due, wait: next.map(micros).map(Duration::from_micros) })
+        Ok(DueTimers { due, wait: next.map(micros).map(Duration::from_micros) })
     }
 
     async fn first_time(

@@ -64,7 +64,11 @@ impl Keys {
             Some(step) => self.read(tx, step).await?.unwrap_or_default().entries,
             None => Vec::new(),
         };
-        entries.extend(entry.filter(|entry| !entries.contains(entry)).cloned());
+        if let Some(entry) = entry
+            && !entries.contains(entry)
+        {
+            entries.push(entry.clone());
+        }
         let mut undone = Vec::from_iter(step);
         let mut answered = Vec::new();
         for key in &entries {

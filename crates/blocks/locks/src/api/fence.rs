@@ -21,16 +21,16 @@ pub const FENCES_MAX: usize = 8;
 /// The characters of a name that are percent-encoded in a header.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'/').add(b' ').add(b',');
 
-/// Formats the fence of a slot of the group (store and name) in `epoch`, as [`parse_fence`] reads it.
-pub(crate) fn slot_fence((store, group): (&str, &str), slot: u32, epoch: u64) -> String {
+/// Formats the fence of a slot of `group` in `epoch`, as [`parse_fence`] reads it.
+pub(crate) fn slot_fence(store: &str, group: &str, slot: u32, epoch: u64) -> String {
     format!("{store}/{}/{slot}; epoch={epoch}", utf8_percent_encode(group, ENCODED))
 }
 
 /// Parses the fences in `headers`: the locks and slots that must still be held for a write to succeed.
 pub fn fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
     static IF_FENCE: HeaderName = HeaderName::from_static(names::IF_FENCE);
-    let given = headers.get_all(&IF_FENCE).iter();
-    let fences = given.map(|value| parse_fence(host, value.to_str().ok()?));
+    let values = headers.get_all(&IF_FENCE).iter();
+    let fences = values.map(|value| parse_fence(host, value.to_str().ok()?));
     let fences: Option<Vec<Result<Fence, Fault>>> = fences.collect();
     let fences = fences.filter(|fences| fences.len() <= FENCES_MAX).ok_or_else(|| {
         malformed(&format!(
@@ -61,8 +61,8 @@ fn parse_fence(host: &Host, text: &str) -> Option<Result<Fence, Fault>> {
     };
     let slot = slot.map(str::parse).transpose().ok()?;
     let name = percent_decode_str(name).decode_utf8().ok()?;
-    let found = LockStore::find(host, store).and_then(|store| Ok((store.physical(&name)?, store)));
-    Some(found.and_then(|(name, store)| {
+    Some(LockStore::find(host, store).and_then(|store| {
+        let name = store.physical(&name)?;
         let locks = store.embedded("fencing tokens")?;
         Ok(match slot {
             None => Fence::lock(locks.clone(), &name, number),

@@ -39,8 +39,9 @@ async fn release(x: Call, request: Request<pb::UnlockRequest>) -> Answer<pb::Unl
     let request = request.into_inner();
     let store = LockStore::find(&x.host, &request.store_name)?;
     check_required(&request.resource_id, &request.lock_owner)?;
-    let lock = (&*request.resource_id, &*request.lock_owner);
-    let status = match operation::release(&store, lock, None, x.deadline).await? {
+    let releasing =
+        operation::release(&store, &request.resource_id, &request.lock_owner, None, x.deadline);
+    let status = match releasing.await? {
         Released::Free | Released::Still { .. } => Unlocked::Success,
         Released::NotHeld => Unlocked::LockDoesNotExist,
         Released::HeldByOthers => Unlocked::LockBelongsToOthers,

@@ -124,14 +124,15 @@ async fn release(
     let [store] = request.path()?;
     let store = LockStore::find(x.host, &store)?;
     let request = request.json_with(LockBody::parse).await?;
-    let lock = request.names()?;
+    let (resource, owner) = request.names()?;
     let token = request.fencing_token;
-    let (status, depth) = match operation::release(&store, lock, token, x.deadline).await? {
-        Released::Free => (0, None),
-        Released::Still { depth } => (0, Some(depth)),
-        Released::NotHeld => (1, None),
-        Released::HeldByOthers => (2, None),
-    };
+    let (status, depth) =
+        match operation::release(&store, resource, owner, token, x.deadline).await? {
+            Released::Free => (0, None),
+            Released::Still { depth } => (0, Some(depth)),
+            Released::NotHeld => (1, None),
+            Released::HeldByOthers => (2, None),
+        };
     Ok(Json(UnlockResponse { status, depth }))
 }
 

@@ -127,7 +127,8 @@ pub(super) async fn acquire(
 /// Releases a lock.
 pub(super) async fn release(
     store: &LockStore<'_>,
-    (resource, owner): (&str, &str),
+    resource: &str,
+    owner: &str,
     token: Option<u64>,
     deadline: Deadline,
 ) -> Result<Released, Fault> {

@@ -96,21 +96,21 @@ impl GroupBody {
     }
 }
 
-fn seconds(given: Option<f64>, field: &str) -> Result<Option<Duration>, Fault> {
-    let Some(seconds) = given else { return Ok(None) };
+fn seconds(value: Option<f64>, field: &str) -> Result<Option<Duration>, Fault> {
+    let Some(seconds) = value else { return Ok(None) };
     let time = Duration::try_from_secs_f64(seconds);
     time.map(Some).map_err(|_| malformed(&format!("{field} must be a number, 0 or more")))
 }
 
 impl GroupSlot {
-    fn of(group: (&str, &str), owned: &Owned) -> Self {
-        let Owned { slot, epoch, hashes, drains_until } = *owned;
+    fn of(store: &str, group: &str, owned: &Owned) -> Self {
+        let Owned { slot, epoch, hashes: (first_hash, last_hash), drains_until } = *owned;
         Self {
             slot,
             epoch,
-            fence: slot_fence(group, slot, epoch),
-            first_hash: hashes.0,
-            last_hash: hashes.1,
+            fence: slot_fence(store, group, slot, epoch),
+            first_hash,
+            last_hash,
             draining: drains_until.is_some(),
             drains_until: drains_until.map(clock::rfc3339),
             member: None,
@@ -131,7 +131,7 @@ async fn join(
     let joined = groups.join(&joining, wait, deadline);
     let assignment = run(&store, "join_group", Box::pin(joined)).await?;
     let slots = |slots: &[Owned]| -> Vec<GroupSlot> {
-        slots.iter().map(|slot| GroupSlot::of((store_name, name), slot)).collect()
+        slots.iter().map(|slot| GroupSlot::of(store_name, name, slot)).collect()
     };
     let stop = assignment.stop.iter().map(|slot| LostSlot { slot: slot.slot, epoch: slot.epoch });
     Ok(Json(GroupAssignment {
@@ -227,8 +227,10 @@ async fn status(
         status.slots = slot.into_iter().collect();
     }
     let slots = status.slots.into_iter();
-    let slots =
-        slots.map(|s| GroupSlot { member: s.member, ..GroupSlot::of((store_name, name), &s.slot) });
+    let slots = slots.map(|status| GroupSlot {
+        member: status.member,
+        ..GroupSlot::of(store_name, name, &status.slot)
+    });
     Ok(Json(GroupStatus {
         group: name.to_string(),
         revision: status.revision,

@@ -81,6 +81,12 @@ enum HoldEnd {
     Signal(SignalRequest),
 }
 
+struct HoldOutcome {
+    end_reason: HoldEnd,
+    /// Whether the release was confirmed. Otherwise the lock may stay taken until it expires.
+    is_released: bool,
+}
+
 pub(super) async fn run(
     holding: &LockedCommand,
     client: &Client,
@@ -92,13 +98,14 @@ pub(super) async fn run(
             lock = holding.take(client, &**world) => lock?,
             signal = signals.end() => return Ok(signal.exit().into()),
         };
-        let (end_reason, released) = holding.run_command(client, world, lock, &mut signals).await?;
+        let HoldOutcome { end_reason, is_released } =
+            holding.run_command(client, world, lock, &mut signals).await?;
         match end_reason {
             HoldEnd::Ended(ending) => return Ok(Exit::App(ending.exit_code()).into()),
             HoldEnd::Signal(signal) => return Ok(signal.exit().into()),
             HoldEnd::Lost(why) if holding.requeue == Requeue::Yes => {
                 let next =
-                    if released { "queueing again" } else { "queueing again when it expires" };
+                    if is_released { "queueing again" } else { "queueing again when it expires" };
                 let LockName { store, resource } = &holding.lock_name;
                 output::note(&format!("{resource} of {store} is lost: {why}; {next}"));
             }
@@ -183,15 +190,14 @@ impl LockedCommand {
         Ok(None)
     }
 
-    /// Runs the command until it exits, the lock is lost or a signal arrives. Also returns whether the lock was
-    /// released.
+    /// Runs the command until it exits, the lock is lost or a signal arrives, and then releases the lock.
     async fn run_command(
         &self,
         client: &Client,
         world: &Arc<TokioWorld>,
         lock: Lock,
         signals: &mut Signals,
-    ) -> Result<(HoldEnd, bool), Failure> {
+    ) -> Result<HoldOutcome, Failure> {
         let mut kept = lock;
         let started = Process::attached(&self.command(lock.token), Arc::clone(world) as _);
         let mut process = match started {
@@ -221,7 +227,8 @@ impl LockedCommand {
                 process.stop(end.since(world.mono())).await;
             }
         }
-        Ok((end_reason, self.release(client, Some(lock.token)).await))
+        let is_released = self.release(client, Some(lock.token)).await;
+        Ok(HoldOutcome { end_reason, is_released })
     }
 
     /// Renews the lock until that fails, and returns the reason.
