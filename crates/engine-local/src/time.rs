@@ -138,7 +138,8 @@ impl Time {
         let is_blocked = reached.valid_until.iter().flatten().any(|until| *until <= now);
         let passes = now <= reached.ceiling && !is_blocked;
         if passes {
-            (reached.time, reached.shown) = (reached.time.max(now), reached.shown.max(now));
+            reached.time = reached.time.max(now);
+            reached.shown = reached.shown.max(now);
         }
         passes
     }

@@ -20,7 +20,7 @@ impl Wall {
     /// The instant `d` earlier, saturating.
     #[must_use]
     pub fn minus(self, d: Duration) -> Self {
-        Self(self.0.saturating_sub(Self(0).plus(d).0))
+        Self(self.0.saturating_sub(whole_millis(d)))
     }
 
     /// How far it is from `other`, in either direction.

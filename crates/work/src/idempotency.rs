@@ -285,7 +285,7 @@ impl Keys {
         let lifetime = request.lifetime;
         let entry = self.inspect(&tx, lifetime, &request.key).await?;
         findings.exists.store(entry.is_some(), Ordering::Relaxed);
-        found
+        findings
             .is_suspected
             .store(entry.as_ref().is_some_and(|entry| entry.is_suspected), Ordering::Relaxed);
         let may_have_expired = self
@@ -338,7 +338,8 @@ impl Keys {
             && entry.holder != 0
             && (has_expired(entry) || is_from_future(entry))
         {
-            (entry.is_suspected, entry.held_until_ms) = (true, now.plus(self.lease).0);
+            entry.is_suspected = true;
+            entry.held_until_ms = now.plus(self.lease).0;
             tx.write(self.put(lifetime, key, entry));
         }
         Ok(entry)

@@ -109,13 +109,15 @@ impl Slots {
         let mut count = 0;
         while count < polls {
             self.space.world().sleep(POLL_INTERVAL).await;
-            let both = self.status().await.ok().zip(self.members_on_standby().await.ok());
-            let found = both.map(|(all, on_standby)| {
-                all.members.iter().any(|member| {
-                    member.name != self.member() && !on_standby.contains(&member.name)
-                })
-            });
-            count = if found == Some(wanted) { count + 1 } else { 0 };
+            count = if self.has_regular_member().await == Some(wanted) { count + 1 } else { 0 };
         }
+    }
+
+    /// Whether another member is not on standby; `None` if the store cannot be read.
+    async fn has_regular_member(&self) -> Option<bool> {
+        let status = self.status().await.ok()?;
+        let on_standby = self.members_on_standby().await.ok()?;
+        let mut others = status.members.iter().filter(|member| member.name != self.member());
+        Some(others.any(|member| !on_standby.contains(&member.name)))
     }
 }

@@ -149,7 +149,8 @@ impl PartReader {
             return Err(self.damaged("the checksum of a chunk does not match"));
         }
         self.digest = Digest { bytes: self.digest.bytes + (HEADER_BYTES + bytes) as u64, checksum };
-        (self.chunk, self.at) = (chunk, 0);
+        self.chunk = chunk;
+        self.at = 0;
         Ok(true)
     }
 

@@ -257,7 +257,7 @@ impl SegmentPool {
     fn lock_work_urgently(&self) -> (MutexGuard<'_, ()>, UrgentGuard<'_>) {
         self.is_urgent.store(true, Ordering::SeqCst);
         let work = self.work.lock();
-        // An urgent caller that held the lock meanwhile has cleared the flag.
+        // An urgent caller that held the lock meanwhile may have cleared the flag.
         self.is_urgent.store(true, Ordering::SeqCst);
         (work, UrgentGuard(&self.is_urgent))
     }

@@ -98,7 +98,8 @@ impl ExpiryIndex {
     /// Starts filling; returns the horizon from which expiries must be looked up, if there is one.
     pub(super) fn fill(&mut self) -> Option<(Wall, Bytes)> {
         let (at, key) = self.horizon.as_ref()?;
-        (self.is_filling, self.evicted) = (true, None);
+        self.is_filling = true;
+        self.evicted = None;
         Some((*at, Bytes::copy_from_slice(key)))
     }
 

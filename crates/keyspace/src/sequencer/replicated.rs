@@ -15,7 +15,8 @@ impl Sequencer {
         if let Some(id) = plan.id {
             self.ids.remember(id, plan.committed, mono);
         }
-        (self.revision, self.time) = (plan.committed.revision, plan.committed.time);
+        self.revision = plan.committed.revision;
+        self.time = plan.committed.time;
     }
 
     /// Corrects some entries of the expiry index that are past although no plan removed their keys: such keys were
@@ -45,7 +46,8 @@ impl Sequencer {
             self.expiry_index.set(&change.key, state.expiry(&change.key)?);
         }
         self.ids.forget_after(last.revision);
-        (self.revision, self.time) = (last.revision, last.time);
+        self.revision = last.revision;
+        self.time = last.time;
         self.window = Window::new(last.revision);
         Ok(())
     }

@@ -39,7 +39,8 @@ impl Clock {
     }
 
     pub(super) fn set_drift(&mut self, now: u64, drift_ppm: i64) {
-        (self.mono, self.since) = (self.mono(now).0, now);
+        self.mono = self.mono(now).0;
+        self.since = now;
         self.drift_ppm = drift_ppm.clamp(1 - MILLION, MILLION);
     }
 

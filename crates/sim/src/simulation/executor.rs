@@ -172,7 +172,8 @@ impl Executor {
             return false;
         };
         if at > state.now {
-            (state.now, state.steps_at_once) = (at, 0);
+            state.now = at;
+            state.steps_at_once = 0;
         }
         match event {
             Event::Wake(waker) => {

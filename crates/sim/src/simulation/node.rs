@@ -56,7 +56,8 @@ impl Node {
         self.kill();
         let mut state = self.core.state();
         let place = &mut state.nodes[self.index];
-        (place.up, place.process) = (true, place.process + 1);
+        place.up = true;
+        place.process += 1;
         state.note_of(self.index, "starts");
         drop(state);
         self.process()
