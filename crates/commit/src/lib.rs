@@ -18,21 +18,21 @@ const ROOT: &str = "../..";
 /// The hash of the commit as an `Option<&'static str>`; `None` if it is not known.
 #[proc_macro]
 pub fn commit(_: TokenStream) -> TokenStream {
-    let found = given().or_else(|| {
+    let checkout = from_variable().or_else(|| {
         let package = env::var_os("CARGO_MANIFEST_DIR")?;
         Checkout::at(&Path::new(&package).join(ROOT))
     });
     // Cargo learns from these unused constants what the caller depends on. They do not end up in the binary.
     let mut code = format!("const _: Option<&str> = option_env!({VARIABLE:?});");
-    let files = found.iter().flat_map(|checkout| &checkout.files);
+    let files = checkout.iter().flat_map(|checkout| &checkout.files);
     for file in files.filter_map(|file| file.to_str()) {
         code.push_str(&format!("const _: &[u8] = include_bytes!({file:?});"));
     }
-    let commit = found.map(|checkout| checkout.commit);
+    let commit = checkout.map(|checkout| checkout.commit);
     format!("{{ {code} {commit:?} }}").parse().expect("quoted strings are valid Rust")
 }
 
-fn given() -> Option<Checkout> {
+fn from_variable() -> Option<Checkout> {
     let commit = env::var(VARIABLE).ok().filter(|text| checkout::is_hash(text))?;
     Some(Checkout { commit, files: Vec::new() })
 }

@@ -75,8 +75,8 @@ impl Disk for FolderDisk {
         for entry in std::fs::read_dir(&self.path)? {
             let entry = entry?;
             // A name that is not UTF-8 does not belong to the store.
-            if let (true, Ok(name)) =
-                (entry.file_type()?.is_file(), entry.file_name().into_string())
+            if entry.file_type()?.is_file()
+                && let Ok(name) = entry.file_name().into_string()
             {
                 names.push(name);
             }

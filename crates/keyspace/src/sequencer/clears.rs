@@ -13,7 +13,8 @@ impl Clears {
     pub(super) fn add(&mut self, range: KeyRange) {
         let KeyRange { mut start, mut end } = range;
         if let Some((at, until)) = self.covering(&start) {
-            (start, end) = (at.clone(), later(end, until.clone()));
+            start = at.clone();
+            end = later(end, until.clone());
         }
         while let Some((at, until)) = self.next_at(&start).filter(|(at, _)| reaches(&end, at)) {
             let at = at.clone();
