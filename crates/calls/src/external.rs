@@ -21,11 +21,8 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, World};
 use outrigger_resilience::WEIGHT_MAX;
-use std::{
-    fmt, io,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, io, net::SocketAddr, sync::{Arc, OnceLock}};
 
 /// An external service with connections of its own.
 pub struct External {
@@ -316,7 +313,7 @@ impl External {
     }
 
     fn resolved(&self) -> MutexGuard<'_, Resolved> {
-        self.resolved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.resolved.lock()
     }
 }
 

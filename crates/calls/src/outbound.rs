@@ -15,12 +15,8 @@ use crate::{
 };
 use http::{Request, Response};
 use outrigger_kernel::{BoxFuture, World};
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 /// The maximum number of origins whose connections are kept.
 const ORIGINS_MAX: usize = 256;
@@ -236,7 +232,7 @@ impl OutboundClient {
         let identity = tls.map_or(0, |tls| Arc::as_ptr(tls).addr());
         let origin = Origin { root: base.root().to_owned(), tls: identity, reach };
         let now = self.world.mono().0;
-        let mut origins = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut origins = self.origins.lock();
         if let Some(known) = origins.get_mut(&origin) {
             known.used = now;
             return Arc::clone(&known.external);
@@ -263,7 +259,7 @@ impl OutboundClient {
 
 impl fmt::Debug for OutboundClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let origins = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
+        let origins = self.origins.lock();
         write!(f, "OutboundClient({} origins)", origins.len())
     }
 }

@@ -38,14 +38,8 @@ use outrigger_resilience::{
     },
     reason,
 };
-use std::{
-    hash::{BuildHasher, RandomState},
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{hash::{BuildHasher, RandomState}, sync::{Arc, OnceLock, atomic::{AtomicU64, Ordering}}, time::Duration};
 
 /// The timeout of a call that no caller waits for.
 const LOAD_WITHIN: Duration = Duration::from_secs(30);
@@ -396,7 +390,7 @@ impl Invoker {
             }
             Fetched::Failed(error) | Fetched::TimedOut(error) => Err(CallError::Shared(error)),
             Fetched::NotShared => {
-                let own = own.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let own = own.lock().take();
                 // The shared call follows redirects, which a call that is sent once does not.
                 let own = own.filter(|it| !(terms.is_sent_once && is_redirected(it)));
                 let mut response = match own {
@@ -534,7 +528,7 @@ impl CacheState {
             self.keep(cached.as_deref(), response, cache_request, times, &terms, world).await;
         kept.unwrap_or_else(|response| {
             if let Some(own) = own {
-                *own.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+                *own.lock() = Some(response);
             }
             Fetched::NotShared
         })

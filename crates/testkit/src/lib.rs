@@ -22,11 +22,11 @@ pub mod runtime;
 pub mod simulate;
 mod surroundings;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The code of the failure that an app, or the test runtime, does not get ready.
 const NOT_READY: &str = "OUTR-0046";
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -10,10 +10,8 @@ use outrigger_server::{
     problems::ListedProblem,
     roles::{Diagnostics, Lifecycle, Roles, Storage},
 };
-use std::{
-    sync::{Arc, Mutex, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, Weak}, time::Duration};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How often the files of certificates are read, and stalled responses are looked for.
@@ -75,7 +73,7 @@ impl Lifecycle for GatewayBlock {
             let Running { gateway: current, serving, stop } =
                 host.part().get_or_init(Running::default);
             let previous =
-                current.lock().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(gateway));
+                current.lock().replace(Arc::clone(gateway));
             if previous.is_none() {
                 let keys = Keys::of(host).ok().cloned();
                 let own = Arc::downgrade(host);

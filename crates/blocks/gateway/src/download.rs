@@ -8,13 +8,8 @@ use outrigger_calls::{Body, BoxError, REPLAY_BYTES_MAX};
 use outrigger_kernel::{Mono, World};
 use outrigger_server::Host;
 use outrigger_work::{Tracked, Tracker};
-use std::{
-    collections::BTreeMap,
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, pin::Pin, sync::Arc, task::{Context, Poll}, time::Duration};
 
 /// How many responses of one backend may wait for their readers: three quarters of the connections that it can have.
 const OF_APP_MAX: usize = 3_072;
@@ -42,7 +37,7 @@ struct Watched {
 
 impl Download {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,5 +1,6 @@
 //! What is recorded of each request: metrics, a span and a line in the log.
 
+use outrigger_kernel::whole_micros;
 use http::{HeaderValue, StatusCode, request::Parts};
 use outrigger_server::{
     Host,
@@ -66,7 +67,7 @@ pub(crate) fn served(host: &Host, served: Served<'_>) {
     let path = head.uri.path();
     if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
         let trace_id = format!("{:032x}", trace.context.trace_id);
-        let duration_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let duration_us = whole_micros(took);
         let request_id = request_id.and_then(|id| id.to_str().ok());
         tracing::info!(
             target: "outrigger::api",

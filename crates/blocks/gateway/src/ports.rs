@@ -14,12 +14,8 @@ use outrigger_server::{
     Client, ClientRequests, Component, Components, Host, Listener, http::Reply, serve_clients,
 };
 use rustls::ServerConfig;
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::{IpAddr, SocketAddr}, path::PathBuf, sync::Arc};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -144,7 +140,7 @@ impl Gateway {
         }
         for (address, port) in &self.ports {
             let Some(listener) =
-                port.listener.lock().unwrap_or_else(PoisonError::into_inner).take()
+                port.listener.lock().take()
             else {
                 continue;
             };

@@ -21,10 +21,8 @@ use outrigger_server::{
     problems::{Apps, ListedProblem, Severity, most_urgent},
     roles::{Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
-use std::{
-    sync::{Arc, Mutex, atomic::Ordering},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, atomic::Ordering}, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// How long the end of an app waits for its last counts to be written.

@@ -1,5 +1,6 @@
 //! The counts of an edge: latency histograms, merging, and the names of operations.
 
+use outrigger_kernel::whole_micros;
 use crate::tables::{Counts, Edge, Example};
 use outrigger_server::observation::EdgeKind;
 use std::time::Duration;
@@ -19,7 +20,7 @@ pub(crate) const BOUNDS_US: [u64; 32] = {
 pub(crate) const NAME_BYTES_MAX: usize = 200;
 
 pub(crate) fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+    whole_micros(time)
 }
 
 /// Adds `count` operations with this latency to a histogram.

@@ -6,7 +6,8 @@ use crate::{
 };
 use futures_util::future::join;
 use outrigger_server::{Host, registry::forward::other_processes};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, Weak};
 use tokio_util::sync::DropGuard;
 
 /// What the apps of one process share.
@@ -19,7 +20,7 @@ pub(crate) struct Insight {
 
 impl Insight {
     pub(crate) fn served(&self) -> MutexGuard<'_, (Vec<Weak<Host>>, Option<DropGuard>)> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+        self.served.lock()
     }
 
     pub(crate) async fn run(self: Arc<Self>) {

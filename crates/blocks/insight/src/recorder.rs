@@ -16,15 +16,8 @@ use foldhash::fast::RandomState;
 use outrigger_kernel::{Deadline, Mono, Wall, World, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, fmt, sync::{Arc, atomic::{AtomicU64, Ordering::Relaxed}}, time::Duration};
 use tokio::sync::Notify;
 
 /// How often the counts of the apps are collected.
@@ -76,7 +69,7 @@ struct Counter {
 struct AppObserver(Arc<Recorder>, Arc<Counter>);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Recorder {

@@ -3,13 +3,8 @@
 //! Under load only a share of the traces is kept. The choice depends on the trace's id alone, so all processes keep the same ones.
 
 use crate::messages::Span;
-use std::{
-    collections::VecDeque,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU32, Ordering::Relaxed},
-    },
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::VecDeque, sync::atomic::{AtomicU32, Ordering::Relaxed}};
 
 /// The sizes of the two rings.
 const RING_BYTES: [usize; 2] = [3 << 20, 1 << 20];
@@ -76,7 +71,7 @@ impl Spans {
     }
 
     fn thinned(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.thinned_until_us.lock().unwrap_or_else(PoisonError::into_inner)
+        self.thinned_until_us.lock()
     }
 
     pub(crate) fn push(&self, ring: Ring, span: Span) {
@@ -100,7 +95,7 @@ impl Spans {
     }
 
     fn rings(&self) -> MutexGuard<'_, [(VecDeque<Span>, usize); 2]> {
-        self.rings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rings.lock()
     }
 }
 

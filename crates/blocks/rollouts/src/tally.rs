@@ -5,11 +5,8 @@ use outrigger_calls::{CallWatch, WorkKind};
 use outrigger_kernel::{Mono, World};
 use outrigger_server::observation::{Observation, Observer, Outcome};
 use outrigger_work::Tracker;
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, sync::Arc, time::Duration};
 
 /// The first outcomes of an instance of the new version are not timed, up to this number and for this long: it is warming up.
 const WARM_UP: (u64, Duration) = (100, Duration::from_secs(20));
@@ -43,7 +40,7 @@ impl Tally {
     }
 
     fn state(&self) -> MutexGuard<'_, Tallied> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn watch(self: &Arc<Self>, kind: WorkKind) -> Arc<dyn CallWatch> {

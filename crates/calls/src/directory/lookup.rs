@@ -21,15 +21,8 @@ use crate::{
 };
 use futures_util::{StreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use std::{
-    collections::{HashMap, HashSet},
-    fmt,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{HashMap, HashSet}, fmt, sync::{Arc, Weak, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
 
 /// The limits on connecting in one lookup: the total time, the time for one endpoint, the extra time once there is a
 /// channel, and the number of concurrent attempts. Endpoints still unconnected then are left for the next lookup.
@@ -407,7 +400,7 @@ impl ConnectedSource {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Source for ConnectedSource {

@@ -40,14 +40,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use lookup::{ConnectedSource, ResolvedApp};
 use outrigger_resilience::rollout::Split;
 use resolve::not_found;
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{
-        Arc, Mutex, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, fmt, sync::{Arc, Weak, atomic::{AtomicBool, Ordering}}};
 use table::{Table, key};
 
 /// The apps and external services that can be called.
@@ -360,7 +354,7 @@ impl Directory {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Registered) -> T) -> T {
-        let mut registered = self.registered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registered = self.registered.lock();
         let result = change(&mut registered);
         let next = self.table.load().next(&registered, &self.own);
         self.table.store(Arc::new(next));

@@ -19,12 +19,8 @@ use hickory_resolver::{
     },
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use std::{
-    fmt,
-    net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, net::{IpAddr, SocketAddr}, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
 /// The maximum number of servers queried, as in other resolvers.
@@ -309,7 +305,7 @@ impl DnsClient {
     }
 
     fn resolver(&self) -> Arc<Resolver> {
-        let mut known = self.resolver.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.resolver.lock();
         let now = self.world.mono();
         if self.is_system && now.since(known.1) >= SYSTEM_FOR {
             known.1 = now;

@@ -2,10 +2,8 @@
 
 use super::{ENDPOINTS_MAX, Endpoint, FindError, Found, Source};
 use outrigger_kernel::BoxFuture;
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 /// The validity of a failed source's last set, after which the source is queried again.
 const FAILED_FOR: Duration = Duration::from_secs(5);
@@ -33,7 +31,7 @@ impl Source for MergedSources {
         Box::pin(async move {
             let results = self.sources.iter().map(|source| source.find());
             let results = futures_util::future::join_all(results).await;
-            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.last.lock();
             let mut endpoints = Vec::<Endpoint>::new();
             let mut valid_for = None;
             let mut failure = None;

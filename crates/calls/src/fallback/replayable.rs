@@ -13,12 +13,8 @@ use crate::{Body, BoxError, REPLAY_BYTES_MAX, body};
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as _, Frame, SizeHint};
 use outrigger_kernel::{Deadline, World, within};
-use std::{
-    fmt,
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll, ready},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, pin::Pin, sync::Arc, task::{Context, Poll, ready}};
 
 /// A request body that is copied as it is read. Clones share the copy.
 #[derive(Clone)]
@@ -81,7 +77,7 @@ impl ReplayableBody {
     }
 
     fn source(&self) -> MutexGuard<'_, Recording> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

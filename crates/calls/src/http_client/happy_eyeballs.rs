@@ -67,7 +67,8 @@ mod tests {
     use super::{alternating, connect_first};
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
-    use std::{io, net::SocketAddr, sync::Mutex, time::Duration};
+    use parking_lot::Mutex;
+    use std::{io, net::SocketAddr, time::Duration};
 
     fn addresses(texts: &[&str]) -> Vec<SocketAddr> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
@@ -104,7 +105,7 @@ mod tests {
             let world = SimWorld::new(1);
             let begun = Mutex::new(Vec::new());
             let dial = |address| {
-                begun.lock().unwrap().push(address);
+                begun.lock().push(address);
                 connect(&world, address)
             };
             let began = world.mono();

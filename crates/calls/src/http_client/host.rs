@@ -9,15 +9,8 @@ use crate::discovery::{
 };
 use outrigger_kernel::{Deadline, World};
 use socket2::{SockRef, TcpKeepalive};
-use std::{
-    fmt, io,
-    net::{IpAddr, Ipv6Addr, SocketAddr},
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, io, net::{IpAddr, Ipv6Addr, SocketAddr}, sync::{Arc, OnceLock, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::net::TcpStream;
 
 /// The addresses that may be connected to, from most to fewest. They are checked after name resolution.
@@ -185,7 +178,7 @@ fn addresses(set: &EndpointSet) -> Vec<SocketAddr> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl fmt::Display for Host {

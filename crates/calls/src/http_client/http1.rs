@@ -18,16 +18,8 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use outrigger_kernel::{Mono, World};
-use std::{
-    future::{Future, poll_fn},
-    pin::{Pin, pin},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::{Future, poll_fn}, pin::{Pin, pin}, sync::{Arc, atomic::{AtomicBool, Ordering}}, task::{Context, Poll, Waker}, time::Duration};
 
 /// An HTTP/1.1 connection.
 #[derive(Debug)]
@@ -206,7 +198,7 @@ impl Progress {
 
     /// Takes the body's error, which hyper would otherwise hide inside the connection's error.
     pub(super) fn take_fault(&self) -> Option<BoxError> {
-        self.fault.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.fault.lock().take()
     }
 }
 
@@ -223,7 +215,7 @@ impl RequestBody {
 
     fn end(&self, fault: Option<BoxError>) {
         if let Some(progress) = &self.progress {
-            *progress.fault.lock().unwrap_or_else(PoisonError::into_inner) = fault;
+            *progress.fault.lock() = fault;
             progress.ended.store(true, Ordering::Release);
         }
     }

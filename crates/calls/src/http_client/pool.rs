@@ -15,16 +15,8 @@ use crate::{CallError, Phase, Timeouts};
 use http::HeaderValue;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_resilience::LoopBackoff;
-use std::{
-    collections::VecDeque,
-    fmt, io,
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::VecDeque, fmt, io, net::SocketAddr, sync::{Arc, atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering}}, time::Duration};
 
 /// The settings of a connection pool.
 #[derive(Clone, Debug)]
@@ -459,7 +451,7 @@ impl Pool {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl fmt::Debug for Pool {

@@ -1,13 +1,8 @@
 //! The system's resolver, with the last known addresses for when the name server does not answer (RFC 8767).
 
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, io, net::{IpAddr, SocketAddr}, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::oneshot;
 
 /// How long a lookup may take before the last known addresses are used.
@@ -23,7 +18,7 @@ struct Known {
 
 fn names() -> MutexGuard<'static, BTreeMap<String, Known>> {
     static NAMES: Mutex<BTreeMap<String, Known>> = Mutex::new(BTreeMap::new());
-    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+    NAMES.lock()
 }
 
 /// The addresses of `host`, which is a name or an address.

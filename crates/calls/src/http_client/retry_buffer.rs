@@ -8,11 +8,8 @@ use crate::{Body, BoxError, body};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
-use std::{
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll, Waker, ready},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{pin::Pin, sync::Arc, task::{Context, Poll, Waker, ready}};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The most that is kept of one body: more than the windows and socket buffers between two runtimes hold.
@@ -181,7 +178,7 @@ impl http_body::Body for Recorded {
 }
 
 fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::{
     grpc_wire::{GRPC_TIMEOUT, format_timeout},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use outrigger_kernel::{Deadline, Mono, World};
+use outrigger_kernel::{Deadline, Mono, World, whole_millis};
 use outrigger_resilience::{header, parse_grpc_timeout, parse_request_timeout, parse_timeout_ms};
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline>
 /// that has already used some of its time.
 pub(crate) fn rewrite_timeout_headers(headers: &mut HeaderMap, deadline: Deadline, now: Mono) {
     if remove_timeout_headers(headers) {
-        let left = u64::try_from(deadline.remaining(now).as_millis()).unwrap_or(u64::MAX);
+        let left = whole_millis(deadline.remaining(now));
         headers.insert(TIMEOUT_MS, HeaderValue::from(left));
     }
 }
@@ -70,7 +70,7 @@ impl Outgoing {
             } else {
                 let named = named_deadline(headers, now);
                 let left = named.map_or(wait, |it| it.remaining(now).min(wait));
-                let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+                let left_ms = whole_millis(left);
                 headers.insert(TIMEOUT_MS, HeaderValue::from(left_ms));
             }
         }

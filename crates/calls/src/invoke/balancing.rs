@@ -14,10 +14,8 @@ use outrigger_resilience::{
     BalanceSettings, Balancer, Class, Endpoint, EndpointHandle, Locality, Pick, PickConstraints,
     Strategy, Target, Tried, Verdict, sticky_key,
 };
-use std::sync::{
-    Arc, Mutex, PoisonError, Weak,
-    atomic::{AtomicU8, Ordering},
-};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak, atomic::{AtomicU8, Ordering}};
 
 /// The zone of this machine's instances when no zone is configured.
 const LOCAL_ZONE: &str = "this machine";
@@ -82,7 +80,7 @@ impl InstanceBalancer {
 
     /// Replaces the settings and keeps the statistics of the instances.
     pub(super) fn configure(&self, settings: BalanceSettings) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.settings = settings;
         self.balancer.configure(known.settings());
     }
@@ -105,7 +103,7 @@ impl InstanceBalancer {
 
     /// Gives the balancer the current instances, if they have changed.
     fn update(&self, instances: &Arc<Instances>, now: Mono) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if !std::ptr::eq(known.instances.as_ptr(), Arc::as_ptr(instances)) {
             known.instances = Arc::downgrade(instances);
             let own = instances.zone.clone().unwrap_or_else(|| LOCAL_ZONE.into());

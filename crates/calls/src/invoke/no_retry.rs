@@ -16,14 +16,8 @@ use crate::{AppChannel, Body, CallError, marks::RETRY};
 use http::{HeaderValue, Response};
 use outrigger_kernel::{Mono, TraceContext, World};
 use outrigger_resilience::Class;
-use std::{
-    collections::HashSet,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashSet, sync::atomic::{AtomicBool, Ordering::Relaxed}, time::Duration};
 
 const NO: HeaderValue = HeaderValue::from_static("no");
 
@@ -64,14 +58,14 @@ impl Traces {
 
 impl NoRetryTraces {
     fn add(&self, trace: u128, now: Mono) {
-        let mut traces = self.traces.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut traces = self.traces.lock();
         traces.age(now);
         traces.new.insert(trace);
         self.any.store(true, Relaxed);
     }
 
     fn has(&self, trace: u128, now: Mono) -> bool {
-        let mut traces = self.traces.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut traces = self.traces.lock();
         traces.age(now);
         self.any.store(!traces.new.is_empty() || !traces.old.is_empty(), Relaxed);
         traces.new.contains(&trace) || traces.old.contains(&trace)

@@ -113,7 +113,7 @@ impl Drop for Watched {
 #[tokio::test(start_paused = true)]
 async fn a_response_whose_rest_is_given_up_on_has_failed() {
     use http_body_util::BodyExt;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     #[derive(Default)]
     struct Ends(Mutex<Vec<bool>>);
@@ -124,7 +124,7 @@ async fn a_response_whose_rest_is_given_up_on_has_failed() {
         }
 
         fn end(&self, _: Duration, has_failed: bool) {
-            self.0.lock().unwrap().push(has_failed);
+            self.0.lock().push(has_failed);
         }
     }
     let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
@@ -140,5 +140,5 @@ async fn a_response_whose_rest_is_given_up_on_has_failed() {
             result.unwrap().into_body().collect().await.unwrap();
         }
     }
-    assert_eq!(*ends.0.lock().unwrap(), [false, true]);
+    assert_eq!(*ends.0.lock(), [false, true]);
 }

@@ -17,10 +17,8 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use outrigger_kernel::{BoxFuture, World};
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{fmt, sync::Arc};
 
 /// The maximum number of apps of one process that call one endpoint.
 const CALLERS_MAX: usize = 1_024;
@@ -104,7 +102,7 @@ impl RemoteApp {
         if let Some(pool) = known(&self.pools.load()) {
             return Ok(pool);
         }
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock();
         let mut pools = self.pools.load().to_vec();
         if let Some(pool) = known(&pools) {
             return Ok(pool);

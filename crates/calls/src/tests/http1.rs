@@ -360,9 +360,9 @@ async fn an_early_answer_outlasts_the_reset_of_its_connection() {
     let world = SimWorld::new(1);
     for (length, is_whole) in [("content-length: 2\r\n", true), ("", false)] {
         let (feed, content) = fed();
-        let feed = std::sync::Mutex::new(Some(feed));
+        let feed = parking_lot::Mutex::new(Some(feed));
         let server = Server::raw(&world, move |mut socket, _| {
-            let mut feed = feed.lock().unwrap().take().unwrap();
+            let mut feed = feed.lock().take().unwrap();
             async move {
                 feed.send_data(Bytes::from("unread")).await.unwrap();
                 read_until(&mut socket, "unr").await;

@@ -350,14 +350,14 @@ async fn an_early_answer_without_error_stops_the_upload() {
 #[tokio::test]
 async fn more_streams_than_a_connection_takes_get_another_connection() {
     let world = SimWorld::new(1);
-    let held = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let held = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let keep = held.clone();
     let server = Server::raw(&world, move |socket, _| {
         let keep = keep.clone();
         by_hand(socket, 2, move |_request, mut respond, _| {
             let mut sent = respond.send_response(Response::new(()), false).unwrap();
             sent.send_data(Bytes::from("begun"), false).unwrap();
-            keep.lock().unwrap().push(sent);
+            keep.lock().push(sent);
         })
     })
     .await;

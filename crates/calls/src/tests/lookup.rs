@@ -9,15 +9,8 @@ use crate::{
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_sim::SimWorld;
-use std::{
-    collections::HashMap,
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU32, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, net::SocketAddr, sync::{Arc, atomic::{AtomicU32, Ordering::SeqCst}}, time::Duration};
 
 /// The lookup result for each app; an app without one has no endpoint.
 #[derive(Debug, Default)]
@@ -39,7 +32,7 @@ impl Source for Entry {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
         Box::pin(async {
             self.0.looks.fetch_add(1, SeqCst);
-            let endpoints = self.0.apps.lock().unwrap().get(&self.1).cloned();
+            let endpoints = self.0.apps.lock().get(&self.1).cloned();
             let endpoints = endpoints.unwrap_or_else(|| Ok(Vec::new()))?;
             Ok(Found { endpoints, valid_for: Some(Duration::from_secs(30)) })
         })
@@ -49,7 +42,7 @@ impl Source for Entry {
 impl Known {
     fn set_result(&self, app: &str, endpoints: Result<Vec<Endpoint>, &str>) {
         let endpoints = endpoints.map_err(|reason| FindError(reason.to_owned()));
-        self.apps.lock().unwrap().insert(app.to_owned(), endpoints);
+        self.apps.lock().insert(app.to_owned(), endpoints);
     }
 }
 

@@ -15,10 +15,8 @@ use outrigger_resilience::{
     Target as _, ThrottleSettings, Tried, Trip, reason,
 };
 use outrigger_sim::SimWorld;
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 /// An app that responds with a sequence of statuses and records the request headers.
 pub(super) struct Stage {
@@ -39,7 +37,7 @@ impl Stage {
         let keeps = Arc::clone(&seen);
         let server = Server::http1(&world, move |request: Request<Incoming>| {
             let number = {
-                let mut seen = keeps.lock().unwrap();
+                let mut seen = keeps.lock();
                 seen.push(request.headers().clone());
                 seen.len() - 1
             };
@@ -117,7 +115,7 @@ impl Stage {
     }
 
     fn requests(&self) -> usize {
-        self.seen.lock().unwrap().len()
+        self.seen.lock().len()
     }
 }
 
@@ -146,7 +144,7 @@ async fn an_attempt_carries_its_remaining_time_and_number() {
     let answer = stage.call(Method::GET, &headers, Some(&policy)).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert!(!answer.headers().contains_key(RETRY));
-    let seen = stage.seen.lock().unwrap();
+    let seen = stage.seen.lock();
     let left = |number: usize| -> u64 {
         seen[number]["outrigger-timeout-ms"].to_str().unwrap().parse().unwrap()
     };
@@ -337,7 +335,7 @@ async fn a_deadline_in_a_header_holds_without_any_policy() {
     let stage = Stage::new(&[(200, None)]).await;
     let headers = [("x-request-timeout", "20s"), ("outrigger-timeout-ms", "40000")];
     stage.call(Method::GET, &headers, None).await.unwrap();
-    let seen = stage.seen.lock().unwrap();
+    let seen = stage.seen.lock();
     let left: u64 = seen[0]["outrigger-timeout-ms"].to_str().unwrap().parse().unwrap();
     assert!((10_000..20_000).contains(&left), "{left}: the earliest holds");
 }
@@ -350,7 +348,7 @@ async fn a_failing_instance_is_ejected_and_an_unreachable_one_is_skipped() {
     for (number, status) in [(0, 200), (1, 500)] {
         let asked = Arc::clone(&asked);
         let server = Server::http1(&world, move |_| {
-            asked.lock().unwrap()[number] += 1;
+            asked.lock()[number] += 1;
             async move { Response::builder().status(status).body(body::empty()).unwrap() }
         });
         servers.push(server.await);
@@ -377,7 +375,7 @@ async fn a_failing_instance_is_ejected_and_an_unreachable_one_is_skipped() {
     for _ in 0..40 {
         call().await;
     }
-    let [well, ill] = *asked.lock().unwrap();
+    let [well, ill] = *asked.lock();
     assert!(well + ill == 40 && ill <= 5, "{well} {ill}");
 
     // An instance that is gone does not fail the call.

@@ -17,13 +17,8 @@ use outrigger_resilience::{
     cache::{CacheSettings, Early, StoreBounds},
 };
 use outrigger_sim::SimWorld;
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, atomic::{AtomicUsize, Ordering::SeqCst}}, time::Duration};
 
 pub(super) type Headers = &'static [(&'static str, &'static str)];
 
@@ -49,7 +44,7 @@ impl Stage {
         let count = Arc::clone(&asked);
         let server = Server::http1(&world, move |request: Request<Incoming>| {
             count.fetch_add(1, SeqCst);
-            let (status, headers, text) = *says.lock().unwrap();
+            let (status, headers, text) = *says.lock();
             let mut opened = opened.clone();
             async move {
                 let _opened = opened.wait_for(|open| *open).await;
@@ -83,7 +78,7 @@ impl Stage {
     }
 
     pub(super) fn respond_with(&self, status: u16, headers: Headers, text: &'static str) {
-        *self.answer.lock().unwrap() = (status, headers, text);
+        *self.answer.lock() = (status, headers, text);
     }
 
     /// Makes the app hold back all responses from now on.

@@ -67,12 +67,12 @@ pub(super) struct Server {
 }
 
 #[derive(Clone, Default)]
-struct Connections(Arc<std::sync::Mutex<Vec<TaskHandle>>>);
+struct Connections(Arc<parking_lot::Mutex<Vec<TaskHandle>>>);
 
 impl Drop for Connections {
     fn drop(&mut self) {
         if Arc::strong_count(&self.0) <= 2 {
-            self.0.lock().unwrap().drain(..).for_each(TaskHandle::abort);
+            self.0.lock().drain(..).for_each(TaskHandle::abort);
         }
     }
 }
@@ -105,7 +105,7 @@ impl Server {
                 socket.set_nodelay(true).unwrap();
                 let number = count.fetch_add(1, Ordering::SeqCst);
                 let task = spawner.spawn("test connection", Box::pin(script(socket, number)));
-                running.0.lock().unwrap().push(task);
+                running.0.lock().push(task);
             }
         };
         let task = Some(world.spawn("test server", Box::pin(accept)));

@@ -10,12 +10,8 @@ use outrigger_calls::discovery::{
 use outrigger_kernel::{AppName, BoxFuture, World};
 use outrigger_resources::plain_value;
 use serde_json::{Map, Value};
-use std::{
-    collections::HashMap,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, path::{Path, PathBuf}, sync::Arc, time::Duration};
 
 /// How long entries read from a file are cached.
 const FILE_CACHE_TTL: Duration = Duration::from_secs(10);
@@ -151,7 +147,7 @@ impl Source for FileApp {
             let endpoints =
                 self.names.iter().find_map(|name| apps.remove(name)).unwrap_or_default();
             let source = {
-                let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut read = self.read.lock();
                 match &*read {
                     Some((same, source)) if *same == endpoints => Arc::clone(source),
                     _ => {

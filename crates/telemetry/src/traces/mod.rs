@@ -20,16 +20,10 @@ use futures_util::future::join_all;
 use otlp::Otlp;
 use outrigger_calls::OutboundClient;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{Deadline, World, within, whole_micros};
 use outrigger_server::trace::{FinishedSpan, NoTelemetry, SpanStatus, TelemetrySink};
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
 pub use target::{Collector, Target, UnsupportedExport, sampling, targets};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +50,7 @@ impl Exporters {
         world: &Arc<dyn World>,
         outbound: &Arc<OutboundClient>,
     ) -> Result<Arc<dyn TelemetrySink>, Failure> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if let Some(running) = all.iter().find(|it| targets.is_empty() || it.targets == targets) {
             return Ok(Arc::clone(running) as _);
         }
@@ -70,7 +64,7 @@ impl Exporters {
 
     /// Stops accepting spans, and waits at most `timeout` until the queued ones are exported.
     pub async fn close(&self, timeout: Duration, world: &dyn World) {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = self.0.lock().clone();
         join_all(all.iter().map(|one| one.close(timeout, world))).await;
     }
 }
@@ -166,7 +160,7 @@ fn log(span: &FinishedSpan) {
         trace_id = %format_args!("{:032x}", span.context.trace_id),
         span_id = %format_args!("{:016x}", span.context.span_id),
         parent_id = %format_args!("{:016x}", span.parent.unwrap_or_default()),
-        duration_us = u64::try_from(span.duration.as_micros()).unwrap_or(u64::MAX),
+        duration_us = whole_micros(span.duration),
         error = match &span.status {
             SpanStatus::Unset => None,
             SpanStatus::Error(reason) => Some(&**reason),

@@ -8,11 +8,8 @@ use http::{
 use opentelemetry_http::{HttpClient, HttpError};
 use outrigger_calls::{Base, BoxError, OutboundClient, ServiceUrl, Trust, body, remove_headers};
 use outrigger_kernel::World;
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fmt, sync::Arc, time::Duration};
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
 /// The world and the HTTP client that senders use.
@@ -62,7 +59,7 @@ impl HttpTransport {
     }
 
     pub(super) fn take_failure(&self) -> Option<String> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.lock().take()
     }
 }
 
@@ -77,7 +74,7 @@ impl HttpClient for HttpTransport {
         request.headers_mut().extend(self.headers.clone());
         let result = self.url.ask(outbound, &**world, request.map(body::full), self.timeout).await;
         let failure = result.as_ref().err().map(ToString::to_string);
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+        *self.failure.lock() = failure;
         result
     }
 }

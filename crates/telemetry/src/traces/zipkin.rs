@@ -1,5 +1,6 @@
 //! Zipkin: spans as JSON, version 2 of its API.
 
+use outrigger_kernel::whole_micros;
 use super::{
     error::{ExportError, unusable},
     target::EXPORT_TIMEOUT,
@@ -78,7 +79,7 @@ fn converted(app: &str, span: &FinishedSpan) -> Value {
         },
         "timestamp": span.start.0.saturating_mul(1000),
         // Zipkin takes 0 for unknown.
-        "duration": u64::try_from(span.duration.as_micros()).unwrap_or(u64::MAX).max(1),
+        "duration": whole_micros(span.duration).max(1),
         "localEndpoint": { "serviceName": app },
         "tags": tags,
     });

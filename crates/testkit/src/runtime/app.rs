@@ -13,11 +13,8 @@ use outrigger_calls::{
 use outrigger_kernel::World;
 use outrigger_node::Sidecar;
 use outrigger_server::{AppConnection, Surface, names};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// A proxy leaves timeouts to the two ends.

@@ -13,11 +13,8 @@ use outrigger_kernel::{Mono, World};
 use outrigger_resources::json::Json;
 use outrigger_server::names;
 use serde::Serialize;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Past this size the journal keeps nothing more, and refuses to be read.
 pub(super) const BYTES_MAX: usize = 512 << 20;

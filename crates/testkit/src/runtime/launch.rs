@@ -15,10 +15,8 @@ use outrigger_settings::{
     app::{AppSettings, Port},
     ports::WhenTaken,
 };
-use std::{
-    net::Ipv4Addr,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{net::Ipv4Addr, sync::Arc};
 use tokio::sync::watch;
 
 const LOOPBACK: &str = "127.0.0.1";

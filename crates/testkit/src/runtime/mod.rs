@@ -48,11 +48,8 @@ use outrigger_settings::{
     node::{ComponentsMode, NodeSettings},
     row,
 };
-use std::{
-    net::Ipv4Addr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use world::TestWorld;

@@ -6,7 +6,8 @@ use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header::CONTEN
 use outrigger_calls::{Body, body};
 use outrigger_resources::json::Json;
 use serde::Deserialize;
-use std::{collections::BTreeMap, sync::Mutex};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

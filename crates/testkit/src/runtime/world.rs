@@ -7,16 +7,8 @@ use outrigger_kernel::{
     logical::SharedClock,
     sandbox::{Sandbox, schedule_time},
 };
-use std::{
-    collections::BTreeMap,
-    future::poll_fn,
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, future::poll_fn, net::SocketAddr, sync::{Arc, Weak, atomic::{AtomicU64, Ordering::Relaxed}}, time::Duration};
 use tokio::sync::watch;
 
 /// An ordinary sleep up to this length is a pause within some work, such as the collection of a batch. Longer ones are timeouts

@@ -16,7 +16,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::try_join_all;
 use http::header;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{Deadline, Wall, within, whole_nanos};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
 use outrigger_resilience::{Algorithm, KeyedRateLimiter, Quota};
 use outrigger_resources::gateway::RateLimit;
@@ -215,7 +215,7 @@ impl Usage {
         if used > limit.period {
             return Err(used - limit.period);
         }
-        self.restored_at_ns = u64::try_from((now + used).as_nanos()).unwrap_or(u64::MAX);
+        self.restored_at_ns = whole_nanos((now + used));
         Ok(())
     }
 }

@@ -29,12 +29,8 @@ use rustls::{
     server::{ClientHello, ParsedCertificate, ResolvesServerCert, danger::ClientCertVerifier},
     sign::CertifiedKey,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, net::SocketAddr, path::{Path, PathBuf}, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Whether a listener can use these as `tls.crt` and `tls.key`. No reason is given, since it could quote the key.
@@ -237,7 +233,7 @@ impl Configured {
     }
 
     fn verified(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+        self.verified.lock()
     }
 
     fn verifies(

@@ -11,7 +11,8 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::Space;
 use outrigger_server::observation::EdgeKind;
 use serde_json::{Value, json};
-use std::{sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::time::Duration;
 
 fn spec(more: Value) -> SloSpec {
     let mut spec = json!({ "calls": { "app": "till" }, "target": "99.9%" });
@@ -88,7 +89,7 @@ async fn each_change_reaches_a_webhook_that_was_unavailable_once_and_in_order() 
     let round = async |is_up: bool| {
         let post = |_, json: String| -> outrigger_kernel::BoxFuture<'static, _> {
             let body: Value = serde_json::from_str(&json).unwrap();
-            posted.lock().unwrap().extend(is_up.then(|| body["status"].clone()));
+            posted.lock().extend(is_up.then(|| body["status"].clone()));
             Box::pin(async move { is_up.then_some(()).ok_or_else(|| "it answered 500".to_owned()) })
         };
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), &post).await;
@@ -101,7 +102,7 @@ async fn each_change_reaches_a_webhook_that_was_unavailable_once_and_in_order() 
     for is_up in [false, true, true] {
         round(is_up).await;
     }
-    assert_eq!(*posted.lock().unwrap(), ["firing", "resolved"]);
+    assert_eq!(*posted.lock(), ["firing", "resolved"]);
     assert_eq!(status(&slos).await.webhook_failure, None);
 }
 
@@ -112,7 +113,7 @@ async fn an_alert_ends_for_the_app_for_which_it_began() {
     let apps = Mutex::new(Vec::new());
     let post: alerts::Post<'_> = &|_, json| {
         let json: Value = serde_json::from_str(&json).unwrap();
-        apps.lock().unwrap().push(format!("{} {}", json["app"], json["status"]).replace('"', ""));
+        apps.lock().push(format!("{} {}", json["app"], json["status"]).replace('"', ""));
         Box::pin(async { Ok(()) })
     };
     store(&space, vec![edge(EdgeKind::Call, "mail", "POST /send", 0, 10)]).await;
@@ -126,7 +127,7 @@ async fn an_alert_ends_for_the_app_for_which_it_began() {
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
     }
     assert_eq!(
-        *apps.lock().unwrap(),
+        *apps.lock(),
         ["till firing", "till resolved", "mail firing", "mail resolved"]
     );
 }
@@ -207,7 +208,7 @@ async fn deleting_an_slo_resolves_the_alert_that_was_posted() {
     let slos = slos(&space).await;
     let posted = Mutex::new(Vec::new());
     let post: alerts::Post<'_> = &|_, json| {
-        posted.lock().unwrap().push(serde_json::from_str::<Value>(&json).unwrap()["status"].take());
+        posted.lock().push(serde_json::from_str::<Value>(&json).unwrap()["status"].take());
         Box::pin(async { Ok(()) })
     };
     let only = async || slos.evaluate(None).await.unwrap().remove(0);
@@ -215,7 +216,7 @@ async fn deleting_an_slo_resolves_the_alert_that_was_posted() {
     minutes(&space, 1, 0, 10).await;
     alerts::notify(&slos, vec![only().await], post).await;
     alerts::resolve_deleted(only().await, space.now(), post).await;
-    assert_eq!(*posted.lock().unwrap(), ["firing", "resolved"]);
+    assert_eq!(*posted.lock(), ["firing", "resolved"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -228,7 +229,7 @@ async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
         if url.contains("broken") {
             return Box::pin(async { Err("500".to_owned()) });
         }
-        posted.lock().unwrap().push(url.contains("second"));
+        posted.lock().push(url.contains("second"));
         Box::pin(async { Ok(()) })
     };
     minutes(&space, 1, 0, 10).await;
@@ -240,7 +241,7 @@ async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
             .unwrap();
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
     }
-    assert_eq!(*posted.lock().unwrap(), [false, true]);
+    assert_eq!(*posted.lock(), [false, true]);
 }
 
 #[test]

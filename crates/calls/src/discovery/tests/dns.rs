@@ -105,10 +105,10 @@ async fn a_domain_that_is_broken_does_not_hide_the_others() {
     let server = Server::start(Zone { records, breaks_at: broken, ..Zone::default() }).await;
     let client = server.client(resolv_conf("search broken.example\noptions ndots:9 timeout:10"));
     assert_eq!(client.addresses("cart.shop.example").await.unwrap().records, ips(&["10.0.0.1"]));
-    server.zone.lock().unwrap().breaks_at = "_http._tcp.cart.example.broken.example";
+    server.zone.lock().breaks_at = "_http._tcp.cart.example.broken.example";
     assert_eq!(client.services("_http._tcp.cart.example").await.unwrap().records.len(), 1);
     // If the query for one candidate name fails, the result is an error and not an empty set.
-    server.zone.lock().unwrap().breaks_at = "gone.example.broken.example";
+    server.zone.lock().breaks_at = "gone.example.broken.example";
     let gone = client.addresses("gone.example").await.unwrap_err();
     assert!(gone.0.contains("Server Failure"), "{gone}");
 }
@@ -216,14 +216,14 @@ async fn a_cached_set_follows_the_zone_and_survives_a_server_outage() {
         }
     };
     wait(&["10.0.0.1:80", "10.0.0.2:80"], &mut changed).await;
-    server.zone.lock().unwrap().records = vec![record(2), record(3)];
+    server.zone.lock().records = vec![record(2), record(3)];
     wait(&["10.0.0.2:80", "10.0.0.3:80"], &mut changed).await;
-    server.zone.lock().unwrap().silent = true;
+    server.zone.lock().silent = true;
     while discovery.present().stale.is_none() {
         world.sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(discovery.present().endpoints.len(), 2);
-    server.zone.lock().unwrap().silent = false;
-    server.zone.lock().unwrap().records = vec![record(4)];
+    server.zone.lock().silent = false;
+    server.zone.lock().records = vec![record(4)];
     wait(&["10.0.0.4:80"], &mut changed).await;
 }

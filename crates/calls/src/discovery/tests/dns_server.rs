@@ -2,11 +2,8 @@
 
 use super::super::{DnsClient, DnsSettings};
 use outrigger_sim::SimWorld;
-use std::{
-    collections::HashMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, UdpSocket},
@@ -132,11 +129,11 @@ impl Server {
             loop {
                 let (length, from) = socket.recv_from(&mut bytes).await.unwrap();
                 let (key, answer, zone) = {
-                    let zone = udp_zone.lock().unwrap().clone();
+                    let zone = udp_zone.lock().clone();
                     let (key, answer) = zone.answer(&bytes[..length], true);
                     (key, answer, zone)
                 };
-                *udp_asked.lock().unwrap().entry(key).or_insert(0) += 1;
+                *udp_asked.lock().entry(key).or_insert(0) += 1;
                 if zone.forges {
                     let mut forged = answer.clone();
                     forged[0] ^= 1;
@@ -157,7 +154,7 @@ impl Server {
                     while let Ok(length) = stream.read_u16().await {
                         let mut bytes = vec![0; usize::from(length)];
                         stream.read_exact(&mut bytes).await.unwrap();
-                        let (_, answer) = zone.lock().unwrap().answer(&bytes, false);
+                        let (_, answer) = zone.lock().answer(&bytes, false);
                         stream.write_all(&(answer.len() as u16).to_be_bytes()).await.unwrap();
                         stream.write_all(&answer).await.unwrap();
                     }
@@ -174,7 +171,7 @@ impl Server {
     }
 
     pub(crate) fn asked(&self, name: &str, kind: u16) -> u32 {
-        self.asked.lock().unwrap().get(&(name.to_owned(), kind)).copied().unwrap_or(0)
+        self.asked.lock().get(&(name.to_owned(), kind)).copied().unwrap_or(0)
     }
 }
 

@@ -6,15 +6,8 @@ use super::super::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_sim::SimWorld;
-use std::{
-    collections::VecDeque,
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU32, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, net::SocketAddr, sync::{Arc, atomic::{AtomicU32, Ordering::SeqCst}}, time::Duration};
 
 /// A source that returns its results in order, repeating the last.
 #[derive(Debug, Default)]
@@ -37,7 +30,7 @@ impl Source for Script {
         if self.hangs {
             return Box::pin(std::future::pending());
         }
-        let mut answers = self.answers.lock().unwrap();
+        let mut answers = self.answers.lock();
         let answer = if answers.len() > 1 { answers.pop_front() } else { answers.front().cloned() };
         Box::pin(async move { answer.unwrap() })
     }
@@ -67,7 +60,7 @@ fn start(world: &Arc<SimWorld>, source: &Arc<Script>) -> (Discovery, Seen) {
     let seen = Seen::default();
     let world = Arc::clone(world);
     let told = Arc::clone(&seen);
-    let changed = move |set: &EndpointSet| told.lock().unwrap().push(ports(set));
+    let changed = move |set: &EndpointSet| told.lock().push(ports(set));
     let source = Arc::clone(source);
     (Discovery::start(world, source, DiscoverySettings::default(), changed), seen)
 }
@@ -90,10 +83,10 @@ async fn a_set_is_refreshed_when_it_expires_and_changes_are_reported() {
     assert_eq!((discovery.present().version, source.lookups.load(SeqCst)), (1, 1));
     seconds(&world, 3).await;
     assert_eq!((discovery.present().version, source.lookups.load(SeqCst)), (1, 2));
-    assert_eq!(*seen.lock().unwrap(), [[1, 2]], "another order is no change");
+    assert_eq!(*seen.lock(), [[1, 2]], "another order is no change");
     seconds(&world, 11).await;
     assert_eq!(ports(&discovery.present()), [3]);
-    assert_eq!(*seen.lock().unwrap(), [vec![1, 2], vec![3]]);
+    assert_eq!(*seen.lock(), [vec![1, 2], vec![3]]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,7 +121,7 @@ async fn a_source_that_is_down_changes_nothing() {
     seconds(&world, 14).await;
     let fresh = discovery.present();
     assert_eq!((ports(&fresh), &fresh.stale), (vec![2], &None));
-    assert_eq!(*seen.lock().unwrap(), [[1], [2]]);
+    assert_eq!(*seen.lock(), [[1], [2]]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,14 +131,14 @@ async fn an_empty_result_must_come_twice() {
     let (discovery, seen) = start(&world, &blip);
     discovery.settled(soon(&world)).await;
     seconds(&world, 20).await;
-    assert_eq!((ports(&discovery.present()), seen.lock().unwrap().len()), (vec![1], 1));
+    assert_eq!((ports(&discovery.present()), seen.lock().len()), (vec![1], 1));
     let gone = Script::new([found(&[1], 5), found(&[], 5)]);
     let (discovery, seen) = start(&world, &gone);
     discovery.settled(soon(&world)).await;
     seconds(&world, 5).await;
     assert_eq!(ports(&discovery.present()), [1]);
     seconds(&world, 5).await;
-    assert_eq!((ports(&discovery.present()), seen.lock().unwrap().len()), (vec![], 2));
+    assert_eq!((ports(&discovery.present()), seen.lock().len()), (vec![], 2));
 }
 
 #[tokio::test(start_paused = true)]
