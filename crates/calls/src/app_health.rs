@@ -3,8 +3,8 @@
 //! With health checks on, an app is unhealthy until its first successful probe. One success makes it healthy, a set number
 //! of failures in a row make it unhealthy.
 
-use crate::{AppChannel, body};
-use http::Request;
+use crate::{AppChannel, BoxError, body};
+use http::{Request, StatusCode};
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -44,7 +44,16 @@ impl HealthState {
 }
 
 /// Probes an app once, until a deadline; the error says why the probe failed.
-pub type Probe = Box<dyn Fn(Deadline) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type Probe = Box<dyn Fn(Deadline) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
+
+/// How a probe fails that has no error of its own.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("status {0}")]
+    Status(StatusCode),
+    #[error("no answer in time")]
+    Timeout,
+}
 
 /// A probe that sends `GET path` (`path` begins with a slash) and succeeds on a 2xx response.
 #[must_use]
@@ -54,10 +63,8 @@ pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
         let channel = Arc::clone(&channel);
         let request = Request::get(&*path).body(body::empty());
         Box::pin(async move {
-            let request = request.map_err(|error| error.to_string())?;
-            let result = channel.probe(request, deadline).await;
-            let status = result.map_err(|error| error.to_string())?.status();
-            if status.is_success() { Ok(()) } else { Err(format!("status {status}")) }
+            let status = channel.probe(request?, deadline).await?.status();
+            if status.is_success() { Ok(()) } else { Err(ProbeError::Status(status).into()) }
         })
     })
 }
@@ -122,7 +129,7 @@ async fn check(
         let started = world.mono();
         let deadline = Deadline(started.plus(settings.timeout));
         let result = within(&*world, deadline, probe(deadline)).await;
-        let result = result.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+        let result = result.unwrap_or_else(|_| Err(ProbeError::Timeout.into()));
         if let Some(health) = verdict.observe(result.is_ok()) {
             channel.set_healthy(health == Health::Healthy);
             sender.send_replace(health);

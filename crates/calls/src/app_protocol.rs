@@ -29,7 +29,8 @@ impl AppProtocol {
     /// Whether the app speaks HTTP/2, which is what gRPC travels on.
     #[must_use]
     pub fn is_http2(self) -> bool {
-        self.wire().0 == Protocol::Http2
+        let (protocol, _) = self.wire();
+        protocol == Protocol::Http2
     }
 
     /// The protocol's name in settings.
@@ -44,7 +45,7 @@ impl AppProtocol {
         }
     }
 
-    pub(super) fn wire(self) -> (Protocol, Security) {
+    pub(crate) fn wire(self) -> (Protocol, Security) {
         match self {
             Self::Http => (Protocol::Http1, Security::Plain),
             Self::Https => (Protocol::Http1, Security::Unchecked),
@@ -63,9 +64,11 @@ impl FromStr for AppProtocol {
     type Err = UnknownProtocol;
 
     fn from_str(name: &str) -> Result<Self, UnknownProtocol> {
-        let all = [Self::Http, Self::Https, Self::H2c, Self::Grpc, Self::Grpcs];
-        let found = all.into_iter().find(|p| p.as_str().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| UnknownProtocol(name.to_owned()))
+        let protocols = [Self::Http, Self::Https, Self::H2c, Self::Grpc, Self::Grpcs];
+        protocols
+            .into_iter()
+            .find(|protocol| protocol.as_str().eq_ignore_ascii_case(name))
+            .ok_or_else(|| UnknownProtocol(name.to_owned()))
     }
 }
 

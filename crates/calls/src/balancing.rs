@@ -6,7 +6,8 @@
 
 use crate::{
     AppChannel, Instances,
-    directory::{Member, Requirements, instance_name::name},
+    channel::instance_name::name,
+    directory::{Member, Requirements, Try},
 };
 use http::{HeaderMap, HeaderName, header::COOKIE};
 use outrigger_kernel::{Mono, World};
@@ -15,7 +16,10 @@ use outrigger_resilience::{
     Strategy, Target, Tried, Verdict, sticky_key,
 };
 use parking_lot::Mutex;
-use std::sync::{Arc, Weak, atomic::{AtomicU8, Ordering}};
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicU8, Ordering},
+};
 
 /// The zone of this machine's instances when no zone is configured.
 const LOCAL_ZONE: &str = "this machine";
@@ -31,15 +35,17 @@ pub enum StickyBy {
 
 impl StickyBy {
     /// The call's session key; `None` if it has no such header or cookie.
-    pub(super) fn key(&self, headers: &HeaderMap) -> Option<u64> {
+    pub(crate) fn key(&self, headers: &HeaderMap) -> Option<u64> {
         match self {
             Self::Header(name) => headers.get(name).map(|value| sticky_key(value.as_bytes())),
             Self::Cookie(name) => {
-                let all = headers.get_all(COOKIE).iter();
-                let mut pairs = all.filter_map(|value| value.to_str().ok()).flat_map(|value| {
+                let cookies = headers.get_all(COOKIE).iter();
+                let mut pairs = cookies.filter_map(|value| value.to_str().ok()).flat_map(|value| {
                     value.split(';').filter_map(|pair| pair.trim().split_once('='))
                 });
-                pairs.find(|(own, _)| own == name).map(|(_, value)| sticky_key(value.as_bytes()))
+                pairs
+                    .find(|(cookie, _)| cookie == name)
+                    .map(|(_, value)| sticky_key(value.as_bytes()))
             }
         }
     }
@@ -49,7 +55,7 @@ impl StickyBy {
 #[derive(Debug)]
 pub(crate) struct InstanceBalancer {
     balancer: Balancer<Arc<AppChannel>>,
-    known: Mutex<BalancerInputs>,
+    inputs: Mutex<BalancerInputs>,
 }
 
 #[derive(Debug)]
@@ -63,30 +69,34 @@ struct BalancerInputs {
 impl BalancerInputs {
     /// The settings, with the preferred zone as locality unless they name one.
     fn settings(&self) -> BalanceSettings {
-        let own = self.settings.locality.clone();
-        let locality = own.or_else(|| self.preferred_zone.clone().map(Locality::new));
+        let locality = self
+            .settings
+            .locality
+            .clone()
+            .or_else(|| self.preferred_zone.clone().map(Locality::new));
         BalanceSettings { locality, ..self.settings.clone() }
     }
 }
 
 impl InstanceBalancer {
-    pub(super) fn new(settings: BalanceSettings) -> Self {
+    pub(crate) fn new(settings: BalanceSettings) -> Self {
         let balancer = Balancer::new(settings.clone());
         Self {
             balancer,
-            known: BalancerInputs { instances: Weak::new(), settings, preferred_zone: None }.into(),
+            inputs: BalancerInputs { instances: Weak::new(), settings, preferred_zone: None }
+                .into(),
         }
     }
 
     /// Replaces the settings and keeps the statistics of the instances.
-    pub(super) fn configure(&self, settings: BalanceSettings) {
-        let mut known = self.known.lock();
-        known.settings = settings;
-        self.balancer.configure(known.settings());
+    pub(crate) fn configure(&self, settings: BalanceSettings) {
+        let mut inputs = self.inputs.lock();
+        inputs.settings = settings;
+        self.balancer.configure(inputs.settings());
     }
 
     /// The balancing of a call with these headers over `instances`.
-    pub(super) fn among(
+    pub(crate) fn among(
         &self,
         instances: &Arc<Instances>,
         key: Option<u64>,
@@ -95,34 +105,35 @@ impl InstanceBalancer {
     ) -> Balancing<'_> {
         self.update(instances, now);
         Balancing {
-            known: Some((self, Arc::clone(instances))),
+            balancer: Some((self, Arc::clone(instances))),
             key,
-            required: Requirements::of_call(headers, instances, key, false),
+            required: Requirements::of_call(headers, instances, key, Try::First),
         }
     }
 
     /// Gives the balancer the current instances, if they have changed.
     fn update(&self, instances: &Arc<Instances>, now: Mono) {
-        let mut known = self.known.lock();
-        if !std::ptr::eq(known.instances.as_ptr(), Arc::as_ptr(instances)) {
-            known.instances = Arc::downgrade(instances);
-            let own = instances.zone.clone().unwrap_or_else(|| LOCAL_ZONE.into());
-            let preferred_zone = instances.is_spread().then(|| Arc::clone(&own));
-            if known.preferred_zone != preferred_zone {
-                known.preferred_zone = preferred_zone;
-                self.balancer.configure(known.settings());
+        let mut inputs = self.inputs.lock();
+        if !std::ptr::eq(inputs.instances.as_ptr(), Arc::as_ptr(instances)) {
+            inputs.instances = Arc::downgrade(instances);
+            let local_zone = instances.zone.clone().unwrap_or_else(|| LOCAL_ZONE.into());
+            let preferred_zone = instances.is_spread().then(|| Arc::clone(&local_zone));
+            if inputs.preferred_zone != preferred_zone {
+                inputs.preferred_zone = preferred_zone;
+                self.balancer.configure(inputs.settings());
             }
-            let is_sticky = matches!(known.settings.strategy, Strategy::Sticky { .. });
+            let is_sticky = matches!(inputs.settings.strategy, Strategy::Sticky { .. });
             let endpoint = |member: &Member| Endpoint {
                 name: name(&member.channel, is_sticky).into(),
                 weight: member.weight,
-                zone: if member.here { Some(Arc::clone(&own)) } else { member.zone.clone() },
+                zone: if member.here { Some(Arc::clone(&local_zone)) } else { member.zone.clone() },
                 value: Arc::clone(&member.channel),
             };
             // Only the first priority is balanced. `Instances::pick` fails over to the others.
-            let first = instances.members.iter().map(|member| member.priority).min();
-            let first = instances.members.iter().filter(|one| Some(one.priority) == first);
-            self.balancer.update(first.map(endpoint), now);
+            let first_priority = instances.members.iter().map(|member| member.priority).min();
+            let balanced =
+                instances.members.iter().filter(|member| Some(member.priority) == first_priority);
+            self.balancer.update(balanced.map(endpoint), now);
         }
     }
 }
@@ -131,19 +142,19 @@ impl InstanceBalancer {
 #[derive(Debug)]
 pub(crate) struct Balancing<'a> {
     /// The balancer, and the instances at the start of the call.
-    known: Option<(&'a InstanceBalancer, Arc<Instances>)>,
+    balancer: Option<(&'a InstanceBalancer, Arc<Instances>)>,
     /// The session key for sticky balancing.
     key: Option<u64>,
     required: Requirements,
 }
 
 impl Balancing<'_> {
-    pub(super) const NONE: Self = Self { known: None, key: None, required: Requirements::NONE };
+    pub(crate) const NONE: Self = Self { balancer: None, key: None, required: Requirements::NONE };
 
     /// Updates the balancer when the target's instances have changed during the call.
-    pub(super) fn update(&self, instances: &Arc<Instances>, now: Mono) {
-        if let Some((known, _)) = &self.known {
-            known.update(instances, now);
+    pub(crate) fn update(&self, instances: &Arc<Instances>, now: Mono) {
+        if let Some((balancer, _)) = &self.balancer {
+            balancer.update(instances, now);
         }
     }
 }
@@ -158,7 +169,7 @@ pub(crate) struct Chosen {
 #[derive(Clone, Debug)]
 pub(crate) struct Preferred {
     pub(crate) channel: Arc<AppChannel>,
-    pub(super) endpoint_handle: EndpointHandle<Arc<AppChannel>>,
+    pub(crate) endpoint_handle: EndpointHandle<Arc<AppChannel>>,
     verdict: Arc<AtomicU8>,
 }
 
@@ -176,12 +187,12 @@ impl Chosen {
 
 impl Preferred {
     /// Records that the instance was unreachable, even if another one then responds.
-    pub(super) fn record_unreachable(&self) {
+    pub(crate) fn record_unreachable(&self) {
         self.verdict.store(FAILED, Ordering::Relaxed);
     }
 
     /// Records the instance's response. An error that is the caller's fault counts as a success.
-    pub(super) fn ended(&self, class: &Class) {
+    pub(crate) fn ended(&self, class: &Class) {
         let succeeded = match class {
             Class::Success => true,
             Class::Http(status) => *status < 500 && *status != 429,
@@ -199,12 +210,13 @@ impl Target for Balancing<'_> {
     type Place = Option<Chosen>;
 
     fn pick(&self, tried: &Tried, now: Mono, world: &dyn World) -> Option<Self::Place> {
-        let Some((InstanceBalancer { balancer, .. }, instances)) = &self.known else {
+        let Some((InstanceBalancer { balancer, .. }, instances)) = &self.balancer else {
             return Some(None);
         };
         let constraints = PickConstraints { tried: tried.ids(), key: self.key };
         let random = world.random();
-        let is_due = self.required.among(instances.channels(), &[], !tried.ids().is_empty());
+        let attempt = if tried.ids().is_empty() { Try::First } else { Try::Retry };
+        let is_due = self.required.among(instances.channels(), &[], attempt);
         let takes = |channel: &Arc<AppChannel>| is_due(channel);
         // An instance that is suspected or was recently unreachable is used only when there is no other.
         let is_reached = |channel: &Arc<AppChannel>| {
@@ -226,8 +238,8 @@ impl Target for Balancing<'_> {
     }
 
     fn ended(instance: Self::Place, verdict: Verdict, now: Mono) {
-        let Some(Chosen { pick, verdict: own }) = instance else { return };
-        let verdict = match own.load(Ordering::Relaxed) {
+        let Some(Chosen { pick, verdict: recorded }) = instance else { return };
+        let verdict = match recorded.load(Ordering::Relaxed) {
             SUCCEEDED => Verdict::Success,
             FAILED => Verdict::Failure,
             _ => verdict,

@@ -10,14 +10,14 @@
 //! such as the header, share one key.
 
 use crate::{
-    Body, CallError, CallPolicy,
+    Body, CallError,
     http_client::Outgoing,
     marks::{RATE_LIMIT, RATE_LIMIT_POLICY},
 };
 use http::{HeaderName, HeaderValue, Response};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
-    Algorithm, Bulkhead, CellBulkhead, CellBulkheadSettings, KeyedRateLimiter, Quota, reason,
+    Algorithm, Bulkhead, CellBulkhead, CellBulkheadSettings, KeyedRateLimiter, Quota, Watch, reason,
 };
 use std::{borrow::Cow, sync::Arc};
 
@@ -64,9 +64,10 @@ pub struct CallerLimits {
 impl LimitKey {
     fn key<'a>(&self, request: &'a Outgoing) -> [Cow<'a, str>; 5] {
         let info = request.info.as_deref();
-        let caller = info.and_then(|info| info.caller.as_ref()).filter(|_| self.caller);
-        let (namespace, app) =
-            caller.map_or(("", ""), |caller| (&*caller.namespace, &*caller.app_id));
+        let (namespace, app_id) = match info.and_then(|info| info.caller.as_ref()) {
+            Some(caller) if self.caller => (&*caller.namespace, &*caller.app_id),
+            _ => ("", ""),
+        };
         let (method, path) = if self.route {
             let operation = info.and_then(|info| info.operation.as_deref());
             (request.head.method.as_str(), operation.unwrap_or(request.head.uri.path()))
@@ -78,7 +79,7 @@ impl LimitKey {
             Ok(text) => Cow::Borrowed(text),
             Err(_) => value.as_bytes().iter().map(|byte| char::from(*byte)).collect(),
         });
-        [namespace.into(), app.into(), method.into(), path.into(), value]
+        [namespace.into(), app_id.into(), method.into(), path.into(), value]
     }
 
     /// Whether the key needs the caller or the operation, which the request itself does not have.
@@ -131,6 +132,33 @@ impl CallerLimits {
             || self.bulkhead.as_ref().is_some_and(|bulkhead| bulkhead.0.by.needs_call_info())
     }
 
+    /// Counts a call against the rate limit of its key, if there is one. Fails if the limit is exceeded.
+    pub(crate) fn count(
+        &self,
+        request: &Outgoing,
+        target: &str,
+        watch: Option<&Arc<dyn Watch>>,
+        now: Mono,
+    ) -> Result<Option<RateLimitHeaders>, CallError> {
+        let Some(limit) = &self.limit else { return Ok(None) };
+        let (CallerRateLimit { by, quota, .. }, limiter) = &**limit;
+        let key = by.key(request);
+        let decision = limiter.decide(&key.each_ref().map(|part| &**part), 1, now);
+        if decision.allowed {
+            let values = [quota.field(target).to_string(), decision.field(target).to_string()];
+            return Ok(Some(RateLimitHeaders(values.map(|text| HeaderValue::try_from(text).ok()))));
+        }
+        if let Some(watch) = watch {
+            watch.decided(reason::RATE_LIMITED);
+        }
+        Err(CallError::NotAdmitted {
+            target: target.to_owned(),
+            reason: reason::RATE_LIMITED,
+            retry_after: decision.retry_after,
+            quota: Some(*quota),
+        })
+    }
+
     /// The emptiest of the bulkhead cells of the request's key, if there is such a bulkhead.
     pub(crate) fn cell(&self, request: &Outgoing, now: Mono) -> Option<Bulkhead> {
         let (settings, cells) = &**self.bulkhead.as_ref()?;
@@ -160,31 +188,5 @@ impl RateLimitHeaders {
                 response.headers_mut().append(name, value);
             }
         }
-    }
-}
-
-impl CallPolicy {
-    /// Counts a call against the rate limit of its key, if there is one. Fails if the limit is exceeded.
-    pub(crate) fn count(
-        &self,
-        request: &Outgoing,
-        target: &str,
-        now: Mono,
-    ) -> Result<Option<RateLimitHeaders>, CallError> {
-        let Some(limit) = &self.options().limits.limit else { return Ok(None) };
-        let (CallerRateLimit { by, quota, .. }, limiter) = &**limit;
-        let key = by.key(request);
-        let decision = limiter.decide(&key.each_ref().map(|part| &**part), 1, now);
-        if decision.allowed {
-            let values = [quota.field(target).to_string(), decision.field(target).to_string()];
-            return Ok(Some(RateLimitHeaders(values.map(|text| HeaderValue::try_from(text).ok()))));
-        }
-        self.report_decision(reason::RATE_LIMITED);
-        Err(CallError::NotAdmitted {
-            target: target.to_owned(),
-            reason: reason::RATE_LIMITED,
-            retry_after: decision.retry_after,
-            quota: Some(*quota),
-        })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! `outrigger_resilience::Faults` decides which calls are hit, and until when; this file applies the faults.
 
-use crate::{Body, CallError, Phase, body, grpc_wire, http_client::Outgoing, invoke::Terms};
+use crate::{Body, CallError, Phase, Timeouts, body, grpc_wire, http_client::Outgoing};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::{Frame, SizeHint};
@@ -105,11 +105,12 @@ pub(crate) fn reasons(plan: &FaultPlan) -> impl Iterator<Item = &'static str> {
 pub(crate) async fn before(
     plan: &FaultPlan,
     is_grpc: bool,
-    terms: &Terms<'_>,
+    target: &str,
+    timeouts: Timeouts,
     world: &dyn World,
 ) -> Option<Result<Response<Body>, CallError>> {
-    let ends = terms.timeouts.ends(world);
-    let target = terms.target.id().to_owned();
+    let ends = timeouts.ends(world);
+    let target = target.to_owned();
     if !plan.delay.is_zero() {
         // Delay no longer than the call's timeout, so as not to hold its resources past that.
         let delay_max = ends.map_or(Duration::MAX, |ends| ends.remaining(world.mono()));

@@ -24,6 +24,10 @@ pub const CALLBACK: HeaderName = HeaderName::from_static("outrigger-callback");
 pub const VARIANT: HeaderName = HeaderName::from_static("outrigger-variant");
 /// With `manual`, a call of an endpoint gets a redirect as its response. The endpoint does not see this header.
 pub(crate) const REDIRECTS: HeaderName = HeaderName::from_static("outrigger-redirects");
+/// The header in which a call lists the capabilities it requires of its callee, separated by commas.
+pub(crate) const REQUIREMENTS: HeaderName = HeaderName::from_static("outrigger-needs");
+/// The header that marks a response as not the target's current one.
+pub(crate) const DEGRADED: HeaderName = HeaderName::from_static("outrigger-degraded");
 /// `prepare`, `commit` or `abort`, in the calls of a transaction's coordinator.
 pub const TRANSACTION_PHASE: &str = "outrigger-transaction-phase";
 
@@ -45,6 +49,9 @@ pub struct SessionInstance(pub u64);
 
 /// The header in which a callee says whether to retry, and this runtime tells its caller.
 pub const RETRY: HeaderName = HeaderName::from_static(header::RETRY);
+
+/// In a response: the criticality below which the overloaded app refuses calls.
+pub(crate) const LEVEL: HeaderName = HeaderName::from_static(header::LEVEL);
 
 pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 pub(crate) const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");

@@ -11,7 +11,10 @@ use outrigger_server::{
     roles::{Diagnostics, Lifecycle, Roles, Storage},
 };
 use parking_lot::Mutex;
-use std::{sync::{Arc, Weak}, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How often the files of certificates are read, and stalled responses are looked for.
@@ -72,8 +75,7 @@ impl Lifecycle for GatewayBlock {
         if let Some(gateway) = Gateway::among(&host.components.load()) {
             let Running { gateway: current, serving, stop } =
                 host.part().get_or_init(Running::default);
-            let previous =
-                current.lock().replace(Arc::clone(gateway));
+            let previous = current.lock().replace(Arc::clone(gateway));
             if previous.is_none() {
                 let keys = Keys::of(host).ok().cloned();
                 let own = Arc::downgrade(host);

@@ -9,7 +9,13 @@ use outrigger_kernel::{Mono, World};
 use outrigger_server::Host;
 use outrigger_work::{Tracked, Tracker};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeMap, pin::Pin, sync::Arc, task::{Context, Poll}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
 /// How many responses of one backend may wait for their readers: three quarters of the connections that it can have.
 const OF_APP_MAX: usize = 3_072;

@@ -1,7 +1,7 @@
 //! What is recorded of each request: metrics, a span and a line in the log.
 
-use outrigger_kernel::whole_micros;
 use http::{HeaderValue, StatusCode, request::Parts};
+use outrigger_kernel::whole_micros;
 use outrigger_server::{
     Host,
     metrics::{LabelNames, LabelValue, of_component},

@@ -13,9 +13,14 @@ use outrigger_kernel::BoxFuture;
 use outrigger_server::{
     Client, ClientRequests, Component, Components, Host, Listener, http::Reply, serve_clients,
 };
-use rustls::ServerConfig;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, net::{IpAddr, SocketAddr}, path::PathBuf, sync::Arc};
+use rustls::ServerConfig;
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -139,9 +144,7 @@ impl Gateway {
             port.stop.cancel();
         }
         for (address, port) in &self.ports {
-            let Some(listener) =
-                port.listener.lock().take()
-            else {
+            let Some(listener) = port.listener.lock().take() else {
                 continue;
             };
             let scheme = if self.tls.config(address).is_some() { "https" } else { "http" };

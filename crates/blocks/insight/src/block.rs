@@ -22,7 +22,10 @@ use outrigger_server::{
     roles::{Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
 };
 use parking_lot::Mutex;
-use std::{sync::{Arc, atomic::Ordering}, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How long the end of an app waits for its last counts to be written.

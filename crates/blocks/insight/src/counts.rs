@@ -1,7 +1,7 @@
 //! The counts of an edge: latency histograms, merging, and the names of operations.
 
-use outrigger_kernel::whole_micros;
 use crate::tables::{Counts, Edge, Example};
+use outrigger_kernel::whole_micros;
 use outrigger_server::observation::EdgeKind;
 use std::time::Duration;
 

@@ -17,7 +17,15 @@ use outrigger_kernel::{Deadline, Mono, Wall, World, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, fmt, sync::{Arc, atomic::{AtomicU64, Ordering::Relaxed}}, time::Duration};
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::sync::Notify;
 
 /// How often the counts of the apps are collected.

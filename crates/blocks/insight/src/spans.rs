@@ -4,7 +4,10 @@
 
 use crate::messages::Span;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::VecDeque, sync::atomic::{AtomicU32, Ordering::Relaxed}};
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+};
 
 /// The sizes of the two rings.
 const RING_BYTES: [usize; 2] = [3 << 20, 1 << 20];

@@ -25,16 +25,15 @@ impl AppChannel {
         &self,
         head: &Parts,
     ) -> Result<Option<Response<Body>>, CallError> {
-        let Some(test) =
-            self.is_callback.get().filter(|_| head.headers.contains_key(marks::GATEWAY))
-        else {
+        let Some(test) = self.is_callback.get() else { return Ok(None) };
+        if !head.headers.contains_key(marks::GATEWAY) {
             return Ok(None);
-        };
+        }
         let is_callback =
             test(head).ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
-        let refusal = || {
-            Response::builder().status(404).header(marks::CALLBACK, "1").body(body::empty()).ok()
-        };
-        Ok(is_callback.then(refusal).flatten())
+        if !is_callback {
+            return Ok(None);
+        }
+        Ok(Response::builder().status(404).header(marks::CALLBACK, "1").body(body::empty()).ok())
     }
 }

@@ -37,7 +37,7 @@ pub struct GatedCall {
 
 /// The extension of a request that is set once it has left the app's queues.
 #[derive(Clone, Default)]
-pub(crate) struct Admitted(pub(crate) Arc<OnceLock<()>>);
+pub(super) struct Admitted(pub(super) Arc<OnceLock<()>>);
 
 impl GatedCall {
     /// Its head.
@@ -70,7 +70,11 @@ impl GatedCall {
         remove_timeout_headers(self.request.headers_mut());
         let admitted = Admitted::default();
         self.request.head.extensions.insert(admitted.clone());
-        let withdrawn = async { Some(withdrawn.await).filter(|_| admitted.0.get().is_none()) };
+        let withdrawn = async {
+            let error = withdrawn.await;
+            // A call that has left the queues can no longer be withdrawn.
+            if admitted.0.get().is_some() { None } else { Some(error) }
+        };
         tokio::select! {
             biased;
             result = app.send_past_gate(&mut self.request, Timeouts::stream(Duration::MAX)) => result,
@@ -81,7 +85,7 @@ impl GatedCall {
 
 impl AppChannel {
     /// Reads the body and hands the call to `gate`. `request` keeps its body, so that it can go to another instance.
-    pub(crate) async fn send_through(
+    pub(super) async fn send_through(
         &self,
         gate: &dyn Gate,
         request: &mut Outgoing,

@@ -1,4 +1,4 @@
-//! Observers of a streaming response body, such as the one that holds a bulkhead permit until its end.
+//! Counts a call as in flight until its response body ends.
 
 use crate::{AppChannel, Body, observed_body::observed};
 use http::Response;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 ///
 /// For breakers, retries and latency statistics a call ends with the response headers. The target stays busy for
 /// longer, with a download or a stream of events perhaps for hours.
-pub(super) fn busy_until_end(
+pub(crate) fn busy_until_end(
     response: Response<Body>,
     bulkhead: Option<&Bulkhead>,
     endpoint_handle: Option<&EndpointHandle<Arc<AppChannel>>>,

@@ -9,66 +9,94 @@
 //! Health probes and event deliveries bypass the limits: probes must not fail because the app is busy, and events come
 //! only as fast as the app takes them.
 
-use super::{
-    CallPolicy,
-    outcome::{grpc_class, http_class},
-    response::busy_until_end,
-};
+use super::{AppChannel, in_flight::busy_until_end};
 use crate::{
-    AppChannel, Body, CallError, Target, Timeouts,
+    Body, CallError, CallerLimits, Timeouts,
     http_client::{Outgoing, is_grpc},
+    marks::LEVEL,
+    outcome::{final_result, grpc_class, http_class},
 };
-use http::{HeaderName, HeaderValue, Response};
-use outrigger_kernel::{Deadline, Mono, World};
+use http::{HeaderValue, Response};
+use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{
-    Bulkhead, CallContext, Class, Incoming, PolicyState, Report, Stack, header,
+    Bulkhead, CallContext, Class, Incoming, Policy, PolicyState, Report, Stack, Watch,
 };
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-/// The limits of one app.
+/// The limits of one app, with their state.
 #[derive(Debug)]
 pub struct Inbound {
     app_id: String,
-    policy: CallPolicy,
+    policy: Policy,
+    state: PolicyState,
+    caller_limits: CallerLimits,
+    watch: OnceLock<Arc<dyn Watch>>,
 }
 
 impl Inbound {
-    /// The limits of the app `app_id`: of `policy`, the rate limit and the bulkhead.
+    /// The limits of the app `app_id`: the rate limit and the bulkhead of `policy` for all callers together, and
+    /// `caller_limits` for each.
     #[must_use]
-    pub fn new(app_id: &str, policy: CallPolicy) -> Self {
-        Self { app_id: app_id.to_owned(), policy }
+    pub fn new(app_id: &str, policy: Policy, caller_limits: CallerLimits, seed: u64) -> Self {
+        let state = PolicyState::seeded(&policy, seed);
+        Self { app_id: app_id.to_owned(), policy, state, caller_limits, watch: OnceLock::new() }
     }
 
-    /// The policy.
-    #[must_use]
-    pub fn policy(&self) -> &CallPolicy {
-        &self.policy
-    }
-
-    /// Carries over the state of `old`, which these limits replace.
+    /// Takes over the state of `old`, which these limits replace, for each part whose settings have not changed.
     #[must_use]
     pub fn with_state_of(self, old: &Self) -> Self {
-        Self { policy: self.policy.with_state_of(&old.policy), ..self }
+        Self {
+            state: old.state.carried_over(&old.policy, &self.policy),
+            caller_limits: self.caller_limits.with_state_of(&old.caller_limits),
+            watch: OnceLock::new(),
+            ..self
+        }
+    }
+
+    /// Sets the watch that is notified of refusals. `make` runs only if there is none yet.
+    pub fn watch_with(&self, make: impl FnOnce() -> Arc<dyn Watch>) {
+        self.watch.get_or_init(make);
+    }
+
+    /// Whether a limit needs the caller, or the method name inside a message.
+    pub(crate) fn needs_call_info(&self) -> bool {
+        self.caller_limits.need_call_info()
+    }
+
+    /// The state for a call, with the bulkhead of the request's caller.
+    fn state(&self, request: &Outgoing, now: Mono) -> PolicyState {
+        let mut state = self.state.clone();
+        if let Some(cell) = self.caller_limits.cell(request, now) {
+            state = state.with_bulkhead(Some(cell));
+        }
+        match self.watch.get() {
+            Some(watch) => state.watched_by(Arc::clone(watch)),
+            None => state,
+        }
     }
 }
 
 impl AppChannel {
     /// Sends an invocation under the app's inbound limits.
-    pub(crate) async fn send_with_limits(
+    pub(super) async fn send_with_limits(
         &self,
-        Inbound { app_id, policy }: &Inbound,
+        inbound: &Inbound,
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
+        let Inbound { app_id, policy, caller_limits, watch, .. } = inbound;
         let world = &*self.world;
         let now = self.world.mono();
         let classify = if is_grpc(&request.head.headers) { grpc_class } else { http_class };
         let context = context(request, timeouts.due(), now);
-        let counted = policy.count(request, app_id, now)?;
-        let state = policy.state("", request, now);
+        let counted = caller_limits.count(request, app_id, watch.get(), now)?;
+        let state = inbound.state(request, now);
         let mut request = Some(request);
         let bulkhead = state.bulkhead();
-        let stack = Stack::new(world, policy.policy(), &state);
+        let stack = Stack::new(world, policy, &state);
         let called = stack.call(
             context,
             &(),
@@ -88,7 +116,7 @@ impl AppChannel {
                 }
             },
         );
-        let mut response = policy.final_result(called.await, app_id, None)?;
+        let mut response = final_result(policy, called.await, app_id)?;
         if let Some(counted) = counted {
             counted.write_headers(&mut response);
         }
@@ -99,27 +127,6 @@ impl AppChannel {
             response.headers_mut().insert(LEVEL, HeaderValue::from(level));
         }
         Ok(response)
-    }
-}
-
-const LEVEL: HeaderName = HeaderName::from_static(header::LEVEL);
-
-/// Passes the shedding level that a response announces to the throttle. Only for an app with a single instance: one of
-/// several reports only its own load, and external services do not know this runtime's criticality levels.
-pub(crate) fn apply_shed_level(
-    result: &Result<Response<Body>, CallError>,
-    target: &Target,
-    state: &PolicyState,
-    world: &dyn World,
-) {
-    let (Some(throttle), Ok(response), Target::App(instances)) = (state.throttle(), result, target)
-    else {
-        return;
-    };
-    let announced =
-        response.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
-    if let Some(level) = announced.filter(|_| instances.channels().len() == 1) {
-        throttle.record_shed_level(level, world.mono());
     }
 }
 

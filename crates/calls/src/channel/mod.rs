@@ -1,29 +1,48 @@
-//! The channel to one app instance: a connection pool with a concurrency limit.
+//! The channel to one app instance: a connection pool with a concurrency limit, and all that stands before the app.
+//!
+//! ```text
+//!   invocation --> request filter --> hidden callbacks --> gate --> inbound limits --> concurrency limit --> app
+//! ```
+//!
+//! For an app of another process, that process has all of these.
 
+mod availability;
 mod callbacks;
+mod gate;
+mod in_flight;
+mod inbound;
+pub(crate) mod instance_name;
+mod no_retry;
 mod settings;
+mod unanswered;
+mod watched;
 
 pub use callbacks::CallbackTest;
+pub use gate::{Gate, GatedCall};
+pub(crate) use in_flight::busy_until_end;
+pub use inbound::Inbound;
 pub use settings::ChannelSettings;
+pub use watched::ABANDONED_AFTER;
 
-use super::{AppProtocol, Requirements, requirements::REQUIREMENTS};
 use crate::{
-    AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, Timeouts, body,
+    AccessList, AppProtocol, Body, CallError, Caller, ClientTls, Phase, Timeouts, body,
     call_info::CallInfo,
     grpc_wire::GRPC_STATUS,
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
-    invoke::{NoRetryTraces, Unanswered, UnansweredHook, Watched},
-    marks,
+    marks::{self, REQUIREMENTS},
     opaque::Opaque,
-    peers::{self, AppDescription, DirectRoute, PeerAddress, PeerApp, PeerCredentials, RemoteApp},
+    peers::{AppDescription, DirectRoute, PeerAddress, PeerApp, PeerCredentials, RemoteApp, wire},
     strip_hop_by_hop,
     work_watch::CallWatch,
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
+use availability::ClosedPort;
+use gate::Admitted;
 use http::{HeaderName, HeaderValue, Request, Response, request::Parts};
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
+use no_retry::NoRetryTraces;
+use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_resilience::header;
 use std::{
     collections::BTreeSet,
@@ -34,9 +53,10 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 use tokio::sync::OwnedSemaphorePermit;
+use unanswered::{Unanswered, UnansweredHook};
+use watched::Watched;
 
 /// Where an app listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +69,22 @@ pub struct AppTarget {
     pub port: u16,
     /// A Unix socket to use instead of host and port.
     pub socket: Option<PathBuf>,
+}
+
+impl AppTarget {
+    fn of_peer(address: PeerAddress, protocol: AppProtocol) -> Self {
+        Self { protocol, host: address.host, port: address.port, socket: None }
+    }
+}
+
+/// Who stands between a channel and its app.
+enum Hosting {
+    /// Nobody: the channel connects to the app or the service itself.
+    Direct,
+    /// A process that shares the store.
+    Peer(PeerApp),
+    /// A runtime of another host, which authenticates each calling app.
+    Remote(PeerApp, RemoteApp),
 }
 
 /// Sees the head of every invocation before the app does, and may change or answer it.
@@ -99,8 +135,7 @@ pub struct AppChannel {
     is_serial: bool,
     connections: PoolSettings,
     healthy: AtomicBool,
-    /// The first and the last of the tries in a row that found its port closed.
-    closed: ArcSwapOption<(Wall, Wall)>,
+    closed: ArcSwapOption<ClosedPort>,
     /// Whether the app reports itself as ready for calls.
     ready: AtomicBool,
     /// The capabilities that the app reports as not ready.
@@ -116,7 +151,7 @@ pub struct AppChannel {
     is_callback: OnceLock<callbacks::RequestTest>,
     watch: ArcSwapOption<Arc<dyn CallWatch>>,
     version: ArcSwap<String>,
-    pub(crate) no_retry: NoRetryTraces,
+    no_retry: NoRetryTraces,
     /// Set for an app of another process.
     peer: Option<PeerApp>,
     /// Set for an app of another host.
@@ -143,7 +178,9 @@ impl Route {
             tls => (Protocol::Http2, Security::Checked(tls)),
         };
         let address = match &target.socket {
-            Some(path) if peer.is_some_and(|it| it.is_tunnelled) => Address::Tunnel(path.clone()),
+            Some(path) if peer.is_some_and(|peer| peer.is_tunnelled) => {
+                Address::Tunnel(path.clone())
+            }
             Some(path) => Address::Socket(path.clone()),
             None => Address::Host(Host::near(&target.host, target.port)),
         };
@@ -156,7 +193,7 @@ impl AppChannel {
     /// A channel to the app at `target`. No connection is made before the first call.
     #[must_use]
     pub fn new(target: AppTarget, settings: ChannelSettings, world: Arc<dyn World>) -> Arc<Self> {
-        Self::build(target, None, settings, (None, None), world)
+        Self::build(target, None, settings, Hosting::Direct, world)
     }
 
     /// A channel to an app that speaks `protocol` and is hosted by another process of this machine, through that
@@ -175,7 +212,7 @@ impl AppChannel {
             plain => plain,
         };
         let target = AppTarget { protocol, host: String::new(), port: 0, socket: Some(socket) };
-        Self::build(target, None, ChannelSettings::default(), (Some(app), None), world)
+        Self::build(target, None, ChannelSettings::default(), Hosting::Peer(app), world)
     }
 
     /// A channel to the app `app_id` of `namespace`, which speaks `protocol`, through its runtime on another host at
@@ -188,18 +225,17 @@ impl AppChannel {
         credentials: Arc<dyn PeerCredentials>,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let target = address.clone().into_target(protocol);
+        let target = AppTarget::of_peer(address.clone(), protocol);
         let app = PeerApp::new(app_id, namespace, || ());
         let remote = RemoteApp::new(address, namespace, app_id, credentials);
-        let peer = (Some(app), Some(remote));
-        Self::build(target, None, ChannelSettings::default(), peer, world)
+        Self::build(target, None, ChannelSettings::default(), Hosting::Remote(app, remote), world)
     }
 
     /// A channel to any server that speaks HTTP/2 over `tls` at `address`.
     #[must_use]
     pub fn secured(address: PeerAddress, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Arc<Self> {
-        let target = address.into_target(AppProtocol::H2c);
-        Self::build(target, Some(tls), ChannelSettings::default(), (None, None), world)
+        let target = AppTarget::of_peer(address, AppProtocol::H2c);
+        Self::build(target, Some(tls), ChannelSettings::default(), Hosting::Direct, world)
     }
 
     /// A channel to one endpoint of an external service. The pool's connection limit bounds the calls.
@@ -211,7 +247,7 @@ impl AppChannel {
         let target = AppTarget { protocol, host, port: 0, socket: None };
         let settings =
             ChannelSettings { max_concurrency: Some(u32::MAX), ..ChannelSettings::default() };
-        let channel = Self::build(target.clone(), None, settings, (None, None), world);
+        let channel = Self::build(target.clone(), None, settings, Hosting::Direct, world);
         channel.route.store(Arc::new(Route { target, pool: Opaque::new(pool) }));
         channel
     }
@@ -220,9 +256,14 @@ impl AppChannel {
         target: AppTarget,
         tls: Option<Arc<ClientTls>>,
         settings: ChannelSettings,
-        (peer, remote): (Option<PeerApp>, Option<RemoteApp>),
+        hosting: Hosting,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
+        let (peer, remote) = match hosting {
+            Hosting::Direct => (None, None),
+            Hosting::Peer(peer) => (Some(peer), None),
+            Hosting::Remote(peer, remote) => (Some(peer), Some(remote)),
+        };
         let pool_settings =
             if remote.is_some() || tls.is_some() { PoolSettings::peer } else { PoolSettings::near };
         let connections = pool_settings(settings.connect_timeout, settings.idle_for);
@@ -342,7 +383,9 @@ impl AppChannel {
         Box::pin(async move {
             let watched = self.begin_watch(request.headers());
             let mut result = self.send_with(request, timeouts).await;
-            watched.into_iter().for_each(|it| it.end(&mut result));
+            if let Some(watched) = watched {
+                watched.end(&mut result);
+            }
             result
         })
     }
@@ -524,7 +567,9 @@ impl AppChannel {
                 _ => unanswered.end(result.as_ref().err()),
             }
         }
-        watched.into_iter().for_each(|it| it.end(&mut result));
+        if let Some(watched) = watched {
+            watched.end(&mut result);
+        }
         let mut response = result?;
         if let Some(hook) = self.hook_for(&response) {
             self.sets_hook_header.store(true, Ordering::Relaxed);
@@ -568,7 +613,7 @@ impl AppChannel {
             &self.admission
         };
         let permit = admission.enter(&*self.world, timeouts, pool.name()).await?;
-        if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
+        if let Some(Admitted(admitted)) = request.head.extensions.get() {
             admitted.get_or_init(|| ());
         }
         let Some(peer) = &self.peer else {
@@ -592,7 +637,7 @@ impl AppChannel {
         let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
         peer.address(request, timeouts, &*self.world);
         let refused = match pool.exchange(request, timeouts, Some(permit)).await {
-            Ok(response) => match peers::read(response, &*self.world) {
+            Ok(response) => match wire::read(response, &*self.world) {
                 Ok(response) => return Ok(response),
                 Err(refused) => {
                     if is_plain {
@@ -615,7 +660,7 @@ impl AppChannel {
         if refused.nothing_sent() {
             *request = spare.restore();
         } else {
-            peers::strip(request.headers_mut());
+            wire::strip(request.headers_mut());
         }
         Err(refused)
     }
@@ -656,117 +701,10 @@ impl AppChannel {
         self.remote.is_some()
     }
 
-    /// Whether the app's process was found to be gone. The app's own health is tracked by that process.
-    pub(crate) fn is_gone(&self) -> bool {
-        self.is_peer() && !self.healthy.load(Ordering::Acquire)
-    }
-
-    /// Whether connecting failed recently, or the app's process is suspected to be down or has just refused a call. Other
-    /// instances are then preferred.
-    pub(crate) fn is_unavailable(&self) -> bool {
-        match &self.remote {
-            _ if self.peer.as_ref().is_some_and(|peer| peer.is_unavailable(&*self.world)) => true,
-            Some(remote) => remote.is_unavailable(),
-            None => self.route.load().pool.is_unavailable(),
-        }
-    }
-
-    /// Whether the app may have become ready without this process knowing, and its runtime can be asked.
-    pub(crate) fn may_be_ready(&self) -> bool {
-        let answers = !self.is_gone() && (!self.is_unavailable() || self.is_reached_directly());
-        answers && self.peer.as_ref().is_some_and(PeerApp::is_outdated)
-    }
-
-    /// Whether the app's runtime answers on a direct route. Without the store all runtimes are suspected, and this
-    /// tells those apart that are there.
-    pub(crate) fn is_reached_directly(&self) -> bool {
-        self.peer.iter().flat_map(|peer| &peer.direct).any(|direct| direct.is_open())
-    }
-
-    /// Whether the next call takes a direct route, and not the relay.
-    pub(crate) fn is_called_directly(&self) -> bool {
-        self.peer.as_ref().and_then(PeerApp::route).is_some()
-    }
-
-    /// Whether the app's runtime has just refused a call because the app cannot take any.
-    pub(crate) fn is_refusing(&self) -> bool {
-        self.peer.as_ref().is_some_and(|peer| peer.is_refusing(&*self.world))
-    }
-
     fn add_headers(&self, request: &mut Outgoing) {
         for (name, value) in &self.headers {
             request.head.headers.insert(name.clone(), value.clone());
         }
-    }
-
-    /// Waits until something listens at the app's address, trying at intervals of `every`. It has no timeout.
-    pub async fn wait_until_open(&self, every: Duration) {
-        while self.pool().probe().await.is_err() {
-            self.note_closed();
-            self.world.sleep(every.max(Duration::from_millis(1))).await;
-        }
-        self.closed.store(None);
-    }
-
-    /// Whether a connection to the app's address is refused now.
-    pub async fn refuses_connections(&self) -> bool {
-        self.pool()
-            .probe()
-            .await
-            .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
-    }
-
-    fn note_closed(&self) {
-        let now = self.world.wall();
-        self.closed.store(Some(Arc::new((self.closed_since().unwrap_or(now), now))));
-    }
-
-    /// Since when nothing has listened at the app's address, if calls keep trying it or something [waits](AppChannel::wait_until_open).
-    #[must_use]
-    pub fn closed_since(&self) -> Option<Wall> {
-        /// Without a try for this long, the wait has been given up.
-        const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
-        let (first, last) = **self.closed.load().as_ref()?;
-        (self.world.wall().since(last) < GIVEN_UP_AFTER).then_some(first)
-    }
-
-    /// Whether the app gets invocations: it is healthy and ready. Initially true.
-    #[must_use]
-    pub fn is_healthy(&self) -> bool {
-        self.healthy.load(Ordering::Acquire) && self.ready.load(Ordering::Acquire)
-    }
-
-    /// Sets whether the app reports itself as ready for calls. Its health is separate: [`AppChannel::set_healthy`].
-    pub fn set_ready(&self, ready: bool) {
-        self.ready.store(ready, Ordering::Release);
-    }
-
-    /// Sets the capabilities that the app reports as not ready, while it still accepts other calls.
-    pub fn set_unready(&self, unready: &BTreeSet<String>) {
-        self.unready.store((!unready.is_empty()).then(|| Arc::new(unready.clone())));
-    }
-
-    /// Whether the app accepts calls with these requirements.
-    pub(crate) fn takes(&self, required: &Requirements) -> bool {
-        self.is_healthy() && self.missing(required).is_none()
-    }
-
-    /// The first required capability that the app reports as not ready.
-    pub(crate) fn missing(&self, required: &Requirements) -> Option<String> {
-        if let Some(version) =
-            required.version.as_ref().filter(|it| it.as_bytes() != self.version().as_bytes())
-        {
-            return Some(format!("version {}", String::from_utf8_lossy(version.as_bytes())));
-        } else if required.is_empty() {
-            return None;
-        }
-        let unready = self.unready.load();
-        required.missing(unready.as_deref()?).map(ToOwned::to_owned)
-    }
-
-    /// Sets whether the app is healthy. Invocations check this; [`AppChannel::send`] does not.
-    pub fn set_healthy(&self, healthy: bool) {
-        self.healthy.store(healthy, Ordering::Release);
     }
 
     /// The app's access list; `None` allows all callers.

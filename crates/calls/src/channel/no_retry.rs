@@ -11,13 +11,16 @@
 //! the trace context, so the app's runtime remembers for a few seconds the traces in which a call made by the app
 //! exhausted its retries, and adds the header to the app's own failure responses in those traces.
 
-use super::grpc_class;
-use crate::{AppChannel, Body, CallError, marks::RETRY};
+use crate::{AppChannel, Body, CallError, marks::RETRY, outcome::grpc_class};
 use http::{HeaderValue, Response};
 use outrigger_kernel::{Mono, TraceContext, World};
 use outrigger_resilience::Class;
 use parking_lot::Mutex;
-use std::{collections::HashSet, sync::atomic::{AtomicBool, Ordering::Relaxed}, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 const NO: HeaderValue = HeaderValue::from_static("no");
 

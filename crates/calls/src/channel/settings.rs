@@ -1,5 +1,6 @@
 //! The settings of a channel.
 
+use crate::http_client::PoolSettings;
 use http::{HeaderName, HeaderValue};
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ impl Default for ChannelSettings {
             max_concurrency: None,
             queue: 4096,
             headers: Vec::new(),
-            connect_timeout: Duration::from_secs(5),
-            idle_for: Duration::from_secs(30),
+            connect_timeout: PoolSettings::CONNECT_TIMEOUT,
+            idle_for: PoolSettings::IDLE_FOR,
         }
     }
 }

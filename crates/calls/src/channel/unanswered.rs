@@ -1,7 +1,7 @@
 //! Tells a hook of the calls that the app has received and has not responded to, because it has crashed or hangs.
 //! A framework's error page for an uncaught exception counts too: the handler has not responded.
 
-use super::ABANDONED_AFTER;
+use super::watched::ABANDONED_AFTER;
 use crate::CallError;
 use http::HeaderValue;
 use outrigger_kernel::{Mono, TraceContext, World};

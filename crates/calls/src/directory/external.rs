@@ -10,19 +10,26 @@
 //! over from an unreachable one. Until a first connection has shown which address family works, a host has a single
 //! channel, which connects to the first address that answers and stays with it. Behind a proxy, the addresses are the proxy's.
 
+use super::instances::{Instances, Member};
 use crate::{
-    AppChannel, Base, CallError, ClientTls, ConnectionLimits, Instances, OutboundClient, Timeouts,
-    directory::Member,
+    AppChannel, Base, CallError, ClientTls, Timeouts,
     discovery::{
         Discovery, DiscoverySettings, DnsClient, DnsSource, ENDPOINTS_MAX, Endpoint,
         EndpointAddress, Source,
     },
-    http_client::{Address, Host, Pool, PoolSettings, Protocol, ProxyRoute, Reach, Security},
+    http_client::{
+        Address, Host, Pool, PoolSettings, Protocol, Proxies, ProxyRoute, Reach, Security,
+    },
 };
 use outrigger_kernel::{Deadline, World};
 use outrigger_resilience::WEIGHT_MAX;
-use parking_lot::{Mutex, MutexGuard};
-use std::{fmt, io, net::SocketAddr, sync::{Arc, OnceLock}};
+use parking_lot::Mutex;
+use std::{
+    fmt, io,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// An external service with connections of its own.
 pub struct External {
@@ -49,7 +56,7 @@ pub struct External {
 /// The discovery of SRV records, which starts with the first call.
 struct SrvDiscovery {
     source: Arc<dyn Source>,
-    known: OnceLock<Discovery>,
+    discovery: OnceLock<Discovery>,
 }
 
 /// An endpoint of the service, and the host that resolves its name or address.
@@ -74,6 +81,32 @@ impl Resolved {
     }
 }
 
+/// The limits on the connections to each address of one service; `None` means the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConnectionLimits {
+    /// The maximum number of connections.
+    pub max: Option<u32>,
+    /// The rate limit on new connections, with a burst of the same size.
+    pub per_second: Option<u32>,
+    /// The maximum age of a connection, with 20% jitter.
+    pub age_max: Option<Duration>,
+    /// How long a connection may be idle before it is closed.
+    pub idle_for: Option<Duration>,
+}
+
+/// The network as the client that makes an [`External`] sees it.
+pub(crate) struct Network<'a> {
+    pub(crate) world: &'a Arc<dyn World>,
+    pub(crate) dns: &'a DnsClient,
+    /// The proxies, unless the client may use none.
+    pub(crate) proxies: Option<&'a Proxies>,
+    /// The addresses that may be connected to.
+    pub(crate) reach: Reach,
+    pub(crate) connect_timeout: Duration,
+    /// How long a connection may be unused, unless the service has its own limit.
+    pub(crate) idle_for: Duration,
+}
+
 /// How an external service is located.
 #[derive(Clone, Copy, Debug)]
 pub enum ServiceLocation<'a> {
@@ -95,14 +128,14 @@ impl External {
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
         cleartext: Protocol,
-        (client, scope): (&OutboundClient, Reach),
+        network: Network<'_>,
     ) -> Arc<Self> {
-        let OutboundClient { settings, dns, world, .. } = client;
+        let Network { world, dns, proxies, reach, connect_timeout, idle_for } = network;
         let stub = world.sandbox().and_then(|sandbox| sandbox.stub_address(base.host()));
         let stub = stub.map(|at| [Endpoint::host(&at.ip().to_string(), at.port())]);
         let location = stub.as_ref().map_or(location, |stub| ServiceLocation::Endpoints(stub));
-        let idle_for = limits.idle_for.unwrap_or(settings.idle_for);
-        let defaults = PoolSettings::external(settings.connect_timeout, idle_for);
+        let idle_for = limits.idle_for.unwrap_or(idle_for);
+        let defaults = PoolSettings::external(connect_timeout, idle_for);
         let connections = PoolSettings {
             http1_max: limits.max.or(defaults.http1_max),
             connects_per_second: limits.per_second.or(defaults.connects_per_second),
@@ -112,12 +145,12 @@ impl External {
         let records = match location {
             ServiceLocation::Records(name) => {
                 let source = Arc::new(DnsSource::services(dns.clone(), name).by_host());
-                Some(SrvDiscovery { source, known: OnceLock::new() })
+                Some(SrvDiscovery { source, discovery: OnceLock::new() })
             }
             ServiceLocation::Url | ServiceLocation::Endpoints(_) => None,
         };
         let proxy = match location {
-            ServiceLocation::Url => client.proxy_route(base),
+            ServiceLocation::Url => proxies.and_then(|proxies| proxies.route(base)),
             // A proxy would look up the URL's host, and ignore these.
             ServiceLocation::Endpoints(_) | ServiceLocation::Records(_) => None,
         };
@@ -130,7 +163,7 @@ impl External {
             connections,
             world: Arc::clone(world),
             // The proxy itself may well be on this machine.
-            scope: if proxy.is_some() { Reach::Anywhere } else { scope },
+            scope: if proxy.is_some() { Reach::Anywhere } else { reach },
             proxy,
             is_backend: false,
             backend: OnceLock::new(),
@@ -154,7 +187,7 @@ impl External {
         self.backend.get_or_init(|| {
             let records = self.records.as_ref().map(|records| SrvDiscovery {
                 source: Arc::clone(&records.source),
-                known: OnceLock::new(),
+                discovery: OnceLock::new(),
             });
             let backend = Self {
                 name: self.name.clone(),
@@ -172,7 +205,7 @@ impl External {
             };
             let endpoints = match self.proxy {
                 Some(_) => vec![Endpoint::host(self.base.host(), self.base.port())],
-                None => self.resolved().hosts.iter().map(|it| it.endpoint.clone()).collect(),
+                None => self.resolved.lock().hosts.iter().map(|it| it.endpoint.clone()).collect(),
             };
             backend.set_endpoints(&endpoints, 0);
             Arc::new(backend)
@@ -185,12 +218,12 @@ impl External {
 
     /// The current instances; the same `Arc` until endpoints or addresses change.
     pub(crate) fn instances(&self) -> Arc<Instances> {
-        let found = self.records.as_ref().map(|records| self.known(records).present());
-        let before = self.resolved().found;
+        let found = self.records.as_ref().map(|records| self.discovery(records).present());
+        let before = self.resolved.lock().found;
         if let Some(found) = found.filter(|found| found.version != before) {
             self.set_endpoints(&found.endpoints, found.version);
         }
-        let mut resolved = self.resolved();
+        let mut resolved = self.resolved.lock();
         let version = version(&resolved.hosts);
         if resolved.version != version {
             resolved.instances = self.build_instances(&resolved);
@@ -205,13 +238,13 @@ impl External {
     /// [`CallError::Connect`] when the SRV records yield no endpoint.
     pub(crate) async fn found(&self, timeouts: Timeouts) -> Result<Arc<Instances>, CallError> {
         let instances = self.instances();
-        let Some(records) = self.records.as_ref().filter(|_| instances.channels().is_empty())
-        else {
+        let Some(records) = &self.records else { return Ok(instances) };
+        if !instances.channels().is_empty() {
             return Ok(instances);
-        };
+        }
         let soon = Deadline::after(&*self.world, self.connections.connect_timeout);
         let deadline = timeouts.ends(&*self.world).map_or(soon, |ends| ends.earliest(soon));
-        let set = self.known(records).settled(deadline).await;
+        let set = self.discovery(records).settled(deadline).await;
         let instances = self.instances();
         if !instances.channels().is_empty() {
             return Ok(instances);
@@ -225,12 +258,13 @@ impl External {
 
     /// Requests an early SRV lookup, because the service was unreachable and may have moved.
     pub(crate) fn refresh_soon(&self) {
-        let known = self.records.as_ref().and_then(|records| records.known.get());
-        known.into_iter().for_each(Discovery::refresh);
+        if let Some(discovery) = self.records.as_ref().and_then(|records| records.discovery.get()) {
+            discovery.refresh();
+        }
     }
 
-    fn known<'a>(&self, records: &'a SrvDiscovery) -> &'a Discovery {
-        records.known.get_or_init(|| {
+    fn discovery<'a>(&self, records: &'a SrvDiscovery) -> &'a Discovery {
+        records.discovery.get_or_init(|| {
             let world = Arc::clone(&self.world);
             let source = Arc::clone(&records.source);
             Discovery::start(world, source, DiscoverySettings::default(), |_| {})
@@ -240,25 +274,25 @@ impl External {
     /// Replaces the endpoints with those of the set with version `found`. An endpoint that remains keeps its host's
     /// state.
     fn set_endpoints(&self, endpoints: &[Endpoint], found: u64) {
-        let mut resolved = self.resolved();
+        let mut resolved = self.resolved.lock();
         let endpoint_host = |endpoint: &Endpoint| {
-            let known = resolved
+            let existing = resolved
                 .hosts
                 .iter()
                 .find(|endpoint_host| endpoint_host.endpoint.at == endpoint.at);
             let new = |name: &str, port| Host::new(name, port, self.scope, Some(self.dns.clone()));
-            let host = match (known, &endpoint.at) {
-                (Some(known), _) => Arc::clone(&known.host),
+            let host = match (existing, &endpoint.at) {
+                (Some(existing), _) => Arc::clone(&existing.host),
                 (None, EndpointAddress::Address(address)) => {
                     new(&address.ip().to_string(), address.port())
                 }
                 (None, EndpointAddress::Host(host, port)) => new(host, *port),
-                (None, EndpointAddress::Channel(_)) => return None,
             };
-            Some(EndpointHost { endpoint: endpoint.clone(), host })
+            EndpointHost { endpoint: endpoint.clone(), host }
         };
-        let hosts = endpoints.iter().take(ENDPOINTS_MAX).filter_map(endpoint_host).collect();
-        (resolved.found, resolved.hosts) = (found, hosts);
+        let hosts = endpoints.iter().take(ENDPOINTS_MAX).map(endpoint_host).collect();
+        resolved.found = found;
+        resolved.hosts = hosts;
         resolved.version = version(&resolved.hosts);
         resolved.instances = self.build_instances(&resolved);
     }
@@ -266,20 +300,20 @@ impl External {
     /// Builds the instances, one for each address. An address that had a channel keeps it.
     fn build_instances(&self, resolved: &Resolved) -> Arc<Instances> {
         let members = resolved.hosts.iter().flat_map(|endpoint_host| {
-            let known = resolved.instances.channels().iter().filter_map(|channel| {
+            let existing = resolved.instances.channels().iter().filter_map(|channel| {
                 let (host, home) = channel.home()?;
                 Arc::ptr_eq(&host, &endpoint_host.host).then_some((home, channel))
             });
-            let known: Vec<_> = known.collect();
+            let existing: Vec<_> = existing.collect();
             let mut homes: Vec<_> = endpoint_host.host.spread().into_iter().map(Some).collect();
             if homes.is_empty() {
-                homes = known.iter().map(|(home, _)| *home).collect();
+                homes = existing.iter().map(|(home, _)| *home).collect();
             }
             if homes.is_empty() {
                 homes.push(None);
             }
             let member = |home: Option<SocketAddr>| {
-                let same = known.iter().find(|(known, _)| *known == home);
+                let same = existing.iter().find(|(existing, _)| *existing == home);
                 let channel = same.map_or_else(
                     || self.channel(endpoint_host, home),
                     |(_, same)| Arc::clone(same),
@@ -310,10 +344,6 @@ impl External {
         let world = Arc::clone(&self.world);
         let pool = Pool::new(address, protocol, security, connections, world);
         AppChannel::external(pool, Arc::clone(&self.world))
-    }
-
-    fn resolved(&self) -> MutexGuard<'_, Resolved> {
-        self.resolved.lock()
     }
 }
 

@@ -12,8 +12,9 @@
 //! The invariant: an instance that was found stays callable until its source says that it is gone. A source that is
 //! down, or a failed reconnect, removes nothing.
 
+use super::{Directory, cells::Cells, connector::PeerConnector};
 use crate::{
-    AppChannel, CallError, Cells, Directory, PeerConnector,
+    AppChannel, CallError,
     discovery::{
         AppSources, Discovery, DiscoverySettings, Endpoint, EndpointAddress, EndpointSet,
         FindError, Found, Source,
@@ -21,8 +22,16 @@ use crate::{
 };
 use futures_util::{StreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{HashMap, HashSet}, fmt, sync::{Arc, Weak, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
+use parking_lot::Mutex;
+use std::{
+    collections::{HashMap, HashSet},
+    fmt,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 /// The limits on connecting in one lookup: the total time, the time for one endpoint, the extra time once there is a
 /// channel, and the number of concurrent attempts. Endpoints still unconnected then are left for the next lookup.
@@ -65,13 +74,13 @@ pub struct Lookup {
     world: Arc<dyn World>,
     sources: Arc<dyn AppSources>,
     settings: LookupSettings,
-    known: Mutex<HashMap<String, Arc<ResolvedApp>>>,
+    cache: Mutex<HashMap<String, Arc<ResolvedApp>>>,
     sweeping: AtomicBool,
 }
 
 /// An app whose name is cached and kept up to date.
 pub(crate) struct ResolvedApp {
-    discovery: Discovery,
+    discovery: Discovery<EndpointChannel>,
     source: Arc<ConnectedSource>,
     used: AtomicU64,
 }
@@ -84,9 +93,9 @@ impl Lookup {
         sources: Arc<dyn AppSources>,
         settings: LookupSettings,
     ) -> Arc<Self> {
-        let known = Mutex::default();
+        let cache = Mutex::default();
         let sweeping = AtomicBool::new(false);
-        Arc::new(Self { world, sources, settings, known, sweeping })
+        Arc::new(Self { world, sources, settings, cache, sweeping })
     }
 
     /// The zone of this machine.
@@ -121,7 +130,7 @@ impl Lookup {
 
     /// Requests an early refresh, because a call is waiting for an app that has no instances.
     pub(crate) fn refresh_soon(&self, key: &str) {
-        if let Some(app) = lock(&self.known).get(key) {
+        if let Some(app) = self.cache.lock().get(key) {
             app.refresh_soon();
         }
     }
@@ -134,20 +143,22 @@ impl Lookup {
         app_id: &str,
         namespace: &str,
     ) -> Option<Arc<ResolvedApp>> {
-        let mut known = lock(&self.known);
-        if let Some(app) = known.get(key) {
+        let mut cache = self.cache.lock();
+        if let Some(app) = cache.get(key) {
             app.used();
             return Some(Arc::clone(app));
         }
         let source = self.sources.source(app_id, namespace)?;
-        let evicted = (known.len() >= self.settings.names_max.max(1)).then(|| {
+        let mut evicted = None;
+        if cache.len() >= self.settings.names_max.max(1) {
             // Evict names without endpoints first, so that nonexistent names do not push out those in use.
             let eviction_order = |app: &ResolvedApp| {
                 (app.discovery.has_endpoints(), app.used.load(Ordering::Relaxed))
             };
-            known.iter().min_by_key(|(_, app)| eviction_order(app)).map(|(key, _)| key.clone())
-        });
-        let evicted = evicted.flatten().and_then(|key| known.remove_entry(&key));
+            let victim =
+                cache.iter().min_by_key(|(_, app)| eviction_order(app)).map(|(key, _)| key.clone());
+            evicted = victim.and_then(|key| cache.remove_entry(&key));
+        }
         let source = Arc::new(ConnectedSource {
             app_id: app_id.to_owned(),
             namespace: namespace.to_owned(),
@@ -158,25 +169,25 @@ impl Lookup {
             failed: Mutex::default(),
             unconnected: Mutex::default(),
         });
-        let to = Arc::downgrade(directory);
-        let own_key = key.to_owned();
-        let own = Arc::downgrade(&source);
-        let changed = move |set: &EndpointSet| {
-            if let Some(directory) = to.upgrade() {
-                directory.set_resolved(&own_key, &own, &set.endpoints);
+        let weak_directory = Arc::downgrade(directory);
+        let app_key = key.to_owned();
+        let weak_source = Arc::downgrade(&source);
+        let changed = move |set: &EndpointSet<EndpointChannel>| {
+            if let Some(directory) = weak_directory.upgrade() {
+                directory.set_resolved(&app_key, &weak_source, &set.endpoints);
             }
         };
         // Created under the directory's lock, so that the first result cannot arrive before the entry exists.
         let made = directory.add_resolved(key, || {
             let world = Arc::clone(&self.world);
-            let app_source = Arc::clone(&source) as _;
+            let app_source = Arc::clone(&source) as Arc<dyn Source<EndpointChannel>>;
             let settings = self.settings.discovery.clone();
             let discovery = Discovery::start(world, app_source, settings, changed);
             let used = AtomicU64::new(self.world.mono().0);
             Arc::new(ResolvedApp { discovery, source, used })
         });
-        known.insert(key.to_owned(), Arc::clone(&made));
-        drop(known);
+        cache.insert(key.to_owned(), Arc::clone(&made));
+        drop(cache);
         if let Some((key, _)) = evicted {
             directory.remove_resolved(&[key]);
         }
@@ -189,16 +200,20 @@ impl Lookup {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
-        let me = Arc::downgrade(self);
-        let to = Arc::downgrade(directory);
+        let weak_lookup = Arc::downgrade(self);
+        let weak_directory = Arc::downgrade(directory);
         let world = Arc::clone(&self.world);
         let pause = self.settings.idle_for / 2;
         let pause = pause.max(Duration::from_millis(10));
         let sweep = async move {
             loop {
                 world.sleep(pause).await;
-                let (Some(me), Some(directory)) = (me.upgrade(), to.upgrade()) else { return };
-                if me.sweep(&directory) {
+                let (Some(lookup), Some(directory)) =
+                    (weak_lookup.upgrade(), weak_directory.upgrade())
+                else {
+                    return;
+                };
+                if lookup.sweep(&directory) {
                     return;
                 }
             }
@@ -209,16 +224,16 @@ impl Lookup {
     /// Evicts idle names. Returns whether the cache is empty.
     fn sweep(&self, directory: &Directory) -> bool {
         let now = self.world.mono();
-        let mut known = lock(&self.known);
+        let mut cache = self.cache.lock();
         let idle = |app: &ResolvedApp| now.since(Mono(app.used.load(Ordering::Relaxed)));
-        let idle = known.extract_if(|_, app| idle(app) >= self.settings.idle_for);
+        let idle = cache.extract_if(|_, app| idle(app) >= self.settings.idle_for);
         let (keys, gone): (Vec<_>, Vec<_>) = idle.unzip();
-        let empty = known.is_empty();
+        let empty = cache.is_empty();
         if empty {
             self.sweeping.store(false, Ordering::Release);
         }
         directory.remove_resolved(&keys);
-        drop(known);
+        drop(cache);
         drop(gone);
         empty
     }
@@ -266,12 +281,22 @@ impl ResolvedApp {
             };
             let app = self.app_id().to_owned();
             let namespace = self.namespace().to_owned();
-            let unconnected = lock(&self.source.unconnected).clone();
+            let unconnected = self.source.unconnected.lock().clone();
             Err(match unconnected {
                 Some(endpoint) => CallError::NoRouteToPeer { app, endpoint, reason },
                 None => CallError::Unresolved { app, namespace, reason },
             })
         })
+    }
+}
+
+/// How a connected endpoint is reached. A new channel to the same address counts as a change.
+#[derive(Clone, Debug)]
+pub(super) struct EndpointChannel(pub(super) Arc<AppChannel>);
+
+impl PartialEq for EndpointChannel {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
@@ -297,7 +322,7 @@ const NO_CONNECTOR: &str = "this runtime has no identity that runtimes of other 
                             (see \"several hosts\" in the documentation)";
 
 impl ConnectedSource {
-    fn look(&self) -> BoxFuture<'_, Result<Found, FindError>> {
+    fn look(&self) -> BoxFuture<'_, Result<Found<EndpointChannel>, FindError>> {
         Box::pin(async move {
             let found = self.source.find().await?;
             let Some(directory) = self.directory.upgrade() else {
@@ -305,28 +330,32 @@ impl ConnectedSource {
             };
             let connector = directory.peer_connector();
             drop(directory);
-            let unconnected = found.endpoints.first().filter(|_| connector.is_none());
-            *lock(&self.unconnected) = unconnected.map(|endpoint| endpoint.name.to_string());
+            let unconnected = if connector.is_none() { found.endpoints.first() } else { None };
+            *self.unconnected.lock() = unconnected.map(|endpoint| endpoint.name.to_string());
             let Some(connector) = connector else {
                 return match unconnected {
                     Some(_) => Err(FindError(NO_CONNECTOR.to_owned())),
-                    None => Ok(found),
+                    None => Ok(Found { endpoints: Vec::new(), valid_for: found.valid_for }),
                 };
             };
             let failure = self.connect(&found.endpoints, &**connector).await;
-            let mut channels = lock(&self.channels);
+            let mut channels = self.channels.lock();
             let at =
                 |name: &Arc<str>| found.endpoints.iter().find(|endpoint| endpoint.name == *name);
-            channels
-                .retain(|name, (known, _)| at(name).is_some_and(|endpoint| endpoint.at == *known));
+            channels.retain(|name, (address, _)| {
+                at(name).is_some_and(|endpoint| endpoint.at == *address)
+            });
             let connected = |endpoint: &Endpoint| {
                 let (_, channel) = channels.get(&endpoint.name)?;
                 Some(Endpoint {
-                    at: EndpointAddress::Channel(Arc::clone(channel)),
-                    ..endpoint.clone()
+                    name: Arc::clone(&endpoint.name),
+                    weight: endpoint.weight,
+                    priority: endpoint.priority,
+                    zone: endpoint.zone.clone(),
+                    at: EndpointChannel(Arc::clone(channel)),
                 })
             };
-            let endpoints: Vec<Endpoint> = found.endpoints.iter().filter_map(connected).collect();
+            let endpoints: Vec<_> = found.endpoints.iter().filter_map(connected).collect();
             let valid_for = match failure {
                 Some(failure) if endpoints.is_empty() => return Err(FindError(failure)),
                 Some(_) => Some(found.valid_for.unwrap_or(CONNECT_RETRY).min(CONNECT_RETRY)),
@@ -343,9 +372,9 @@ impl ConnectedSource {
         endpoints: &[Endpoint],
         connector: &dyn PeerConnector,
     ) -> Option<String> {
-        let known = lock(&self.channels).clone();
+        let channels = self.channels.lock().clone();
         let has_channel = |endpoint: &&Endpoint| {
-            known.get(&endpoint.name).is_some_and(|(at, _)| *at == endpoint.at)
+            channels.get(&endpoint.name).is_some_and(|(at, _)| *at == endpoint.at)
         };
         let (connected, mut rest): (Vec<&Endpoint>, Vec<&Endpoint>) =
             endpoints.iter().partition(has_channel);
@@ -355,7 +384,7 @@ impl ConnectedSource {
         let connect = |endpoint: &Endpoint| {
             let endpoint = endpoint.clone();
             // The endpoint counts as failed until it has connected.
-            lock(&self.failed).insert(Arc::clone(&endpoint.name));
+            self.failed.lock().insert(Arc::clone(&endpoint.name));
             async move {
                 let connecting = connector.connect(&self.app_id, &self.namespace, &endpoint);
                 let deadline = Deadline::after(world, CONNECT_ONE_WITHIN);
@@ -374,8 +403,8 @@ impl ConnectedSource {
             match made {
                 Ok(Ok(channel)) => {
                     missing -= 1;
-                    lock(&self.failed).remove(&endpoint.name);
-                    lock(&self.channels).insert(endpoint.name, (endpoint.at, channel));
+                    self.failed.lock().remove(&endpoint.name);
+                    self.channels.lock().insert(endpoint.name, (endpoint.at, channel));
                     until = until.earliest(soon());
                 }
                 Ok(Err(error)) => {
@@ -390,7 +419,7 @@ impl ConnectedSource {
 
     /// Sorts endpoints that failed last. When all have failed, the failures are forgotten.
     fn sort_failed_last(&self, endpoints: &mut [&Endpoint]) {
-        let mut failed = lock(&self.failed);
+        let mut failed = self.failed.lock();
         failed.retain(|name| endpoints.iter().any(|endpoint| endpoint.name == *name));
         endpoints.sort_by_key(|endpoint| failed.contains(&endpoint.name));
         if failed.len() == endpoints.len() {
@@ -399,12 +428,8 @@ impl ConnectedSource {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
-impl Source for ConnectedSource {
-    fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
+impl Source<EndpointChannel> for ConnectedSource {
+    fn find(&self) -> BoxFuture<'_, Result<Found<EndpointChannel>, FindError>> {
         Box::pin(self.look())
     }
 }
@@ -423,6 +448,6 @@ impl fmt::Debug for ResolvedApp {
 
 impl fmt::Debug for Lookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Lookup({:?}, {} kept)", self.sources, lock(&self.known).len())
+        write!(f, "Lookup({:?}, {} kept)", self.sources, self.cache.lock().len())
     }
 }

@@ -9,10 +9,10 @@
 
 mod border;
 mod cells;
-mod channel;
-pub(crate) mod instance_name;
+mod connector;
+pub(crate) mod external;
+mod instances;
 mod lookup;
-mod protocol;
 mod requirements;
 mod resolve;
 mod runtimes;
@@ -21,27 +21,31 @@ mod target;
 
 pub use border::{Border, CallGrant, PODS_SUFFIX, ProvenNamespace, app_namespace};
 pub use cells::Cells;
-pub(crate) use channel::OwedFilter;
-pub use channel::{
-    AppChannel, AppTarget, CallbackTest, ChannelSettings, RequestFilter, ResponseHook,
-};
+pub use connector::PeerConnector;
+pub use external::{ConnectionLimits, External, ServiceLocation};
+pub use instances::Instances;
+pub(crate) use instances::Member;
 pub use lookup::{Lookup, LookupSettings};
-pub use protocol::{AppProtocol, UnknownProtocol};
-#[cfg(test)]
-pub(crate) use requirements::REQUIREMENTS;
-pub(crate) use requirements::Requirements;
+pub(crate) use requirements::{Requirements, Try};
 pub use resolve::split_invocation;
 pub use runtimes::RuntimeService;
-pub(crate) use target::Member;
-pub use target::{HttpEndpoint, Instances, Target};
+pub use target::{HttpEndpoint, Target};
 
-use crate::{CallError, PeerConnector, discovery::Endpoint};
+use crate::{AppChannel, CallError, discovery::Endpoint};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use lookup::{ConnectedSource, ResolvedApp};
+use lookup::{ConnectedSource, EndpointChannel, ResolvedApp};
+use outrigger_kernel::AppName;
 use outrigger_resilience::rollout::Split;
-use resolve::not_found;
 use parking_lot::Mutex;
-use std::{collections::HashMap, fmt, sync::{Arc, Weak, atomic::{AtomicBool, Ordering}}};
+use resolve::not_found;
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 use table::{Table, key};
 
 /// The apps and external services that can be called.
@@ -88,7 +92,7 @@ struct Registered {
 /// The endpoints that name resolution has found for an app.
 struct RemoteInstances {
     app: Arc<ResolvedApp>,
-    discovered: Arc<[Endpoint]>,
+    discovered: Arc<[Endpoint<EndpointChannel>]>,
 }
 
 struct Entry {
@@ -193,8 +197,10 @@ impl Directory {
     /// While the process is starting, the wait for the end of that.
     #[must_use]
     pub fn until_started(&self) -> Option<outrigger_kernel::BoxFuture<'static, ()>> {
-        let is_starting = *self.is_starting.borrow();
-        let mut state = is_starting.then(|| self.is_starting.subscribe())?;
+        if !*self.is_starting.borrow() {
+            return None;
+        }
+        let mut state = self.is_starting.subscribe();
         Some(Box::pin(async move { drop(state.wait_for(|is_starting| !is_starting).await) }))
     }
 
@@ -229,30 +235,33 @@ impl Directory {
     /// Sets the weight of a registered instance: its share of the calls relative to other instances.
     pub fn set_weight(&self, registration: &Registration, weight: u32) {
         self.change(|registered| {
-            let own = registered.apps.iter_mut().filter(|app| app.number == registration.number);
-            own.for_each(|app| app.weight = weight);
-        });
-    }
-
-    /// Replaces the splits of all apps, each with id and namespace, unless those of a later `revision` are in force.
-    pub fn set_splits<'a>(
-        &self,
-        revision: u64,
-        splits: impl Iterator<Item = ((&'a str, &'a str), Split)>,
-    ) {
-        let splits =
-            splits.map(|((id, namespace), split)| (key(id, namespace), Arc::new(split))).collect();
-        self.change(|registered| {
-            if revision >= registered.splits_revision {
-                (registered.splits, registered.splits_revision) = (Arc::new(splits), revision);
+            if let Some(entry) =
+                registered.apps.iter_mut().find(|entry| entry.number == registration.number)
+            {
+                entry.weight = weight;
             }
         });
     }
 
-    /// How the work of the app `id.namespace` is divided between its versions, if it has had a rollout.
+    /// Replaces the splits of all apps, unless those of a later `revision` are in force.
+    pub fn set_splits<'a>(
+        &self,
+        revision: u64,
+        splits: impl Iterator<Item = (AppName<'a>, Split)>,
+    ) {
+        let splits = splits.map(|(app, split)| (app.address(), Arc::new(split))).collect();
+        self.change(|registered| {
+            if revision >= registered.splits_revision {
+                registered.splits = Arc::new(splits);
+                registered.splits_revision = revision;
+            }
+        });
+    }
+
+    /// How the work of the app at `address` (`id.namespace`) is divided between its versions, if it has had a rollout.
     #[must_use]
-    pub fn split(&self, app: &str) -> Option<Arc<Split>> {
-        self.table.load().splits.get(app).cloned()
+    pub fn split(&self, address: &str) -> Option<Arc<Split>> {
+        self.table.load().splits.get(address).cloned()
     }
 
     /// Sets the connector for apps on other hosts; with `None` they are unreachable.
@@ -297,12 +306,13 @@ impl Directory {
         &self,
         key: &str,
         source: &Weak<ConnectedSource>,
-        discovered: &Arc<[Endpoint]>,
+        discovered: &Arc<[Endpoint<EndpointChannel>]>,
     ) {
         self.change(|registered| {
-            let found = registered.elsewhere.get_mut(key);
-            if let Some(found) = found.filter(|found| found.app.is_found_by(source)) {
-                found.discovered = Arc::clone(discovered);
+            if let Some(remote) = registered.elsewhere.get_mut(key)
+                && remote.app.is_found_by(source)
+            {
+                remote.discovered = Arc::clone(discovered);
             }
         });
     }
@@ -364,7 +374,8 @@ impl Directory {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.directory.change(|known| known.apps.retain(|entry| entry.number != self.number));
+        self.directory
+            .change(|registered| registered.apps.retain(|entry| entry.number != self.number));
     }
 }
 

@@ -1,11 +1,9 @@
 //! Which instances may take a call: by the capabilities that it needs, its session, and the rollout of the app.
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use crate::{AppChannel, marks::REQUIREMENTS};
+use http::{HeaderMap, HeaderValue};
 use outrigger_resilience::rollout::Split;
 use std::{collections::BTreeSet, sync::Arc};
-
-/// The header in which a call lists the capabilities it requires of its callee, separated by commas.
-pub(crate) const REQUIREMENTS: HeaderName = HeaderName::from_static("outrigger-needs");
 
 /// What a call requires of its callee; nothing, for most calls. An instance can report single
 /// capabilities as not ready; any other capability counts as ready.
@@ -17,8 +15,21 @@ pub(crate) struct Requirements {
     pub(super) session: Option<u64>,
     /// The instance that its session has had.
     pub(super) instance: Option<u64>,
-    /// The split of the app, and whether the call is for its new version.
-    pub(super) side: Option<(Arc<Split>, bool)>,
+    pub(super) side: Option<Side>,
+}
+
+/// The side of a rollout that a call is for.
+#[derive(Clone, Debug)]
+pub(super) struct Side {
+    pub(super) split: Arc<Split>,
+    pub(super) is_for_new: bool,
+}
+
+/// Which attempt of a call an instance is chosen for. Only the first is for the new version of a rollout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Try {
+    First,
+    Retry,
 }
 
 impl Requirements {
@@ -32,7 +43,7 @@ impl Requirements {
 
     /// The version on trial that the call is for: the one that it names, or a new one that has not won yet.
     pub(crate) fn version_on_trial(&self) -> Option<&str> {
-        let (split, is_for_new) = self.side.as_ref()?;
+        let Side { split, is_for_new } = self.side.as_ref()?;
         match &self.version {
             // Only known versions count, since callers choose the header.
             Some(named) => {
@@ -44,17 +55,59 @@ impl Requirements {
     }
 
     pub(super) fn is_for_new(&self) -> bool {
-        self.side.as_ref().is_some_and(|(_, is_for_new)| *is_for_new)
+        self.side.as_ref().is_some_and(|side| side.is_for_new)
     }
 
     /// The first requirement that is in `unready`.
-    pub(crate) fn missing(&self, unready: &BTreeSet<String>) -> Option<&str> {
+    fn missing(&self, unready: &BTreeSet<String>) -> Option<&str> {
         let lines = self.capabilities.iter().filter_map(|line| line.to_str().ok());
         let mut names = lines.flat_map(|line| line.split(',')).map(str::trim);
         names.find(|name| unready.contains(*name))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.capabilities.is_empty()
+    /// The first requirement that the app behind `channel` does not meet: its version, or a capability that is not ready.
+    pub(super) fn unmet_by(&self, channel: &AppChannel) -> Option<String> {
+        if let Some(version) = &self.version
+            && version.as_bytes() != channel.version().as_bytes()
+        {
+            return Some(format!("version {}", String::from_utf8_lossy(version.as_bytes())));
+        }
+        if self.capabilities.is_empty() {
+            return None;
+        }
+        let unready = channel.unready();
+        self.missing(unready.as_deref()?).map(ToOwned::to_owned)
+    }
+
+    /// Whether the app behind `channel` is healthy and meets the requirements.
+    fn are_met_by(&self, channel: &AppChannel) -> bool {
+        channel.is_healthy() && self.unmet_by(channel).is_none()
+    }
+
+    /// The test for the instances that may get an attempt: they meet the requirements, and no version that comes before theirs has
+    /// an instance that is reachable and not `tried`.
+    pub(crate) fn among<'a>(
+        &'a self,
+        channels: &[Arc<AppChannel>],
+        tried: &[Arc<AppChannel>],
+        attempt: Try,
+    ) -> impl Fn(&Arc<AppChannel>) -> bool + use<'a> {
+        let rank = move |channel: &Arc<AppChannel>| {
+            self.side.as_ref().map_or(0, |Side { split, is_for_new }| {
+                split.rank(&channel.version(), *is_for_new && attempt == Try::First)
+            })
+        };
+        let is_fresh = |it: &&Arc<AppChannel>| {
+            self.are_met_by(it) && !tried.iter().any(|other| Arc::ptr_eq(it, other))
+        };
+        let best = self.side.as_ref().and_then(|_| {
+            // Without the store all are suspected, and the shares must stay as they are.
+            let fresh = || channels.iter().filter(is_fresh);
+            let is_there = |it: &&Arc<AppChannel>| {
+                !it.is_unavailable() || it.is_reached_directly() && !it.is_refusing()
+            };
+            fresh().filter(is_there).map(rank).min().or_else(|| fresh().map(rank).min())
+        });
+        move |channel| self.are_met_by(channel) && best.is_none_or(|best| rank(channel) == best)
     }
 }

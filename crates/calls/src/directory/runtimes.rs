@@ -1,7 +1,7 @@
 //! Messages between runtimes that share a store. They take the ways of calls, and go to a service of the runtime instead of an app.
 
-use super::{AppChannel, Directory, resolve::not_found};
-use crate::{Body, CallError, Timeouts, body};
+use super::{Directory, resolve::not_found};
+use crate::{AppChannel, Body, CallError, Timeouts, body};
 use bytes::Bytes;
 use http::{Request, Response};
 use outrigger_kernel::BoxFuture;
@@ -25,11 +25,11 @@ impl Directory {
 
     /// Has `service` answer the messages for `name`, which is unique among all runtimes and can be a segment of a path.
     pub fn serve(&self, name: String, service: Weak<dyn RuntimeService>) {
-        self.services.rcu(|known| {
-            let living = known
+        self.services.rcu(|services| {
+            let living = services
                 .iter()
-                .filter(|(_, it)| it.strong_count() > 0)
-                .map(|(name, it)| (name.clone(), it.clone()));
+                .filter(|(_, other)| other.strong_count() > 0)
+                .map(|(name, other)| (name.clone(), other.clone()));
             living.chain([(name.clone(), service.clone())]).collect::<HashMap<_, _>>()
         });
     }

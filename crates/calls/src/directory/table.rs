@@ -1,7 +1,10 @@
 //! An immutable snapshot of the directory: the instances of each app, and the apps that lost their last one recently.
 
-use super::{Directory, Entry, HttpEndpoint, Instances, Member, Registered, RemoteInstances};
-use crate::discovery::{Endpoint, EndpointAddress};
+use super::{
+    Directory, Entry, HttpEndpoint, Instances, Member, Registered, RemoteInstances,
+    lookup::EndpointChannel,
+};
+use crate::discovery::Endpoint;
 use outrigger_kernel::AppName;
 use outrigger_resilience::{WEIGHT_MAX, rollout::Split};
 use std::{
@@ -29,19 +32,18 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// The table that succeeds `self`, built from `registered`, for the directory `own`.
-    pub(super) fn next(&self, registered: &Registered, own: &Weak<Directory>) -> Self {
+    /// The table that succeeds `self`, built from `registered`, for `directory`.
+    pub(super) fn next(&self, registered: &Registered, directory: &Weak<Directory>) -> Self {
         let no_remote_apps = HashMap::new();
         let apps = || registered.apps.iter().filter(|entry| !entry.leaving);
-        let hosted = registered.instances(apps(), &no_remote_apps, own);
+        let hosted = registered.instances(apps(), &no_remote_apps, directory);
         let leaving = registered.apps.iter().filter(|entry| entry.leaving);
         let leaving = leaving.map(|entry| key(&entry.app_id, &entry.namespace)).collect();
-        let apps = match registered.peers.is_empty() && registered.elsewhere.is_empty() {
-            true => hosted.clone(),
+        let apps = if registered.peers.is_empty() && registered.elsewhere.is_empty() {
+            hosted.clone()
+        } else {
             // This process's instances come first: their access lists are the ones that apply here.
-            false => {
-                registered.instances(apps().chain(&registered.peers), &registered.elsewhere, own)
-            }
+            registered.instances(apps().chain(&registered.peers), &registered.elsewhere, directory)
         };
         let absent = self.absent(&apps);
         let named = |endpoint: &Arc<HttpEndpoint>| (endpoint.name.clone(), Arc::clone(endpoint));
@@ -65,7 +67,7 @@ impl Registered {
         &'a self,
         entries: impl Iterator<Item = &'a Entry>,
         elsewhere: &'a HashMap<String, RemoteInstances>,
-        own: &Weak<Directory>,
+        directory: &Weak<Directory>,
     ) -> Apps {
         let mut apps: HashMap<String, (&str, &str, Vec<Member>)> = HashMap::new();
         let own_zone = self.zone.as_ref().or(self.own_zone.as_ref());
@@ -74,7 +76,7 @@ impl Registered {
             let (.., members) = app.or_insert_with(|| (app_id, namespace, Vec::new()));
             // An instance on this machine is local, unless both it and the caller have a zone and the zones differ.
             let here = own_zone.is_none() || zone.is_none() || own_zone == zone.as_ref();
-            let zone = zone.clone().filter(|_| !here);
+            let zone = if here { None } else { zone.clone() };
             let member = |channel| Member { channel, weight: *weight, priority: 0, zone, here };
             members.extend(channel.clone().map(member));
         }
@@ -86,27 +88,27 @@ impl Registered {
             let app = apps.entry(key.clone());
             let (.., members) =
                 app.or_insert_with(|| (found.app_id(), found.namespace(), Vec::new()));
-            members.extend(discovered.iter().filter_map(Member::elsewhere));
+            members.extend(discovered.iter().map(Member::elsewhere));
         }
         let made = |(key, (app_id, namespace, members)): (String, (&str, &str, _))| {
             let lookup = elsewhere.get(&key).map(|found| Arc::clone(&found.app));
             let zone = own_zone.cloned();
             let mut app = Instances::new(app_id, namespace, members, zone, lookup);
             app.split = self.splits.get(&key).cloned();
-            (key, Arc::new(app.in_directory(Weak::clone(own))))
+            (key, Arc::new(app.in_directory(Weak::clone(directory))))
         };
         apps.into_iter().map(made).collect()
     }
 }
 
 impl Member {
-    fn elsewhere(remote: &Endpoint) -> Option<Self> {
-        let EndpointAddress::Channel(channel) = &remote.at else { return None };
+    fn elsewhere(remote: &Endpoint<EndpointChannel>) -> Self {
+        let EndpointChannel(channel) = &remote.at;
         let channel = Arc::clone(channel);
         let weight = remote.weight.min(WEIGHT_MAX);
         let priority = remote.priority;
         let zone = remote.zone.clone();
-        Some(Self { channel, weight, priority, zone, here: false })
+        Self { channel, weight, priority, zone, here: false }
     }
 }
 

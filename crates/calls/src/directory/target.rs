@@ -1,29 +1,13 @@
-//! Invocation targets (an app, a named HTTP endpoint or a URL), and the round-robin choice among the instances of an app.
+//! What can be called: an app, a named HTTP endpoint or a URL.
 
-use super::{Directory, Requirements, lookup::ResolvedApp};
+use super::{external::External, instances::Instances};
 use crate::{
-    AppChannel, AppProtocol, CallError, ClientTls, External,
+    CallError, ClientTls,
     base_url::Base,
     http_client::{AGENT, Outgoing},
-    identity::RequestIdentity,
-    marks,
-    opaque::Opaque,
 };
-use http::{HeaderMap, HeaderName, HeaderValue};
-use outrigger_kernel::{AppName, Mono};
-use outrigger_resilience::{header, rollout::Split, sticky_key, sticky_score};
-use std::{
-    borrow::Cow,
-    fmt, iter,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
-
-/// How long an app without instances is expected back. After that it is unknown again.
-const ABSENT_FOR: Duration = Duration::from_secs(600);
+use http::{HeaderName, HeaderValue};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 /// Something that can be called.
 #[derive(Clone, Debug)]
@@ -47,7 +31,7 @@ impl Target {
     #[must_use]
     pub fn id(&self) -> &str {
         match self {
-            Self::App(app) => &app.app_id,
+            Self::App(app) => app.app_id(),
             Self::Endpoint(endpoint) => &endpoint.name,
             Self::Url(base) => base.as_str(),
         }
@@ -57,7 +41,7 @@ impl Target {
     /// that name.
     pub(crate) fn scope(&self) -> String {
         match self {
-            Self::App(app) => format!("app\n{}\n{}", app.app_id, app.namespace),
+            Self::App(app) => format!("app\n{}\n{}", app.app_id(), app.namespace()),
             Self::Endpoint(endpoint) => format!("endpoint\n{}", endpoint.name),
             Self::Url(base) => format!("url\n{}", base.as_str()),
         }
@@ -77,7 +61,7 @@ impl Target {
         &self,
         request: &mut Outgoing,
     ) -> Result<Option<&Arc<External>>, CallError> {
-        let (base, own) = match self {
+        let (base, service) = match self {
             Self::App(_) => return Ok(None),
             Self::Endpoint(endpoint) => {
                 for (name, value) in &endpoint.headers {
@@ -87,7 +71,7 @@ impl Target {
             }
             Self::Url(base) => (base, None),
         };
-        if !own.is_some_and(|own| own.is_backend()) {
+        if !service.is_some_and(|service| service.is_backend()) {
             let agent = HeaderValue::from_static(AGENT);
             request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
         }
@@ -106,7 +90,7 @@ impl Target {
                 reason: "the path cannot be appended to its URL",
             })?;
         }
-        Ok(own)
+        Ok(service)
     }
 }
 
@@ -114,285 +98,6 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.id())
     }
-}
-
-/// One instance of an app.
-#[derive(Clone, Debug)]
-pub(crate) struct Member {
-    pub(crate) channel: Arc<AppChannel>,
-    /// The instance's share of the traffic relative to the others.
-    pub(crate) weight: u32,
-    /// The instance gets no calls while one with a lower value is reachable.
-    pub(crate) priority: u16,
-    /// The instance's zone, unless it is local.
-    pub(crate) zone: Option<Arc<str>>,
-    /// Whether the instance is on this machine, and not configured to be in another zone.
-    pub(crate) here: bool,
-}
-
-/// The live instances of one app, in groups, nearest first: this machine, its zone, the rest, and each of these by
-/// priority.
-#[derive(Debug)]
-pub struct Instances {
-    app_id: String,
-    namespace: String,
-    /// The instances with their weight, priority and zone.
-    pub(crate) members: Box<[Member]>,
-    channels: Box<[Arc<AppChannel>]>,
-    /// The end index of each group.
-    ends: Box<[usize]>,
-    /// The zone of this machine, if it has a name.
-    pub(crate) zone: Option<Arc<str>>,
-    has_peers: bool,
-    /// The app's name resolution entry, if it is also looked up on other hosts.
-    pub(crate) lookup: Option<Opaque<Arc<ResolvedApp>>>,
-    /// Whose turn it is. The new version of a rollout has the second, or its few calls would all find the same instance next.
-    turns: [AtomicUsize; 2],
-    /// The directory in which the app can be looked up again.
-    directory: Weak<Directory>,
-    /// For an app that has lost all instances: its last channel, and when it was lost.
-    left: Option<(Arc<AppChannel>, Mono)>,
-    /// How its calls are divided between its versions.
-    pub(crate) split: Option<Arc<Split>>,
-}
-
-impl Instances {
-    pub(crate) fn new(
-        app_id: &str,
-        namespace: &str,
-        mut members: Vec<Member>,
-        zone: Option<Arc<str>>,
-        lookup: Option<Arc<ResolvedApp>>,
-    ) -> Self {
-        let group = |member: &Member| match member {
-            Member { here: true, priority, .. } => (0, *priority),
-            Member { zone: Some(own), priority, .. } if Some(own) == zone.as_ref() => {
-                (1, *priority)
-            }
-            Member { priority, .. } => (2, *priority),
-        };
-        members.sort_by_key(group);
-        let mut end = 0;
-        let ends = members.chunk_by(|one, next| group(one) == group(next)).map(|group| {
-            end += group.len();
-            end
-        });
-        let ends = ends.collect();
-        let channels: Box<[_]> = members.iter().map(|member| Arc::clone(&member.channel)).collect();
-        Self {
-            app_id: app_id.to_owned(),
-            namespace: namespace.to_owned(),
-            has_peers: channels.iter().any(|channel| channel.is_peer()),
-            members: members.into(),
-            channels,
-            zone,
-            ends,
-            lookup: lookup.map(Opaque::new),
-            turns: Default::default(),
-            directory: Weak::new(),
-            left: None,
-            split: None,
-        }
-    }
-
-    /// Sets the directory in which the app can be looked up again.
-    pub(super) fn in_directory(self, directory: Weak<Directory>) -> Self {
-        Self { directory, ..self }
-    }
-
-    /// The entry for this app after it has lost all instances; `None` if it had none.
-    pub(super) fn left(&self) -> Option<Self> {
-        let last = self.channels.first()?;
-        let left = Some((Arc::clone(last), last.world.mono()));
-        let directory = Weak::clone(&self.directory);
-        let zone = self.zone.clone();
-        let none = Self::new(&self.app_id, &self.namespace, Vec::new(), zone, None);
-        Some(Self { left, ..none.in_directory(directory) })
-    }
-
-    /// Whether the app lost its last instance so recently that it may only be restarting.
-    pub(super) fn may_return(&self) -> bool {
-        let left = self.left.as_ref();
-        left.is_some_and(|(last, since)| last.world.mono().since(*since) < ABSENT_FOR)
-    }
-
-    /// The app's current instances, for a retry.
-    pub(crate) fn again(self: &Arc<Self>) -> Arc<Self> {
-        self.directory.upgrade().map_or_else(|| Arc::clone(self), |known| known.again(self))
-    }
-
-    /// The app's id.
-    #[must_use]
-    pub fn app_id(&self) -> &str {
-        &self.app_id
-    }
-
-    /// Its namespace.
-    #[must_use]
-    pub fn namespace(&self) -> &str {
-        &self.namespace
-    }
-
-    /// Whether the app is in this namespace. An app that names none is in `default`.
-    #[must_use]
-    pub fn is_of(&self, namespace: &str) -> bool {
-        AppName::new(&self.namespace, self.app_id()).is_in(namespace)
-    }
-
-    /// One channel per instance, healthy or not; those of this process first.
-    #[must_use]
-    pub fn channels(&self) -> &[Arc<AppChannel>] {
-        &self.channels
-    }
-
-    pub(crate) fn has(&self, channel: &Arc<AppChannel>) -> bool {
-        self.channels.iter().any(|own| Arc::ptr_eq(own, channel))
-    }
-
-    /// The app's protocol, or that of its last instance if it has none now.
-    #[must_use]
-    pub fn protocol(&self) -> Option<AppProtocol> {
-        let last = self.left.as_ref().map(|(last, _)| last);
-        self.channels.first().or(last).map(|channel| channel.protocol())
-    }
-
-    /// Whether an instance is, or the last one was, on this machine.
-    pub(super) fn is_of_this_machine(&self) -> bool {
-        let last = self.left.iter().map(|(last, _)| last);
-        self.channels.iter().chain(last).any(|channel| !channel.is_remote())
-    }
-
-    /// Whether all its instances are, or the last one was, of other processes that share the store.
-    pub(super) fn is_only_of_peers(&self) -> bool {
-        let last = self.left.iter().map(|(last, _)| last);
-        let mut all = self.channels.iter().chain(last).peekable();
-        all.peek().is_some() && all.all(|channel| channel.is_peer() && !channel.is_remote())
-    }
-
-    /// Whether any instance is on another host or in another zone.
-    pub(crate) fn is_spread(&self) -> bool {
-        self.members.iter().any(|member| !member.here)
-    }
-
-    /// Whether an instance needs the caller's identity: an app of another process, or one with per-caller limits.
-    pub(crate) fn needs_call_info(&self) -> bool {
-        let own = self.channels.first().and_then(|channel| channel.inbound());
-        self.has_peers
-            || own.is_some_and(|inbound| inbound.policy().options().limits.need_call_info())
-    }
-
-    /// Picks the next instance in round-robin order, nearest group first. Skips unhealthy instances and, while there is
-    /// another, those in `tried` and those that were recently unreachable. An instance whose health is outdated comes
-    /// before those that are unreachable: its own runtime refuses the call if it is still unhealthy.
-    ///
-    /// # Errors
-    /// [`CallError::Away`] when the last instance has just gone, [`CallError::NoEndpoint`] when there is no instance
-    /// with a port, [`CallError::Unhealthy`] when none is healthy, [`CallError::Unready`] when no healthy one meets the
-    /// requirements.
-    pub(crate) fn pick(
-        &self,
-        tried: &[Arc<AppChannel>],
-        required: &Requirements,
-    ) -> Result<Arc<AppChannel>, CallError> {
-        let is_due = required.among(&self.channels, tried, false);
-        let takes = |channel: &&Arc<AppChannel>| is_due(channel);
-        let untried =
-            |channel: &&Arc<AppChannel>| !tried.iter().any(|other| Arc::ptr_eq(channel, other));
-        let count = self.channels.len();
-        if let Some(session) = required.session {
-            let score = |it: &Member| {
-                let name = crate::marks::SessionInstance::of(&it.channel).0;
-                if required.instance == Some(name) {
-                    f64::INFINITY
-                } else {
-                    sticky_score(session, name, it.weight.into())
-                }
-            };
-            let usable = self.members.iter().filter(|it| {
-                takes(&&it.channel) && untried(&&it.channel) && !it.channel.is_unavailable()
-            });
-            if let Some((_, found)) =
-                usable.map(|it| (score(it), it)).max_by(|one, other| one.0.total_cmp(&other.0))
-            {
-                return Ok(Arc::clone(&found.channel));
-            }
-        }
-        let turn = if count > 1 {
-            self.next_turn(required, |it| takes(&it) && !it.is_unavailable())
-        } else {
-            0
-        };
-        let near_first = || self.near_first(turn);
-        let fresh = || near_first().filter(takes).filter(untried);
-        let picked = fresh()
-            .find(|channel| count == 1 || !channel.is_unavailable())
-            .or_else(|| fresh().find(|it| it.is_reached_directly() && !it.is_refusing()))
-            .or_else(|| fresh().find(|channel| channel.is_reached_directly()))
-            .or_else(|| near_first().filter(untried).find(|channel| channel.may_be_ready()))
-            .or_else(|| fresh().next())
-            .or_else(|| near_first().find(takes));
-        picked.cloned().ok_or_else(|| {
-            let app = self.app_id.clone();
-            let healthy = self.channels.iter().filter(|channel| channel.is_healthy());
-            match healthy.filter_map(|channel| channel.missing(required)).next() {
-                _ if count == 0 && self.left.is_none() => CallError::NoEndpoint { app },
-                // Instances whose process is gone stay listed for a moment.
-                None if self.channels.iter().all(|channel| channel.is_gone()) => {
-                    CallError::Away { app }
-                }
-                Some(need) => CallError::Unready { app, need },
-                None => CallError::Unhealthy { app },
-            }
-        })
-    }
-
-    /// The next turn. Those of instances that are not available are passed over, or one neighbour would get all their calls.
-    fn next_turn(
-        &self,
-        required: &Requirements,
-        is_available: impl Fn(&Arc<AppChannel>) -> bool,
-    ) -> usize {
-        let draw =
-            || self.turns[usize::from(required.is_for_new())].fetch_add(1, Ordering::Relaxed);
-        let starts = iter::once(0).chain(self.ends.iter().copied());
-        let mut groups = starts.zip(&self.ends).map(|(start, end)| start..*end);
-        let nearest = groups.find(|group| self.channels[group.clone()].iter().any(&is_available));
-        let Some(group) = nearest else { return draw() };
-        let channels = &self.channels[group.clone()];
-        let members = &self.members[group];
-        let mut turns = iter::repeat_with(draw).take(channels.len());
-        turns.find(|turn| is_available(&channels[first_of(members, *turn)])).unwrap_or_else(draw)
-    }
-
-    /// All instances, group by group, each group rotated to the instance whose turn it is.
-    fn near_first(&self, turn: usize) -> impl Iterator<Item = &Arc<AppChannel>> {
-        let starts = iter::once(0).chain(self.ends.iter().copied());
-        starts.zip(self.ends.iter().copied()).flat_map(move |(start, end)| {
-            let group = &self.channels[start..end];
-            let first = first_of(&self.members[start..end], turn);
-            group[first..].iter().chain(&group[..first])
-        })
-    }
-}
-
-/// The index of the member whose turn it is: weighted round-robin, evenly interleaved.
-fn first_of(group: &[Member], turn: usize) -> usize {
-    let Some(first) = group.first() else { return 0 };
-    if group.iter().all(|member| member.weight == first.weight) {
-        return turn % group.len();
-    }
-    // The fractional parts of multiples of the golden ratio fill the unit interval evenly from the start.
-    let spot = (turn as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-    let sum: u64 = group.iter().map(|member| u64::from(member.weight)).sum();
-    let mut left = (spot * sum) >> 32;
-    for (index, member) in group.iter().enumerate() {
-        let weight = u64::from(member.weight);
-        if left < weight {
-            return index;
-        }
-        left -= weight;
-    }
-    0
 }
 
 /// A named external HTTP service.
@@ -409,61 +114,6 @@ pub struct HttpEndpoint {
     /// Its own connections, made by [`crate::OutboundClient::external`]. With `None` it shares connections with other
     /// targets of the same URL.
     pub own: Option<Arc<External>>,
-}
-
-impl Requirements {
-    /// The same with the choice of session and version among `instances`. `key` is the session key of a sticky balancer.
-    pub(crate) fn of_call(
-        headers: &HeaderMap,
-        instances: &Instances,
-        key: Option<u64>,
-        is_retry: bool,
-    ) -> Self {
-        let session =
-            (instances.channels().len() > 1).then(|| headers.get(marks::SESSION)).flatten();
-        let mut parts =
-            session.into_iter().flat_map(|it| it.as_bytes().splitn(2, |it| *it == b'~'));
-        let session = parts.next().map(sticky_key);
-        let instance =
-            parts.next().and_then(|it| u64::from_str_radix(std::str::from_utf8(it).ok()?, 16).ok());
-        let mut required = Self { session, instance, ..Self::of(headers) };
-        if let Some(split) = &instances.split {
-            let trace_id = || Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?));
-            let hash = required.session.or(key).or_else(trace_id);
-            let is_for_new =
-                !is_retry && RequestIdentity::of(headers).is_for_new(split, hash.unwrap_or(0));
-            required.side = Some((Arc::clone(split), is_for_new));
-            required.version = headers.get(marks::VERSION).cloned();
-        }
-        required
-    }
-
-    /// The test for the instances that may get an attempt: they meet the requirements, and no version that comes before theirs has
-    /// an instance that is reachable and not `tried`.
-    pub(crate) fn among<'a>(
-        &'a self,
-        all: &[Arc<AppChannel>],
-        tried: &[Arc<AppChannel>],
-        is_retry: bool,
-    ) -> impl Fn(&Arc<AppChannel>) -> bool + use<'a> {
-        let rank = move |channel: &Arc<AppChannel>| {
-            self.side.as_ref().map_or(0, |(split, is_for_new)| {
-                split.rank(&channel.version(), *is_for_new && !is_retry)
-            })
-        };
-        let is_fresh = |it: &&Arc<AppChannel>| {
-            it.takes(self) && !tried.iter().any(|other| Arc::ptr_eq(it, other))
-        };
-        let best = self.side.as_ref().and_then(|_| {
-            // Without the store all are suspected, and the shares must stay as they are.
-            let fresh = || all.iter().filter(is_fresh);
-            let is_there = |it: &&Arc<AppChannel>| {
-                !it.is_unavailable() || it.is_reached_directly() && !it.is_refusing()
-            };
-            fresh().filter(is_there).map(rank).min().or_else(|| fresh().map(rank).min())
-        });
-        move |channel| channel.takes(self) && best.is_none_or(|best| rank(channel) == best)
-    }
 }
 
 #[cfg(test)]

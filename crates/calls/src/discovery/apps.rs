@@ -35,7 +35,7 @@ pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
             Some(Arc::new(source.with_weight_and_zone(endpoint.weight, endpoint.zone.clone()))
                 as Arc<dyn Source>)
         }
-        _ => None,
+        EndpointAddress::Address(_) => None,
     });
     let mut sources: Vec<Arc<dyn Source>> = hosts.collect();
     if sources.is_empty() {

@@ -7,7 +7,7 @@
 //! [`super::Discovery`] caches results.
 
 use super::{ENDPOINTS_MAX, Endpoint, FindError, Found, Source};
-use crate::http_client::NEVER;
+use crate::NEVER;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hickory_resolver::{
     Hosts, TokioResolver,
@@ -20,7 +20,12 @@ use hickory_resolver::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use parking_lot::Mutex;
-use std::{fmt, net::{IpAddr, SocketAddr}, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::Semaphore;
 
 /// The maximum number of servers queried, as in other resolvers.

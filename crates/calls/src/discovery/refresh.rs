@@ -19,7 +19,7 @@
 //! **Bounds.** A lookup times out after `look_within` (5 s). A source's validity is clamped to between `valid_min` (1
 //! s) and `valid_max` (5 min), less up to 10% of jitter, so that many nodes do not query at once.
 
-use super::{Endpoint, FindError, Found, Source};
+use super::{Endpoint, EndpointAddress, FindError, Found, Source};
 use arc_swap::ArcSwap;
 use outrigger_kernel::{Deadline, Mono, TaskHandle, World, within};
 use outrigger_resilience::LoopBackoff;
@@ -70,10 +70,10 @@ impl Default for DiscoverySettings {
 }
 
 /// A snapshot of a source's endpoints.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct EndpointSet {
+#[derive(Clone, Debug, PartialEq)]
+pub struct EndpointSet<A = EndpointAddress> {
     /// The endpoints.
-    pub endpoints: Arc<[Endpoint]>,
+    pub endpoints: Arc<[Endpoint<A>]>,
     /// When the set was found; `None` before the first successful lookup.
     pub found_at: Option<Mono>,
     /// The error of the last lookup, if it failed.
@@ -82,17 +82,23 @@ pub struct EndpointSet {
     pub version: u64,
 }
 
+impl<A> Default for EndpointSet<A> {
+    fn default() -> Self {
+        Self { endpoints: Arc::default(), found_at: None, stale: None, version: 0 }
+    }
+}
+
 /// The current set of one source, and the task that refreshes it. Dropping it ends the task.
-pub struct Discovery {
-    inner: Arc<Inner>,
+pub struct Discovery<A = EndpointAddress> {
+    inner: Arc<Inner<A>>,
     task: Option<TaskHandle>,
 }
 
-struct Inner {
+struct Inner<A> {
     world: Arc<dyn World>,
-    source: Arc<dyn Source>,
+    source: Arc<dyn Source<A>>,
     settings: DiscoverySettings,
-    set: ArcSwap<EndpointSet>,
+    set: ArcSwap<EndpointSet<A>>,
     /// The number of finished lookups, successful or not.
     lookups: watch::Sender<u64>,
     /// When the current set expires.
@@ -102,13 +108,13 @@ struct Inner {
     wake: Notify,
 }
 
-impl Discovery {
+impl<A: Clone + PartialEq + Send + Sync + 'static> Discovery<A> {
     /// Starts the lookups. `changed` is called with every set that differs from the previous one, in order.
     pub fn start(
         world: Arc<dyn World>,
-        source: Arc<dyn Source>,
+        source: Arc<dyn Source<A>>,
         mut settings: DiscoverySettings,
-        changed: impl Fn(&EndpointSet) + Send + Sync + 'static,
+        changed: impl Fn(&EndpointSet<A>) + Send + Sync + 'static,
     ) -> Self {
         // Settings of zero must not make a busy loop.
         settings.valid_min = settings.valid_min.max(WAIT_MIN);
@@ -124,14 +130,14 @@ impl Discovery {
             refresh: AtomicBool::new(false),
             wake: Notify::new(),
         });
-        let own = Arc::clone(&inner);
-        let task = world.spawn("discovery", Box::pin(async move { own.run(changed).await }));
+        let shared = Arc::clone(&inner);
+        let task = world.spawn("discovery", Box::pin(async move { shared.run(changed).await }));
         Self { inner, task: Some(task) }
     }
 
     /// The current set, without waiting.
     #[must_use]
-    pub fn present(&self) -> Arc<EndpointSet> {
+    pub fn present(&self) -> Arc<EndpointSet<A>> {
         self.used();
         self.inner.set.load_full()
     }
@@ -151,7 +157,7 @@ impl Discovery {
     }
 
     /// The current set, after waiting until `deadline` for the first lookup to finish.
-    pub async fn settled(&self, deadline: Deadline) -> Arc<EndpointSet> {
+    pub async fn settled(&self, deadline: Deadline) -> Arc<EndpointSet<A>> {
         let mut lookups = self.inner.lookups.subscribe();
         let ended = lookups.wait_for(|lookups| *lookups > 0);
         let _in_time = within(&*self.inner.world, deadline, ended).await.is_ok();
@@ -160,7 +166,7 @@ impl Discovery {
 
     /// The current set if it is still valid. Otherwise triggers a lookup and waits for it until `deadline`, and no
     /// longer than [`REFRESH_WITHIN`]; after that the old set is returned.
-    pub async fn current(&self, deadline: Deadline) -> Arc<EndpointSet> {
+    pub async fn current(&self, deadline: Deadline) -> Arc<EndpointSet<A>> {
         let mut lookups = self.inner.lookups.subscribe();
         let before = *lookups.borrow_and_update();
         let world = &*self.inner.world;
@@ -186,8 +192,8 @@ impl Discovery {
     }
 }
 
-impl Inner {
-    async fn run(&self, changed: impl Fn(&EndpointSet)) {
+impl<A: Clone + PartialEq + Send + Sync + 'static> Inner<A> {
+    async fn run(&self, changed: impl Fn(&EndpointSet<A>)) {
         let mut backoff =
             LoopBackoff::new(self.settings.retry_min, self.settings.retry_max.max(WAIT_MIN));
         let mut empties = 0_u32;
@@ -241,7 +247,7 @@ impl Inner {
     }
 
     /// The validity of a result; `None` means forever.
-    fn valid_for(&self, found: &Found) -> Option<Duration> {
+    fn valid_for(&self, found: &Found<A>) -> Option<Duration> {
         let reported = found.valid_for?;
         // Endpoints may appear soon, however long the zone's negative TTL is.
         let most = if found.endpoints.is_empty() { EMPTY_FOR } else { Duration::MAX };
@@ -280,7 +286,7 @@ impl Inner {
         }
     }
 
-    fn publish(&self, found: Found, changed: &impl Fn(&EndpointSet)) {
+    fn publish(&self, found: Found<A>, changed: &impl Fn(&EndpointSet<A>)) {
         let before = self.set.load_full();
         let mut endpoints = found.endpoints;
         // Sorted, so that a source that shuffles its results does not appear to change.
@@ -306,7 +312,7 @@ impl Inner {
     }
 }
 
-impl Drop for Discovery {
+impl<A> Drop for Discovery<A> {
     fn drop(&mut self) {
         if let Some(task) = self.task.take() {
             task.abort();
@@ -314,7 +320,7 @@ impl Drop for Discovery {
     }
 }
 
-impl fmt::Debug for Discovery {
+impl<A> fmt::Debug for Discovery<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Discovery({:?})", self.inner.source)
     }

@@ -1,23 +1,22 @@
 //! The [`Source`] trait of service discovery, the [`Endpoint`]s that it finds, and a static list as a source.
 
-use crate::AppChannel;
 use outrigger_kernel::BoxFuture;
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 /// The maximum number of endpoints of one source; further ones are dropped.
 pub const ENDPOINTS_MAX: usize = 1_000;
 
-/// Finds the endpoints of one name.
-pub trait Source: fmt::Debug + Send + Sync {
+/// Finds the endpoints of one name. `A` is how they are reached.
+pub trait Source<A = EndpointAddress>: fmt::Debug + Send + Sync {
     /// The current endpoints. An empty set means that there are none, an error that the lookup failed.
-    fn find(&self) -> BoxFuture<'_, Result<Found, FindError>>;
+    fn find(&self) -> BoxFuture<'_, Result<Found<A>, FindError>>;
 }
 
 /// The result of a lookup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Found {
+pub struct Found<A = EndpointAddress> {
     /// The endpoints.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<Endpoint<A>>,
     /// How long the result is valid; `None` means forever.
     pub valid_for: Option<Duration>,
 }
@@ -29,7 +28,7 @@ pub struct FindError(pub String);
 
 /// One endpoint of a name.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Endpoint {
+pub struct Endpoint<A = EndpointAddress> {
     /// Identifies the endpoint across lookups.
     pub name: Arc<str>,
     /// Its share of the traffic relative to the others.
@@ -39,18 +38,16 @@ pub struct Endpoint {
     /// Its zone, if that is known.
     pub zone: Option<Arc<str>>,
     /// How it is reached.
-    pub at: EndpointAddress,
+    pub at: A,
 }
 
 /// How an endpoint is reached.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EndpointAddress {
     /// At this address.
     Address(SocketAddr),
     /// At the address that the host resolves to when connecting.
     Host(String, u16),
-    /// Through an existing channel.
-    Channel(Arc<AppChannel>),
 }
 
 impl Endpoint {
@@ -71,19 +68,6 @@ impl Endpoint {
             priority: 0,
             zone: None,
             at: EndpointAddress::Host(host.to_owned(), port),
-        }
-    }
-}
-
-impl PartialEq for EndpointAddress {
-    fn eq(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Address(own), Self::Address(other)) => own == other,
-            (Self::Host(host, port), Self::Host(other, other_port)) => {
-                host == other && port == other_port
-            }
-            (Self::Channel(own), Self::Channel(other)) => Arc::ptr_eq(own, other),
-            _ => false,
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Admission control: bounds the calls in flight and the calls waiting; the rest are refused at once.
 
-use super::NEVER;
-use crate::{CallError, Phase, Timeouts};
+use crate::{CallError, NEVER, Phase, Timeouts};
 use outrigger_kernel::{World, within};
 use std::sync::{
     Arc,

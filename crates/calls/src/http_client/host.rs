@@ -8,9 +8,17 @@ use crate::discovery::{
     Discovery, DiscoverySettings, DnsClient, DnsSource, Endpoint, EndpointAddress, EndpointSet,
 };
 use outrigger_kernel::{Deadline, World};
-use socket2::{SockRef, TcpKeepalive};
 use parking_lot::{Mutex, MutexGuard};
-use std::{fmt, io, net::{IpAddr, Ipv6Addr, SocketAddr}, sync::{Arc, OnceLock, atomic::{AtomicU64, Ordering}}, time::Duration};
+use socket2::{SockRef, TcpKeepalive};
+use std::{
+    fmt, io,
+    net::{IpAddr, Ipv6Addr, SocketAddr},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::net::TcpStream;
 
 /// The addresses that may be connected to, from most to fewest. They are checked after name resolution.
@@ -172,7 +180,7 @@ impl Host {
 fn addresses(set: &EndpointSet) -> Vec<SocketAddr> {
     let address = |endpoint: &Endpoint| match endpoint.at {
         EndpointAddress::Address(address) => Some(address),
-        _ => None,
+        EndpointAddress::Host(..) => None,
     };
     set.endpoints.iter().filter_map(address).collect()
 }

@@ -19,7 +19,16 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use outrigger_kernel::{Mono, World};
 use parking_lot::Mutex;
-use std::{future::{Future, poll_fn}, pin::{Pin, pin}, sync::{Arc, atomic::{AtomicBool, Ordering}}, task::{Context, Poll, Waker}, time::Duration};
+use std::{
+    future::{Future, poll_fn},
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 
 /// An HTTP/1.1 connection.
 #[derive(Debug)]

@@ -58,7 +58,6 @@ pub(crate) use request::{AGENT, Outgoing, Upload, correct_length, is_grpc};
 pub use request::{REPLAY_BYTES_MAX, remove_headers, strip_hop_by_hop};
 pub use resolver::resolve;
 pub(crate) use retry_buffer::{RetryMemory, Spare};
-pub(crate) use timeouts::NEVER;
 pub use timeouts::{IDLE_DEFAULT, STREAM_IDLE_DEFAULT, Timeouts};
 pub use tls::ClientTls;
 pub(crate) use tls::Security;

@@ -16,7 +16,16 @@ use http::HeaderValue;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_resilience::LoopBackoff;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::VecDeque, fmt, io, net::SocketAddr, sync::{Arc, atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering}}, time::Duration};
+use std::{
+    collections::VecDeque,
+    fmt, io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 /// The settings of a connection pool.
 #[derive(Clone, Debug)]
@@ -40,6 +49,10 @@ pub(crate) struct PoolSettings {
 }
 
 impl PoolSettings {
+    /// The defaults for connections to apps and to other runtimes.
+    pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+    pub(crate) const IDLE_FOR: Duration = Duration::from_secs(30);
+
     /// For a local app: the kernel reports when it is gone, and its channel limits the calls.
     pub(crate) fn near(connect_timeout: Duration, idle_for: Duration) -> Self {
         Self {

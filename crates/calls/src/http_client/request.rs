@@ -4,8 +4,8 @@
 //! smuggled: two servers that disagree about where a message ends. They go away in both directions, those that a
 //! `Connection` header names included.
 
-use super::{NEVER, Timeouts};
-use crate::{Body, BoxError, CallError, body, call_info::CallInfo};
+use super::Timeouts;
+use crate::{Body, BoxError, CallError, NEVER, body, call_info::CallInfo};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request,

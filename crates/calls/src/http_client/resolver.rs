@@ -2,7 +2,13 @@
 
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeMap, io, net::{IpAddr, SocketAddr}, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::oneshot;
 
 /// How long a lookup may take before the last known addresses are used.

@@ -9,7 +9,11 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
-use std::{pin::Pin, sync::Arc, task::{Context, Poll, Waker, ready}};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The most that is kept of one body: more than the windows and socket buffers between two runtimes hold.

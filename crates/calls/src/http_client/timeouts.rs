@@ -3,11 +3,8 @@
 //! No timeout applies unless it is set: without any, a call lasts as long as its caller, its callee and their
 //! connection.
 
-use outrigger_kernel::{Deadline, Mono, World};
+use outrigger_kernel::{Deadline, World};
 use std::time::Duration;
-
-/// A deadline that never expires.
-pub(crate) const NEVER: Deadline = Deadline(Mono(u64::MAX));
 
 /// The time limits of a call. [`Duration::MAX`] means no limit.
 ///

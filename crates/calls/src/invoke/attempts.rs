@@ -1,4 +1,4 @@
-//! The attempts of a call: sending, retries and failover. No other code decides whether a request is sent again.
+//! The attempts of a call: sending, retries and reconnects. The table has every reason for which a request is sent again.
 //!
 //! ```text
 //!   policy: attempt --failed--> pause --> attempt, or two at once          (`outrigger_resilience::Stack`)
@@ -8,11 +8,11 @@
 //! | why it is sent again | on condition that | where to |
 //! |---|---|---|
 //! | the peer closed a pooled connection (in the HTTP client) | nothing was written, or the method is idempotent and nothing came back | the same instance |
-//! | an instance is not reached, or its runtime says that the app has seen nothing | its body is still there | another instance |
+//! | an instance is not reached, or its runtime says that the app has seen nothing (`failover.rs`) | its body is still there | another instance |
 //! | no instance is reached, or none is there any more | the same, and the caller has time: the app may be starting again | all instances that there are after a pause |
 //! | the policy counts the outcome as a failure | its body is in memory, and it is idempotent or was not sent | as the policy balances |
-//! | all of this failed (`fallback.rs`) | the same | another target |
-//! | an endpoint responds with 307 or 308 (`redirects/`) | its body is still there | where the response says |
+//! | all of this failed (`fallback/`) | the same | another target |
+//! | an endpoint responds with 307 or 308 (`outbound/redirects/`) | its body is still there | where the response says |
 //!
 //! Each attempt after the first looks up the target's instances again: an app that restarts comes back as another one.
 //!
@@ -20,27 +20,28 @@
 //! again. A stream reaches an app once; until another runtime has passed it on, it is kept in a retry buffer.
 
 use super::{
-    AccessQuery, AttemptLog, CallKind, Classify, Invocation, Invoker,
-    balancing::{Chosen, Preferred},
-    inbound,
-    outcome::{grpc_class, http_class},
+    AccessQuery, AttemptLog, Invocation, Invoker,
     policy::{self, CallPolicy},
-    response::busy_until_end,
 };
 use crate::{
-    Body, CallError, External, Instances, Redirects, Target, Timeouts,
+    Body, CallError, External, Instances, NEVER, Redirects, Target, Timeouts,
+    balancing::{Chosen, Preferred},
     call_info::CallInfo,
-    directory::{Requirements, table::key},
+    channel::busy_until_end,
+    directory::table::key,
+    failover::{Retried, any_instance, is_silent, is_unreachable},
     fault_injection,
-    http_client::{NEVER, Outgoing, Upload, is_grpc},
+    http_client::{Outgoing, Upload, is_grpc},
     identity,
-    marks::{REDIRECTS, SESSION, SessionInstance, UPGRADE},
-    redirects::FirstHop,
+    marks::{LEVEL, REDIRECTS, UPGRADE},
+    outbound::FirstHop,
+    outcome::{CallKind, Classify, final_result},
 };
 use http::{Method, Response};
 use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
-    Attempt, BudgetSettings, CallContext, Class, FaultPlan, Idempotency, Policy, Retry, Stack,
+    Attempt, BudgetSettings, CallContext, Class, FaultPlan, Idempotency, Policy, PolicyState,
+    Retry, Stack,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -53,10 +54,6 @@ const RECONNECTS: BudgetSettings = BudgetSettings {
     concurrent_share: 1.0,
     concurrent_floor: 1_000,
 };
-
-/// The extension of a request that is not the first attempt of its call.
-#[derive(Clone)]
-struct Retried;
 
 /// The target of a request, and the policy, timeouts and context it is sent with.
 #[derive(Clone, Copy)]
@@ -175,27 +172,29 @@ impl Invoker {
             |result| policy.report(result, terms.classify, replayable, world),
             |attempt, chosen: &Option<Chosen>| {
                 // Send a copy if another attempt may need the request.
-                let copy = request.as_ref().filter(|_| repeats).and_then(Outgoing::replay);
+                let copy = if repeats { request.as_ref().and_then(Outgoing::replay) } else { None };
                 let sent = copy.or_else(|| request.take());
                 let preferred = chosen.as_ref().map(Chosen::preferred);
                 async move {
                     let mut sent =
                         sent.ok_or_else(|| CallError::RequestBody("it was sent before".into()))?;
                     policy::write_context(&mut sent, target, &attempt, context, world);
-                    let mut now = Arc::clone(instances);
+                    let mut current = Arc::clone(instances);
                     if attempt.number > 1 {
                         sent.head.extensions.insert(Retried);
-                        now = self.refresh_instances(instances, terms, &mut sent)?;
-                        balancing.update(&now, world.mono());
+                        current = self.refresh_instances(instances, terms, &mut sent)?;
+                        balancing.update(&current, world.mono());
                     }
                     let first = preferred.as_ref();
                     let has_no_key = context.idempotency != Idempotency::Key;
                     log.begin(sent.head.method == Method::POST && has_no_key);
                     let result = match policy.faults(&sent, world) {
-                        None => self.attempt(&mut sent, terms, &now, first).await,
+                        None => self.attempt(&mut sent, terms, &current, first).await,
                         Some(plan) => {
-                            Box::pin(self.attempt_with_faults(&plan, &mut sent, terms, &now, first))
-                                .await
+                            Box::pin(
+                                self.attempt_with_faults(&plan, &mut sent, terms, &current, first),
+                            )
+                            .await
                         }
                     };
                     log.end(&result);
@@ -207,11 +206,15 @@ impl Invoker {
                 }
             },
         );
-        let mut result = policy.final_result(called.await, target.id(), terms.log);
+        let called = called.await;
+        if let Some((log, reason)) = terms.log.zip(called.reason) {
+            log.decide(reason);
+        }
+        let mut result = final_result(policy.policy(), called, target.id());
         if on_trial.is_none() {
             policy.record_result(&result, operation, world);
         }
-        inbound::apply_shed_level(&result, target, &state, world);
+        apply_shed_level(&result, target, &state, world);
         if let Some((counted, response)) = counted.zip(result.as_mut().ok()) {
             counted.write_headers(response);
         }
@@ -228,7 +231,9 @@ impl Invoker {
         first: Option<&Preferred>,
     ) -> Result<Response<Body>, CallError> {
         let is_grpc = is_grpc(&request.head.headers);
-        if let Some(result) = fault_injection::before(plan, is_grpc, terms, self.world()).await {
+        let injected =
+            fault_injection::before(plan, is_grpc, terms.target.id(), terms.timeouts, self.world());
+        if let Some(result) = injected.await {
             return result;
         }
         let response = self.attempt(request, terms, instances, first).await?;
@@ -296,8 +301,8 @@ impl Invoker {
         let timeouts = terms.timeouts;
         let last = timeouts.due().unwrap_or(Deadline::after(world, timeouts.stream_idle));
         let bounded = Policy { budget: Some(RECONNECTS), ..Policy::default() };
-        let known = self.reconnects.get(&key(instances.app_id(), instances.namespace()), &bounded);
-        let Some(budget) = known.budget() else { return result };
+        let state = self.reconnects.get(&key(instances.app_id(), instances.namespace()), &bounded);
+        let Some(budget) = state.budget() else { return result };
         let _in_flight = budget.begin(world.mono());
         let mut instances = Arc::clone(instances);
         for number in 1.. {
@@ -325,14 +330,14 @@ impl Invoker {
         terms: &Terms<'_>,
         request: &mut Outgoing,
     ) -> Result<Arc<Instances>, CallError> {
-        let now = self.instances(terms.target);
-        if !Arc::ptr_eq(&now, before) {
-            terms.access.check(&now, &request.head.method)?;
-            if request.info.is_none() && now.needs_call_info() {
+        let current = self.instances(terms.target);
+        if !Arc::ptr_eq(&current, before) {
+            terms.access.check(&current, &request.head.method)?;
+            if request.info.is_none() && current.needs_call_info() {
                 request.info = Some(CallInfo::from_access_query(&terms.access));
             }
         }
-        Ok(now)
+        Ok(current)
     }
 
     fn instances(&self, target: &Target) -> Arc<Instances> {
@@ -344,98 +349,48 @@ impl Invoker {
     }
 }
 
+/// Passes the shedding level that a response announces to the throttle. Only for an app with a single instance: one of
+/// several reports only its own load, and external services do not know this runtime's criticality levels.
+fn apply_shed_level(
+    result: &Result<Response<Body>, CallError>,
+    target: &Target,
+    state: &PolicyState,
+    world: &dyn World,
+) {
+    let (Some(throttle), Ok(response), Target::App(instances)) = (state.throttle(), result, target)
+    else {
+        return;
+    };
+    let announced =
+        response.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
+    if let Some(level) = announced
+        && instances.channels().len() == 1
+    {
+        throttle.record_shed_level(level, world.mono());
+    }
+}
+
 /// Whether a call of an endpoint follows redirects. A caller that has to know the outcome of each attempt must not take a page
 /// that it was sent to, such as a login, for success.
-fn follows_redirects(own: Option<&Arc<External>>, request: &Outgoing, terms: &Terms<'_>) -> bool {
+fn follows_redirects(
+    service: Option<&Arc<External>>,
+    request: &Outgoing,
+    terms: &Terms<'_>,
+) -> bool {
     let headers = &request.head.headers;
-    let is_backend = own.is_some_and(|own| own.is_backend());
+    let is_backend = service.is_some_and(|service| service.is_backend());
     !(is_backend || terms.is_sent_once || is_grpc(headers) || headers.contains_key(UPGRADE))
 }
 
 /// The timeouts that an attempt still needs under a policy. The policy enforces deadline and timeout itself, so more
 /// timers for them would be wasted. The policy's timeout replaces the default one, even if it is longer.
 fn attempt_timeouts(settings: &Policy, timeouts: Timeouts) -> Timeouts {
-    let timed = settings.timeout.is_some_and(|timeout| !timeout.is_zero());
+    let has_timeout = settings.timeout.is_some_and(|timeout| !timeout.is_zero());
+    let is_replaced = has_timeout && !timeouts.is_response_fixed;
     Timeouts {
         answer_by: None,
-        response: timeouts.response.filter(|_| !timed || timeouts.is_response_fixed),
+        response: if is_replaced { None } else { timeouts.response },
         connect: settings.connect.or(timeouts.connect),
         ..timeouts
     }
-}
-
-/// Calls one of the instances, the preferred one first. Fails over to the next if an instance is unreachable.
-pub(crate) async fn any_instance(
-    instances: &Instances,
-    request: &mut Outgoing,
-    timeouts: Timeouts,
-    preferred: Option<&Preferred>,
-) -> Result<Response<Body>, CallError> {
-    let is_retry = request.head.extensions.get::<Retried>().is_some();
-    let has_session = request.head.headers.contains_key(SESSION);
-    let mut tried = Vec::new();
-    let required = Requirements::of_call(&request.head.headers, instances, None, is_retry);
-    loop {
-        let first = preferred.filter(|first| tried.is_empty() && instances.has(&first.channel));
-        let channel = match first {
-            Some(preferred) => Arc::clone(&preferred.channel),
-            None => instances.pick(&tried, &required)?,
-        };
-        let world = &*channel.world;
-        let was_direct = channel.is_called_directly();
-        let mut result = channel.send_invocation(request, timeouts).await;
-        if let (true, Ok(response)) = (has_session, &mut result) {
-            response.extensions_mut().insert(SessionInstance::of(&channel));
-        }
-        let is_silent = is_silent(&result, timeouts, world);
-        if !result.as_ref().is_err_and(|error| {
-            (is_silent || error.is_of_one_instance()) && is_unsent(error, request)
-        }) {
-            return result;
-        }
-        let is_last = tried.len() + 1 >= instances.channels().len();
-        if is_silent && is_last && was_direct && !channel.is_called_directly() {
-            // Only its direct route is silent, and the relay has taken over.
-            continue;
-        }
-        if let Some(lookup) = &instances.lookup {
-            // The instance may be gone, and new ones may exist.
-            lookup.refresh_soon();
-        }
-        if matches!(result, Err(CallError::Connect { .. })) {
-            let others = instances.channels().iter().filter(|other| !Arc::ptr_eq(other, &channel));
-            tried.extend(others.filter(|other| other.shares_host(&channel)).cloned());
-        }
-        tried.push(channel);
-        if tried.len() >= instances.channels().len() {
-            return result;
-        }
-        if let Some(preferred) = first {
-            preferred.record_unreachable();
-        }
-    }
-}
-
-/// Whether the host has vanished: no connection came up, and it is not the call's time that has run out.
-fn is_silent(
-    result: &Result<Response<Body>, CallError>,
-    timeouts: Timeouts,
-    world: &dyn World,
-) -> bool {
-    matches!(result, Err(CallError::Timeout { waiting_for: crate::Phase::Connection, .. }))
-        && timeouts.ends(world).is_none_or(|end| !end.expired(world.mono()))
-}
-
-/// Whether nothing of the request reached the callee, and its body is still available.
-fn is_unsent(error: &CallError, request: &Outgoing) -> bool {
-    error.nothing_sent() && !matches!(request.upload, Upload::Gone)
-}
-
-/// Whether no instance was reachable, though one may be a moment later.
-fn is_unreachable(result: &Result<Response<Body>, CallError>, request: &Outgoing) -> bool {
-    result.as_ref().is_err_and(|error| {
-        error.is_of_one_instance()
-            && !matches!(error, CallError::Tls { .. })
-            && is_unsent(error, request)
-    })
 }

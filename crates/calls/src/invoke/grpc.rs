@@ -4,53 +4,18 @@
 //! `-bin` entries included) and trailers unchanged. It produces two things itself: the deadline, which travels as a
 //! remaining duration in `grpc-timeout`, and a gRPC status when the app gives no response.
 
+pub use crate::grpc_error::{code, refused};
 pub use crate::grpc_wire::{
     Code, GRPC_MESSAGE, GRPC_STATUS, GRPC_TIMEOUT, format_timeout, parse_timeout, refusal,
 };
 
-use super::{CallKind, Invocation, Invoker};
-use crate::{Body, CallError, Target, grpc_wire::put_status, observed_body::observed};
+use super::{Invocation, Invoker};
+use crate::{
+    Body, CallError, Target, grpc_wire::put_status, observed_body::observed, outcome::CallKind,
+};
 use http::{HeaderMap, Response};
 use http_body::Frame;
 use outrigger_kernel::{BoxFuture, Deadline};
-
-/// The gRPC status code for a call that got no response.
-#[must_use]
-pub fn code(error: &CallError) -> Code {
-    match error {
-        CallError::NotFound { .. } => Code::NotFound,
-        CallError::NoEndpoint { .. } | CallError::NoRouteToPeer { .. } => Code::FailedPrecondition,
-        CallError::BadTarget { .. } | CallError::NoTenant { .. } | CallError::BadPath(_) => {
-            Code::InvalidArgument
-        }
-        CallError::Forbidden(_) => Code::PermissionDenied,
-        CallError::Timeout { .. } => Code::DeadlineExceeded,
-        CallError::Overloaded { .. } | CallError::NotAdmitted { .. } => Code::ResourceExhausted,
-        CallError::RequestBody(_) => Code::Cancelled,
-        CallError::Away { .. }
-        | CallError::Connect { .. }
-        | CallError::Unresolved { .. }
-        | CallError::Tls { .. }
-        | CallError::Unhealthy { .. }
-        | CallError::Unready { .. }
-        | CallError::BreakerOpen { .. }
-        | CallError::SwitchedOff { .. }
-        | CallError::Broken { .. } => Code::Unavailable,
-        CallError::Relayed { code, .. } => *code,
-        CallError::Tried { source, .. } | CallError::AlreadySent(source) => code(source),
-        CallError::Shared(error) => code(error),
-    }
-}
-
-/// The trailers-only response for `error`, with its retry headers.
-#[must_use]
-pub fn refused(error: &CallError) -> Response<Body> {
-    let mut response = refusal(code(error), &error.to_string());
-    for (name, value) in error.advice() {
-        response.headers_mut().insert(name, value);
-    }
-    response
-}
 
 impl Invoker {
     /// Proxies a gRPC call.

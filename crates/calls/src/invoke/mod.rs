@@ -10,44 +10,33 @@
 
 mod attempt_log;
 mod attempts;
-mod balancing;
-mod gate;
+mod cached;
+mod fallback;
 pub mod grpc;
 mod headers;
-mod inbound;
-mod no_retry;
-mod outcome;
 mod policy;
-mod response;
+mod relayed;
+mod report;
 mod target_breaker;
-mod unanswered;
-mod watched;
 
 pub use attempt_log::AttemptLog;
-pub(crate) use attempts::{Terms, any_instance};
-pub(crate) use balancing::Preferred;
-pub use balancing::StickyBy;
-pub(crate) use gate::Admitted;
-pub use gate::{Gate, GatedCall};
+pub use fallback::{Alternate, Alternates, ReplacedFailure};
 pub use headers::{Forwarding, HeaderEdits};
-pub use inbound::Inbound;
-pub(crate) use no_retry::NoRetryTraces;
-pub use outcome::FAILURES;
-pub(crate) use outcome::{Classify, grpc_class};
 pub use policy::{CallOptions, CallPolicy};
-pub(crate) use unanswered::{Unanswered, UnansweredHook};
-pub use watched::ABANDONED_AFTER;
-pub(crate) use watched::Watched;
+pub use relayed::Relayed;
+pub use report::FAILURES;
 
 use crate::{
-    Alternates, Body, CallError, Caller, CanonicalPath, Instances, OutboundClient, Over, Target,
-    Timeouts,
+    Body, CallError, Caller, CanonicalPath, Instances, OutboundClient, Over, Target, Timeouts,
     call_info::CallInfo,
-    directory::OwedFilter,
+    channel::OwedFilter,
     http_client::{Outgoing, correct_length, is_grpc, timeout_headers::named_deadline},
     identity::RecentKeys,
-    marks, strip_hop_by_hop,
+    marks,
+    outcome::CallKind,
+    strip_hop_by_hop,
 };
+use attempts::Terms;
 use http::{
     HeaderMap, Method, Response, StatusCode, Uri,
     uri::{Parts, PathAndQuery},
@@ -56,7 +45,7 @@ use outrigger_kernel::World;
 use outrigger_resilience::{PolicyStates, Retry};
 use std::{
     fmt,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
 /// A call to be made.
@@ -95,13 +84,6 @@ pub struct Invocation<'a> {
     pub is_sent_once: bool,
 }
 
-/// The protocol of a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CallKind {
-    Http,
-    Grpc,
-}
-
 /// The maximum number of apps with a reconnect budget.
 const RECONNECT_BUDGETS_MAX: usize = 1_000;
 
@@ -114,7 +96,7 @@ pub struct Invoker {
     /// The reconnect budget of each app.
     reconnects: PolicyStates,
     recent_keys: RecentKeys,
-    pub(crate) relayed: std::sync::OnceLock<crate::peers::Observer>,
+    relayed: OnceLock<relayed::Observer>,
 }
 
 impl Invoker {
@@ -149,17 +131,15 @@ impl Invoker {
         kind: CallKind,
         call: Invocation<'_>,
     ) -> Result<Response<Body>, CallError> {
-        let fallback =
-            call.policy.and_then(|policy| Some((policy, policy.options().fallback.as_deref()?)));
-        match fallback
-            .filter(|(_, it)| it.covers(kind, &call) && !call.headers.contains_key(marks::UPGRADE))
+        if let Some(policy) = call.policy
+            && let Some(fallback) = policy.options().fallback.as_deref()
+            && fallback.covers(kind, &call.method, call.path, &call.headers)
+            && !call.headers.contains_key(marks::UPGRADE)
         {
             // Boxed, to keep the future small for calls without a fallback, which are most.
-            Some((policy, fallback)) => {
-                Box::pin(self.with_fallback(policy, fallback, kind, call)).await
-            }
-            None => self.call_target(kind, call).await,
+            return Box::pin(self.with_fallback(policy, fallback, kind, call)).await;
         }
+        self.call_target(kind, call).await
     }
 
     /// Makes a call without its fallback.
@@ -190,17 +170,15 @@ impl Invoker {
         if !is_http {
             request.budget = terms.timeouts.end_by;
         }
-        let cache =
-            terms.policy.and_then(|policy| Some((policy, policy.options().cache.as_deref()?)));
-        let mut response = match cache.filter(|_| {
-            is_http
-                && !is_grpc(&request.head.headers)
-                && !request.head.headers.contains_key(marks::UPGRADE)
-        }) {
-            None => self.send(request, terms).await?,
-            Some((policy, cache)) => {
-                Box::pin(self.through_cache(cache, policy, request, terms)).await?
-            }
+        let mut response = if let Some(policy) = terms.policy
+            && let Some(cache) = policy.options().cache.as_deref()
+            && is_http
+            && !is_grpc(&request.head.headers)
+            && !request.head.headers.contains_key(marks::UPGRADE)
+        {
+            Box::pin(self.through_cache(cache, policy, request, terms)).await?
+        } else {
+            self.send(request, terms).await?
         };
         strip_hop_by_hop(response.headers_mut());
         if !is_http {

@@ -7,20 +7,18 @@
 //! ```
 //!
 //! The state machines are those of `outrigger_resilience`. This file reads their input from a call's headers and writes
-//! the context of each attempt; `outcome.rs` classifies responses. External services get none of these headers.
+//! the context of each attempt; `report.rs` reports its outcome. External services get none of these headers.
 
-use super::{
-    Invocation,
-    balancing::{Balancing, InstanceBalancer, StickyBy},
-    target_breaker::TargetBreaker,
-};
+use super::{Invocation, target_breaker::TargetBreaker};
 use crate::{
-    Body, CallError, CallFallback, CallerLimits, FaultInjection, HttpCache, Instances, Target,
-    Timeouts,
-    directory::Requirements,
+    Body, CallError, CallFallback, CallerLimits, FaultInjection, HttpCache, Instances, NEVER,
+    Target, Timeouts,
+    balancing::{Balancing, InstanceBalancer, StickyBy},
+    caller_limits::RateLimitHeaders,
+    directory::{Requirements, Try},
     fault_injection,
     grpc_wire::GRPC_TIMEOUT,
-    http_client::{NEVER, Outgoing},
+    http_client::Outgoing,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use outrigger_kernel::{Deadline, Mono, World};
@@ -120,20 +118,23 @@ impl CallPolicy {
         let mut new = Self { watch: OnceLock::new(), ..self.clone() };
         new.state = old.state.carried_over(&old.policy, &self.policy);
         new.options.limits = self.options.limits.with_state_of(&old.options.limits);
-        if let Some((settings, known)) = self.options.balance.as_ref().zip(old.balancer.as_ref()) {
-            known.configure(settings.clone());
-            new.balancer = Some(Arc::clone(known));
+        if let Some((settings, previous)) = self.options.balance.as_ref().zip(old.balancer.as_ref())
+        {
+            previous.configure(settings.clone());
+            new.balancer = Some(Arc::clone(previous));
         }
-        if let Some((own, known)) = self.options.cache.as_ref().zip(old.options.cache.as_ref()) {
-            own.adopt(known);
+        if let Some((cache, previous)) = self.options.cache.as_ref().zip(old.options.cache.as_ref())
+        {
+            cache.adopt(previous);
         }
         let fallbacks = self.options.fallback.as_ref().zip(old.options.fallback.as_ref());
-        if let Some((own, known)) = fallbacks {
-            own.adopt(known);
+        if let Some((fallback, previous)) = fallbacks {
+            fallback.adopt(previous);
         }
         // Edited faults start again; unchanged ones keep their end time.
-        if let Some((own, known)) = self.options.faults.as_ref().zip(old.options.faults.as_ref())
-            && own.settings() == known.settings()
+        if let Some((faults, previous)) =
+            self.options.faults.as_ref().zip(old.options.faults.as_ref())
+            && faults.settings() == previous.settings()
         {
             new.options.faults.clone_from(&old.options.faults);
         }
@@ -217,6 +218,16 @@ impl CallPolicy {
         (!plan.is_empty()).then_some(plan)
     }
 
+    /// Counts a call against the rate limit of its key, if there is one. Fails if the limit is exceeded.
+    pub(crate) fn count(
+        &self,
+        request: &Outgoing,
+        target: &str,
+        now: Mono,
+    ) -> Result<Option<RateLimitHeaders>, CallError> {
+        self.options.limits.count(request, target, self.watch.get(), now)
+    }
+
     /// Reports a decision to the watch.
     pub(crate) fn report_decision(&self, reason: &'static str) {
         if let Some(watch) = self.watch.get() {
@@ -242,9 +253,11 @@ impl CallPolicy {
         headers: &HeaderMap,
         now: Mono,
     ) -> Balancing<'_> {
-        let balancer =
-            self.balancer.as_ref().filter(|_| !headers.contains_key(crate::marks::SESSION));
-        let Some(balancer) = balancer else { return Balancing::NONE };
+        let Some(balancer) = &self.balancer else { return Balancing::NONE };
+        // `Instances::pick` keeps a session on its instance.
+        if headers.contains_key(crate::marks::SESSION) {
+            return Balancing::NONE;
+        }
         let key = self.options.sticky.as_ref().and_then(|by| by.key(headers));
         balancer.among(instances, key, headers, now)
     }
@@ -259,7 +272,7 @@ impl CallPolicy {
     ) -> Option<String> {
         let (Some(breakers), Some(_)) = (&self.breakers, &instances.split) else { return None };
         let key = self.options.sticky.as_ref().and_then(|by| by.key(headers));
-        let required = Requirements::of_call(headers, instances, key, false);
+        let required = Requirements::of_call(headers, instances, key, Try::First);
         let on_trial = format!("{operation}@{}", required.version_on_trial()?);
         let is_open =
             breakers.get(&on_trial).status(world.mono()).phase == outrigger_resilience::Phase::Open;
@@ -276,7 +289,7 @@ impl CallPolicy {
         let target_wide =
             self.target_breaker.as_ref().and_then(|target_wide| target_wide.unless_closed(now));
         let breaker =
-            target_wide.or_else(|| self.breakers.as_ref().map(|known| known.get(operation)));
+            target_wide.or_else(|| self.breakers.as_ref().map(|breakers| breakers.get(operation)));
         let mut state = self.state.clone().with_shared_breaker(breaker);
         if let Some(cell) = self.options.limits.cell(request, now) {
             state = state.with_bulkhead(Some(cell));
@@ -343,7 +356,7 @@ pub(crate) fn write_context(
     }
     let due = context.deadline.earliest(attempt.deadline);
     let onward = CallContext { deadline: due, ..*context }.onward(world.mono(), None);
-    let left = onward.filter(|_| due != NEVER);
+    let left = if due == NEVER { None } else { onward };
     // A gRPC call gets its `grpc-timeout` later, when the request is sent.
     let has_own_budget = request.budget.is_some();
     let context_headers = Headers {

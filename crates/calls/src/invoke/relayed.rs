@@ -1,7 +1,7 @@
 //! Reports the calls that other processes make to the apps of this one, for metrics.
 
-use super::Relay;
-use crate::{Body, CallError, Caller, Invoker};
+use super::Invoker;
+use crate::{Body, CallError, Caller};
 use http::{Method, Response, StatusCode};
 use outrigger_kernel::Mono;
 use std::{fmt, time::Duration};
@@ -21,7 +21,7 @@ pub struct Relayed<'a> {
     pub took: Duration,
 }
 
-pub(crate) struct Observer(Box<dyn Fn(&Relayed<'_>) + Send + Sync>);
+pub(super) struct Observer(Box<dyn Fn(&Relayed<'_>) + Send + Sync>);
 
 impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -34,21 +34,20 @@ impl Invoker {
     pub fn observe_relayed(&self, observer: impl Fn(&Relayed<'_>) + Send + Sync + 'static) {
         self.relayed.get_or_init(|| Observer(Box::new(observer)));
     }
-}
 
-impl Relay {
-    /// Tells the observer of a call that began at `started`.
-    pub(super) fn report(
+    /// Tells the observer of a relayed call that began at `started`.
+    pub(crate) fn report_relayed(
         &self,
-        (caller, callee): (Option<&Caller>, &str),
+        caller: Option<&Caller>,
+        callee: &str,
         method: &Method,
         started: Mono,
         answer: &Result<Response<Body>, CallError>,
     ) {
-        let Some(observer) = self.invoker.relayed.get() else { return };
+        let Some(observer) = self.relayed.get() else { return };
         let caller = caller.map_or("unknown", |caller| &caller.app_id);
         let status = answer.as_ref().map_or(StatusCode::INTERNAL_SERVER_ERROR, Response::status);
-        let took = self.invoker.world().mono().since(started);
+        let took = self.world().mono().since(started);
         observer.0(&Relayed { callee, caller, method, status, took });
     }
 }

@@ -1,4 +1,4 @@
-//! Classification of outcomes: what the end of an attempt means for its policy, and the end of a call for its caller.
+//! What the end of an attempt means for its policy.
 //!
 //! | an attempt ended with | is reported as |
 //! |---|---|
@@ -9,13 +9,11 @@
 //!
 //! So it makes no difference whether an app refuses itself, or the runtime beside it does, or in which process that is.
 
-use super::{AttemptLog, CallPolicy, grpc};
-use crate::{Body, CallError, Phase, grpc_wire, marks::RETRY};
-use http::{HeaderValue, Response, StatusCode};
+use super::CallPolicy;
+use crate::{Body, CallError, grpc_error, outcome::Classify};
+use http::{Response, StatusCode};
 use outrigger_kernel::{Kind, World};
-use outrigger_resilience::{
-    Called, Class, GaveUp, Matching, Pushback, Reach, Report, reason::RATE_LIMITED,
-};
+use outrigger_resilience::{Class, Matching, Pushback, Reach, Report};
 use std::sync::LazyLock;
 
 /// The statuses that count as failures unless a policy lists its own. The others reject one request (a wrong password,
@@ -25,9 +23,6 @@ pub static FAILURES: LazyLock<Matching> = LazyLock::new(|| Matching {
     // Unknown, deadline exceeded, exhausted, aborted, unimplemented, internal, unavailable, data loss.
     grpc: Some(vec![2..=2, 4..=4, 8..=8, 10..=10, 12..=15]),
 });
-
-/// Classifies a response; there is one such function for each protocol.
-pub(crate) type Classify = fn(&Response<Body>) -> Class;
 
 impl CallPolicy {
     /// Converts the result of an attempt into a report for the policy.
@@ -79,86 +74,24 @@ impl CallPolicy {
         }
         report
     }
-
-    /// Converts the policy stack's outcome into the call's result.
-    pub(crate) fn final_result(
-        &self,
-        called: Called<Result<Response<Body>, CallError>>,
-        target: &str,
-        log: Option<&AttemptLog>,
-    ) -> Result<Response<Body>, CallError> {
-        let Called { result, attempts, pushback, reason, .. } = called;
-        if let Some((log, reason)) = log.zip(reason) {
-            log.decide(reason);
-        }
-        let result = result.unwrap_or_else(|gave_up| Err(self.gave_up(target, gave_up)));
-        // If retries are exhausted, mark the result, so that upstream hops do not retry.
-        if pushback != Pushback::No || attempts == 0 {
-            return result;
-        }
-        match result {
-            Ok(mut response) => {
-                response.headers_mut().insert(RETRY, HeaderValue::from_static("no"));
-                Ok(response)
-            }
-            Err(error) => Err(CallError::Tried { attempts, source: Box::new(error) }),
-        }
-    }
-
-    fn gave_up(&self, target: &str, why: GaveUp) -> CallError {
-        let target = target.to_owned();
-        let waiting_for = match why {
-            GaveUp::Open(open) => return CallError::BreakerOpen { target, open },
-            GaveUp::NotAdmitted { reason, retry_after } => {
-                let quota = self.policy().rate.filter(|_| reason == RATE_LIMITED);
-                return CallError::NotAdmitted { target, reason, retry_after, quota };
-            }
-            GaveUp::DeadlinePassed { attempts: 0 } => Phase::Start,
-            GaveUp::TimedOut { .. } | GaveUp::DeadlinePassed { .. } => Phase::Answer,
-        };
-        CallError::Timeout { target, waiting_for }
-    }
 }
 
 /// The response that a caller would get for an overload rejection; it means the same over HTTP and gRPC.
 fn refusal(error: &CallError) -> Response<Body> {
     let limited = error.is_over_limit();
-    let mut response = grpc::refused(error);
+    let mut response = grpc_error::refused(error);
     *response.status_mut() =
         if limited { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::SERVICE_UNAVAILABLE };
     response
 }
 
-/// Classifies a response by its HTTP status.
-pub(crate) fn http_class(response: &Response<Body>) -> Class {
-    match response.status().as_u16() {
-        200..=399 => Class::Success,
-        409 if is_in_progress(response) => Class::Http(503),
-        status => Class::Http(status),
-    }
-}
-
-/// Whether an earlier attempt with the same idempotency key is still being handled, so that a later one gets its response.
-fn is_in_progress(response: &Response<Body>) -> bool {
-    response.headers().get(crate::IDEMPOTENCY).is_some_and(|value| value == "in-progress")
-}
-
-/// Classifies a response by its gRPC status. A trailers-only response has it in the headers, in time for a retry.
-pub(crate) fn grpc_class(response: &Response<Body>) -> Class {
-    let status =
-        response.headers().get(grpc_wire::GRPC_STATUS).and_then(|value| value.to_str().ok());
-    match status.map(str::parse::<u16>) {
-        None | Some(Ok(0)) if response.status().is_success() => Class::Success,
-        Some(Ok(_)) if is_in_progress(response) => Class::Grpc(grpc_wire::Code::Unavailable as u16),
-        Some(Ok(code)) => Class::Grpc(code),
-        _ => Class::Http(response.status().as_u16()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Classify, grpc_class, http_class};
-    use crate::{CallError, CallPolicy, grpc_wire::Code};
+    use crate::{
+        CallError, CallPolicy,
+        grpc_wire::Code,
+        outcome::{Classify, grpc_class, http_class},
+    };
     use http::{HeaderValue, header::RETRY_AFTER};
     use outrigger_kernel::Kind;
     use outrigger_resilience::{

@@ -1,16 +1,20 @@
 //! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated, directly or through a proxy.
 
+mod redirects;
+
+pub use redirects::Redirects;
+pub(crate) use redirects::{FirstHop, is_redirected};
+
 use crate::{
-    Base, Body, CallError, ClientTls, External, HttpEndpoint, Instances, Redirects, Target,
-    Timeouts, body,
+    Base, Body, CallError, ClientTls, ConnectionLimits, External, HttpEndpoint, Instances,
+    ServiceLocation, Target, Timeouts, body,
+    directory::external::{Network, next_hop},
     discovery::DnsClient,
-    external::{ServiceLocation, next_hop},
+    failover::any_instance,
     http_client::{
         Address, AddressScope, Connector, Dialer, Host, Outgoing, Protocol, Proxies, ProxyRoute,
         Reach, RetryMemory, Security, Upload,
     },
-    invoke::any_instance,
-    redirects::FirstHop,
     strip_hop_by_hop,
 };
 use http::{Request, Response};
@@ -46,27 +50,14 @@ impl Default for OutboundSettings {
     }
 }
 
-/// The limits on the connections to each address of one service; `None` means the default.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConnectionLimits {
-    /// The maximum number of connections.
-    pub max: Option<u32>,
-    /// The rate limit on new connections, with a burst of the same size.
-    pub per_second: Option<u32>,
-    /// The maximum age of a connection, with 20% jitter.
-    pub age_max: Option<Duration>,
-    /// How long a connection may be idle before it is closed.
-    pub idle_for: Option<Duration>,
-}
-
 /// Calls external services, keeping connections to each.
 pub struct OutboundClient {
-    pub(crate) settings: OutboundSettings,
-    pub(crate) world: Arc<dyn World>,
-    pub(crate) dns: DnsClient,
+    settings: OutboundSettings,
+    world: Arc<dyn World>,
+    dns: DnsClient,
     proxies: Proxies,
     /// For streamed bodies that a redirect may ask for again.
-    pub(crate) retry_memory: RetryMemory,
+    retry_memory: RetryMemory,
     origins: Mutex<HashMap<Origin, KnownOrigin>>,
 }
 
@@ -152,8 +143,10 @@ impl OutboundClient {
                 own: None,
             },
         };
-        let own = endpoint.own.take();
-        let service = own.unwrap_or_else(|| self.shared(&endpoint.base, endpoint.tls.as_ref()));
+        let service = endpoint
+            .own
+            .take()
+            .unwrap_or_else(|| self.shared(&endpoint.base, endpoint.tls.as_ref()));
         endpoint.own = Some(Arc::clone(service.as_backend()));
         Target::Endpoint(Arc::new(endpoint))
     }
@@ -176,10 +169,26 @@ impl OutboundClient {
         Dialer { connector: Arc::new(connector), world: Arc::clone(&self.world) }
     }
 
-    pub(crate) fn proxy_route(&self, base: &Base) -> Option<Arc<ProxyRoute>> {
+    fn proxy_route(&self, base: &Base) -> Option<Arc<ProxyRoute>> {
+        self.usable_proxies()?.route(base)
+    }
+
+    fn usable_proxies(&self) -> Option<&Proxies> {
         match self.settings.scope {
-            AddressScope::Anywhere => self.proxies.route(base),
+            AddressScope::Anywhere => Some(&self.proxies),
             AddressScope::Public => None,
+        }
+    }
+
+    /// What a service needs in order to connect to those of its addresses that are within `reach`.
+    fn network(&self, reach: Reach) -> Network<'_> {
+        Network {
+            world: &self.world,
+            dns: &self.dns,
+            proxies: self.usable_proxies(),
+            reach,
+            connect_timeout: self.settings.connect_timeout,
+            idle_for: self.settings.idle_for,
         }
     }
 
@@ -193,8 +202,8 @@ impl OutboundClient {
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
     ) -> Arc<External> {
-        let context = (self, Reach::from(self.settings.scope));
-        External::new(name, base, tls, location, limits, Protocol::Http1, context)
+        let network = self.network(self.settings.scope.into());
+        External::new(name, base, tls, location, limits, Protocol::Http1, network)
     }
 
     /// The same for a service at its URL that speaks HTTP/2 even without TLS, as gRPC servers do.
@@ -205,14 +214,14 @@ impl OutboundClient {
         base: &Base,
         limits: ConnectionLimits,
     ) -> Arc<External> {
-        let context = (self, Reach::from(self.settings.scope));
-        External::new(name, base, None, ServiceLocation::Url, limits, Protocol::Http2, context)
+        let network = self.network(self.settings.scope.into());
+        External::new(name, base, None, ServiceLocation::Url, limits, Protocol::Http2, network)
     }
 
     /// The current instances of an endpoint.
     pub(crate) fn instances(&self, endpoint: &HttpEndpoint) -> Arc<Instances> {
         match &endpoint.own {
-            Some(own) => own.instances(),
+            Some(service) => service.instances(),
             None => self.shared(&endpoint.base, endpoint.tls.as_ref()).instances(),
         }
     }
@@ -223,7 +232,7 @@ impl OutboundClient {
     }
 
     /// The same, at those of its addresses that are within `reach`.
-    pub(crate) fn shared_within(
+    fn shared_within(
         &self,
         reach: Reach,
         base: &Base,
@@ -240,8 +249,9 @@ impl OutboundClient {
         if origins.len() >= ORIGINS_MAX {
             // Calls in flight keep their connections; only idle ones are lost.
             let oldest = origins.iter().min_by_key(|(_, known)| known.used);
-            let oldest = oldest.map(|(origin, _)| origin.clone());
-            oldest.and_then(|origin| origins.remove(&origin));
+            if let Some(oldest) = oldest.map(|(origin, _)| origin.clone()) {
+                origins.remove(&oldest);
+            }
         }
         let external = External::new(
             base.root(),
@@ -250,7 +260,7 @@ impl OutboundClient {
             ServiceLocation::Url,
             ConnectionLimits::default(),
             Protocol::Http1,
-            (self, reach),
+            self.network(reach),
         );
         origins.insert(origin, KnownOrigin { external: Arc::clone(&external), used: now });
         external

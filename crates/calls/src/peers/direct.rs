@@ -3,13 +3,14 @@
 //! Its apps can also be reached through a socket, which the store's host relays. Probes decide which way a call takes.
 //! They judge the route, not the runtime: one behind a firewall is alive, and its heartbeats arrive through the relay.
 
+use super::PeerAddress;
 use crate::{
-    CallError, ChannelSettings, ClientTls, PeerAddress, Timeouts, body,
+    CallError, ClientTls, Timeouts, body,
     http_client::{Address, Host, Outgoing, Pool, PoolSettings, Protocol, Security},
     opaque::Opaque,
 };
 use arc_swap::ArcSwap;
-use http::{Request, StatusCode, Uri};
+use http::{Request, StatusCode, Uri, uri::InvalidUri};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
 use std::{
     fmt,
@@ -34,11 +35,27 @@ pub struct DirectRoute {
     world: Arc<dyn World>,
 }
 
+/// Why a probe has closed a [`DirectRoute`].
+#[derive(Debug, thiserror::Error)]
+pub enum RouteClosed {
+    /// The name of the process cannot be part of a path.
+    #[error(transparent)]
+    BadName(#[from] InvalidUri),
+    /// The address belongs to another process.
+    #[error("another runtime answers at {address}")]
+    OtherRuntime {
+        /// The address of the route.
+        address: String,
+    },
+    /// The probe got no response.
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
 fn new_pool(at: &PeerAddress, tls: &Arc<ClientTls>, world: &Arc<dyn World>) -> Opaque<Arc<Pool>> {
-    let ChannelSettings { connect_timeout, idle_for, .. } = ChannelSettings::default();
     let address = Address::Host(Host::near(&at.host, at.port));
     let security = Security::Checked(Some(Arc::clone(tls)));
-    let settings = PoolSettings::peer(connect_timeout, idle_for);
+    let settings = PoolSettings::peer(PoolSettings::CONNECT_TIMEOUT, PoolSettings::IDLE_FOR);
     Opaque::new(Pool::new(address, Protocol::Http2, security, settings, Arc::clone(world)))
 }
 
@@ -63,17 +80,17 @@ impl DirectRoute {
         &'a self,
         name: &'a str,
         deadline: Deadline,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), RouteClosed>> {
         Box::pin(async move {
             let mut request = Request::new(body::empty());
             let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
-            *request.uri_mut() = uri.map_err(|error| error.to_string())?;
+            *request.uri_mut() = uri?;
             let mut request = Outgoing::new(request).await;
             let pool = self.pool();
             let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
                 Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
-                Ok(_) => Err(format!("another runtime answers at {}", pool.name())),
-                Err(error) => Err(error.to_string()),
+                Ok(_) => Err(RouteClosed::OtherRuntime { address: pool.name().to_owned() }),
+                Err(error) => Err(error.into()),
             };
             if probed.is_err() {
                 // The connections may be dead without being closed. Calls in flight keep theirs.

@@ -94,7 +94,8 @@ async fn inbound_limits_count_callers_separately_whatever_their_policy() {
     let stage = Stage::new(&[(200, None)]).await;
     let Target::App(instances) = &stage.target else { panic!("no app") };
     let caller = LimitKey { caller: true, ..LimitKey::default() };
-    let before = Inbound::new("app", limited(two_an_hour(caller)));
+    let limits = CallerLimits::new(Some(two_an_hour(caller)), None, 1);
+    let before = Inbound::new("app", Policy::default(), limits, 0);
     instances.channels()[0].set_inbound(Some(Arc::new(before)));
     let noisy = ("noisy", "/x", "one");
     for _ in 0..2 {

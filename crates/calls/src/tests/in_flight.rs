@@ -4,7 +4,7 @@ use super::{
     policies::Stage,
     servers::{Server, text},
 };
-use crate::{Body, CallError, CallOptions, CallPolicy, Inbound, Target, body};
+use crate::{Body, CallError, CallOptions, CallPolicy, CallerLimits, Inbound, Target, body};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{Method, Response};
@@ -71,7 +71,8 @@ async fn a_permit_is_held_until_the_last_byte() {
 async fn an_inbound_permit_is_held_until_the_last_byte() {
     let (stage, _permits) = halting().await;
     let Target::App(instances) = &stage.target else { panic!("no app") };
-    instances.channels()[0].set_inbound(Some(Arc::new(Inbound::new("app", one_at_a_time()))));
+    let inbound = Inbound::new("app", one_at_a_time().policy().clone(), CallerLimits::default(), 0);
+    instances.channels()[0].set_inbound(Some(Arc::new(inbound)));
     let answer = stage.call(Method::GET, &[], None).await.unwrap();
     let refused = stage.call(Method::GET, &[], None).await.unwrap_err();
     assert!(matches!(refused, CallError::NotAdmitted { .. }), "{refused}");

@@ -10,7 +10,15 @@ use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{collections::HashMap, net::SocketAddr, sync::{Arc, atomic::{AtomicU32, Ordering::SeqCst}}, time::Duration};
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 /// The lookup result for each app; an app without one has no endpoint.
 #[derive(Debug, Default)]

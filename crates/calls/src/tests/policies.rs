@@ -2,9 +2,9 @@
 
 use super::servers::{Server, get, invocation, send, soon, within_long};
 use crate::{
-    AppProtocol::Http, Body, CallError, CallOptions, CallPolicy, CanonicalPath, Directory,
-    HeaderEdits, Inbound, Invocation, Invoker, OutboundClient, OutboundSettings, Phase, RETRY,
-    Registration, Target, body,
+    AppProtocol::Http, Body, CallError, CallOptions, CallPolicy, CallerLimits, CanonicalPath,
+    Directory, HeaderEdits, Inbound, Invocation, Invoker, OutboundClient, OutboundSettings, Phase,
+    RETRY, Registration, Target, body,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::RETRY_AFTER};
 use hyper::body::Incoming;
@@ -179,8 +179,13 @@ async fn an_unsent_retry_does_not_hide_that_the_first_attempt_was_sent() {
     let stage = Stage::new(&[(500, None)]).await;
     let Target::App(instances) = &stage.target else { panic!("no app") };
     let quota = Quota::new(1, Duration::from_secs(3_600));
-    let once = CallPolicy::new(Policy { rate: Some(quota), ..Policy::default() }, 1);
-    instances.channels()[0].set_inbound(Some(Arc::new(Inbound::new("app", once))));
+    let once = Policy { rate: Some(quota), ..Policy::default() };
+    instances.channels()[0].set_inbound(Some(Arc::new(Inbound::new(
+        "app",
+        once,
+        CallerLimits::default(),
+        0,
+    ))));
     let policy = CallPolicy::new(Policy { restraint: None, budget: None, ..restrained() }, 10);
     for nothing_sent in [false, true] {
         let error = stage.call(Method::POST, &[], Some(&policy)).await.unwrap_err();
@@ -278,7 +283,7 @@ async fn an_app_whose_runtime_sheds_calls_is_not_taken_for_broken() {
     let stage = Stage::new(&[(200, None)]).await;
     let Target::App(instances) = &stage.target else { panic!("no app") };
     let once = Policy { rate: Some(Quota::new(1, Duration::from_secs(9))), ..Policy::default() };
-    let inbound = Inbound::new("app", CallPolicy::new(once, 1));
+    let inbound = Inbound::new("app", once, CallerLimits::default(), 0);
     instances.channels()[0].set_inbound(Some(Arc::new(inbound)));
     let breaker =
         BreakerSettings { trip: Trip::ConsecutiveFailures(0), ..BreakerSettings::default() };

@@ -18,7 +18,13 @@ use outrigger_resilience::{
 };
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{sync::{Arc, atomic::{AtomicUsize, Ordering::SeqCst}}, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 pub(super) type Headers = &'static [(&'static str, &'static str)];
 

@@ -1,11 +1,8 @@
 //! Instance selection: by weight, nearest first, and never a suspected or unready instance while there is another.
 
 use crate::{
-    AppChannel,
-    AppProtocol::Http,
-    AppTarget, CallError, CallOptions, CallPolicy, ChannelSettings, Directory, PeerApp,
-    PeerInstance, Target,
-    directory::{REQUIREMENTS, Requirements},
+    AppChannel, AppProtocol::Http, AppTarget, CallError, CallOptions, CallPolicy, ChannelSettings,
+    Directory, PeerApp, PeerInstance, Target, directory::Requirements, marks::REQUIREMENTS,
 };
 use http::{HeaderMap, HeaderValue};
 use outrigger_kernel::World;

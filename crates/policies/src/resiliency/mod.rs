@@ -177,8 +177,7 @@ impl<'a> Policies<'a> {
         let Some(effective) = self.inbound(id)? else { return Ok(None) };
         let seed = world.random();
         let limits = CallerLimits::new(effective.limit, effective.caller_bulkhead, seed);
-        let options = CallOptions { limits, ..CallOptions::default() };
-        Ok(Some(Inbound::new(id, CallPolicy::seeded(effective.policy, 1, seed).with(options))))
+        Ok(Some(Inbound::new(id, effective.policy, limits, seed)))
     }
 
     /// The retry policy that overrides the built-in retries for unreachable apps, if one is defined.

@@ -9,9 +9,14 @@ use outrigger_calls::discovery::{
 };
 use outrigger_kernel::{AppName, BoxFuture, World};
 use outrigger_resources::plain_value;
-use serde_json::{Map, Value};
 use parking_lot::Mutex;
-use std::{collections::HashMap, path::{Path, PathBuf}, sync::Arc, time::Duration};
+use serde_json::{Map, Value};
+use std::{
+    collections::HashMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 /// How long entries read from a file are cached.
 const FILE_CACHE_TTL: Duration = Duration::from_secs(10);

@@ -96,7 +96,6 @@ pub fn format_endpoint(endpoint: &Endpoint) -> String {
     let mut message = match &endpoint.at {
         EndpointAddress::Address(address) => address.to_string(),
         EndpointAddress::Host(host, port) => format!("{host}:{port}"),
-        EndpointAddress::Channel(_) => endpoint.name.to_string(),
     };
     if endpoint.weight != 1 {
         message += &format!(" weight={}", endpoint.weight);

@@ -11,6 +11,10 @@ struct Alias {
 /// Users have alerts and filters for these parts under these names. The first row that fits counts.
 const ALIASES: &[Alias] = &[
     Alias { module: "outrigger_backups", known_as: "outrigger_node::backups" },
+    Alias {
+        module: "outrigger_calls::outbound::redirects",
+        known_as: "outrigger_calls::redirects",
+    },
     Alias { module: "outrigger_changes::handover", known_as: "outrigger_node::reload::handover" },
     Alias {
         module: "outrigger_changes::wording",

@@ -20,10 +20,17 @@ use futures_util::future::join_all;
 use otlp::Otlp;
 use outrigger_calls::OutboundClient;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{Deadline, World, within, whole_micros};
+use outrigger_kernel::{Deadline, World, whole_micros, within};
 use outrigger_server::trace::{FinishedSpan, NoTelemetry, SpanStatus, TelemetrySink};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 pub use target::{Collector, Target, UnsupportedExport, sampling, targets};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

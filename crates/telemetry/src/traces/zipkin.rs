@@ -1,6 +1,5 @@
 //! Zipkin: spans as JSON, version 2 of its API.
 
-use outrigger_kernel::whole_micros;
 use super::{
     error::{ExportError, unusable},
     target::EXPORT_TIMEOUT,
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, header};
 use outrigger_calls::{ServiceUrl, body};
 use outrigger_command::failure::Failure;
+use outrigger_kernel::whole_micros;
 use outrigger_server::trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus};
 use serde_json::{Map, Value, json};
 use std::time::Duration;

@@ -12,8 +12,8 @@ use http::request::Parts;
 use outrigger_kernel::{Mono, World};
 use outrigger_resources::json::Json;
 use outrigger_server::names;
-use serde::Serialize;
 use parking_lot::Mutex;
+use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Past this size the journal keeps nothing more, and refuses to be read.

@@ -5,8 +5,8 @@ use crate::{fault::fits, locked};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE};
 use outrigger_calls::{Body, body};
 use outrigger_resources::json::Json;
-use serde::Deserialize;
 use parking_lot::Mutex;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Deserialize)]

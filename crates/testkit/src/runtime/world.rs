@@ -8,7 +8,16 @@ use outrigger_kernel::{
     sandbox::{Sandbox, schedule_time},
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, future::poll_fn, net::SocketAddr, sync::{Arc, Weak, atomic::{AtomicU64, Ordering::Relaxed}}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    net::SocketAddr,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// An ordinary sleep up to this length is a pause within some work, such as the collection of a batch. Longer ones are timeouts

@@ -16,7 +16,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::try_join_all;
 use http::header;
-use outrigger_kernel::{Deadline, Wall, within, whole_nanos};
+use outrigger_kernel::{Deadline, Wall, whole_nanos, within};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
 use outrigger_resilience::{Algorithm, KeyedRateLimiter, Quota};
 use outrigger_resources::gateway::RateLimit;

@@ -22,6 +22,7 @@ use outrigger_command::failure::Failure;
 use outrigger_kernel::{Wall, World};
 use outrigger_resources::{gateway::ClientValidation, json::without_bom};
 use outrigger_server::{Host, problems::ListedProblem};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::{
     ServerConfig,
     crypto::aws_lc_rs::default_provider,
@@ -29,8 +30,12 @@ use rustls::{
     server::{ClientHello, ParsedCertificate, ResolvesServerCert, danger::ClientCertVerifier},
     sign::CertifiedKey,
 };
-use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeMap, BTreeSet}, net::SocketAddr, path::{Path, PathBuf}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Whether a listener can use these as `tls.crt` and `tls.key`. No reason is given, since it could quote the key.

@@ -10,8 +10,8 @@ use crate::{
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::Space;
 use outrigger_server::observation::EdgeKind;
-use serde_json::{Value, json};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 fn spec(more: Value) -> SloSpec {
@@ -126,10 +126,7 @@ async fn an_alert_ends_for_the_app_for_which_it_began() {
             .unwrap();
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), post).await;
     }
-    assert_eq!(
-        *apps.lock(),
-        ["till firing", "till resolved", "mail firing", "mail resolved"]
-    );
+    assert_eq!(*apps.lock(), ["till firing", "till resolved", "mail firing", "mail resolved"]);
 }
 
 #[tokio::test(start_paused = true)]

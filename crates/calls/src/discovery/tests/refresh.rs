@@ -7,7 +7,15 @@ use super::super::{
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{collections::VecDeque, net::SocketAddr, sync::{Arc, atomic::{AtomicU32, Ordering::SeqCst}}, time::Duration};
+use std::{
+    collections::VecDeque,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 /// A source that returns its results in order, repeating the last.
 #[derive(Debug, Default)]

@@ -5,11 +5,12 @@
 //!
 //! For gRPC only unary calls are stored, and the request message is part of the key.
 
-use super::{CallFallback, ReplayableBody, StaticAnswer};
+use super::ReplayableBody;
 use crate::{
-    Body, Invocation, fault_injection, grpc_wire,
+    Body, CallFallback, Invocation, StaticAnswer, fault_injection, grpc_wire,
+    marks::DEGRADED,
     observed_body::{PolledFrame, observed},
-    response_cache::{DEGRADED, is_no_store},
+    response_cache::is_no_store,
 };
 use bytes::{Bytes, BytesMut};
 use http::{Response, StatusCode, header};
@@ -129,7 +130,7 @@ pub(super) fn keep(
     world: &dyn World,
 ) -> Response<Body> {
     let status = response.status();
-    let limit = fallback.settings.body_max;
+    let limit = fallback.settings().body_max;
     let is_whole = status.is_success() && status != StatusCode::PARTIAL_CONTENT;
     let fits = response.body().size_hint().lower() <= limit as u64;
     // A degraded or fault-injected response must not be stored as a fresh good one.
@@ -137,7 +138,10 @@ pub(super) fn keep(
         && !fault_injection::is_fault_injected(&response);
     let varies = response.headers().get_all(header::VARY).iter().any(|value| value == "*");
     let may_keep = is_whole && fits && is_own && !varies && !is_no_store(response.headers());
-    let Some(request_key) = request_key.filter(|_| may_keep) else { return response };
+    if !may_keep {
+        return response;
+    }
+    let Some(request_key) = request_key else { return response };
     let mut headers = response.headers().clone();
     headers.remove("cache-status");
     headers.remove(header::SET_COOKIE);
@@ -197,7 +201,10 @@ impl Recorder {
                     self.finish();
                 }
                 // The body is too long, or has trailers that apply to this response only.
-                _ => (self.store, self.seen) = (None, BytesMut::new()),
+                _ => {
+                    self.store = None;
+                    self.seen = BytesMut::new();
+                }
             },
             Some(Err(_)) | None => self.store = None,
         }

@@ -14,7 +14,12 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body as _, Frame, SizeHint};
 use outrigger_kernel::{Deadline, World, within};
 use parking_lot::{Mutex, MutexGuard};
-use std::{fmt, pin::Pin, sync::Arc, task::{Context, Poll, ready}};
+use std::{
+    fmt,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 /// A request body that is copied as it is read. Clones share the copy.
 #[derive(Clone)]
@@ -94,7 +99,10 @@ impl Recording {
                 self.seen.extend_from_slice(data);
             }
             // The body is too long, has failed, or has trailers, which are never replayed.
-            _ => (self.is_incomplete, self.seen) = (true, BytesMut::new()),
+            _ => {
+                self.is_incomplete = true;
+                self.seen = BytesMut::new();
+            }
         }
         self.has_ended = self.rest.is_end_stream();
     }

@@ -12,10 +12,13 @@
 
 mod location;
 
+use super::OutboundClient;
 use crate::{
-    Base, Body, BoxError, CallError, ClientTls, Instances, OutboundClient, Timeouts, body,
+    Base, Body, BoxError, CallError, ClientTls, Instances, Timeouts,
+    balancing::Preferred,
+    body,
+    failover::any_instance,
     http_client::{Outgoing, Reach, Spare, Upload, is_local_host, is_public},
-    invoke::{Preferred, any_instance},
     remove_headers,
 };
 use http::{HeaderName, Method, Response, StatusCode, header::LOCATION};
