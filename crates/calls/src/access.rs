@@ -153,7 +153,8 @@ impl CallerPolicy {
         let matching = self.operations.iter().find(|rule| rule.matches(over, path));
         let mut earlier = self.operations.iter().take_while(|rule| Some(*rule) != matching);
         let denial = earlier.find(|rule| {
-            rule.denies_ancestor(over, path) && matching.is_none_or(|it| it.depth() <= rule.depth())
+            rule.denies_ancestor(over, path)
+                && matching.is_none_or(|allowing| allowing.depth() <= rule.depth())
         });
         denial.or(matching)
     }

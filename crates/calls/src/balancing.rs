@@ -227,7 +227,9 @@ impl Target for Balancing<'_> {
                 takes(channel) && !channel.is_unavailable()
             })
             .or_else(|_| balancer.pick_where(constraints, now, random, is_reached))
-            .or_else(|_| balancer.pick_where(constraints, now, random, |it| it.may_be_ready()))
+            .or_else(|_| {
+                balancer.pick_where(constraints, now, random, |channel| channel.may_be_ready())
+            })
             .or_else(|_| balancer.pick_where(constraints, now, random, takes));
         // If no instance qualifies, `Instances::pick` produces the error.
         Some(pick.ok().map(|pick| Chosen { pick, verdict: Arc::default() }))

@@ -63,7 +63,7 @@ pub(crate) fn fits(pattern: &str, text: &str) -> bool {
         return pattern.is_empty() || pattern == text;
     };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(inner) = text.strip_prefix(start).and_then(|it| it.strip_suffix(end)) else {
+    let Some(inner) = text.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else {
         return false;
     };
     middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1)).is_some()

@@ -76,9 +76,9 @@ impl Surroundings {
 /// The variables of this process that a child must not inherit, if it is `given` these. With the `APP_PORT` of a real app, for
 /// example, an app under test could get real calls.
 pub(crate) fn not_inherited(given: &BTreeMap<String, String>) -> Vec<String> {
-    let names = CATALOGUE
-        .iter()
-        .flat_map(|it| it.env.iter().map(ToString::to_string).chain([it.variable()]));
+    let names = CATALOGUE.iter().flat_map(|setting| {
+        setting.env.iter().map(ToString::to_string).chain([setting.variable()])
+    });
     let names = names.filter(|name| name.starts_with("OUTRIGGER_") || name == "APP_PORT");
     names.chain(withheld_variables()).filter(|name| !given.contains_key(name)).collect()
 }

@@ -35,17 +35,21 @@ pub(crate) struct Forward<'a> {
 
 /// The app's runtime refuses the other callbacks. It cannot refuse these over gRPC, where it is called through one of them.
 pub(crate) fn is_of_runtime(path: &CanonicalPath) -> bool {
-    let may_be = path.as_str().as_bytes().get(1).is_some_and(|it| br"dD%;\".contains(it));
+    let may_be = path.as_str().as_bytes().get(1).is_some_and(|byte| br"dD%;\".contains(it));
     may_be
-        && FoldedPath::all(path.as_str())
-            .any(|it| it.is_reserved() && it.as_str().starts_with(crate::api::RUNTIME_NAME))
+        && FoldedPath::all(path.as_str()).any(|folded| {
+            folded.is_reserved() && folded.as_str().starts_with(crate::api::RUNTIME_NAME)
+        })
 }
 
 /// Whether the response may be server-sent events or a stream of gRPC-Web. `backendRequest` limits only the wait for its head, but an app
 /// would take a deadline for the end of the stream.
 fn may_ask_for_stream(headers: &HeaderMap) -> bool {
     let names = |name, media: &str| {
-        headers.get_all(name).iter().any(|it| it.to_str().is_ok_and(|it| it.contains(media)))
+        headers
+            .get_all(name)
+            .iter()
+            .any(|value| value.to_str().is_ok_and(|text| text.contains(media)))
     };
     names(header::ACCEPT, "text/event-stream") || names(header::CONTENT_TYPE, "application/grpc")
 }
@@ -53,7 +57,7 @@ fn may_ask_for_stream(headers: &HeaderMap) -> bool {
 /// A body that waits for its content, which a WebSocket has only after the upgrade.
 fn later_body() -> (oneshot::Sender<Body>, Body) {
     let (sender, receiving) = oneshot::channel::<Body>();
-    let frames = stream::once(receiving).flat_map(|it| BodyStream::new(it.unwrap_or_default()));
+    let frames = stream::once(receiving).flat_map(|body| BodyStream::new(body.unwrap_or_default()));
     (sender, body::streamed(StreamBody::new(frames)))
 }
 
@@ -63,7 +67,8 @@ impl Forward<'_> {
     pub(crate) fn fit_claims(&mut self) -> Option<Shortened> {
         let target_bytes = self.path.as_str().len() + self.head.uri.query().map_or(0, str::len);
         let shortened = Shortened::of(&self.head.headers, target_bytes, self.identity?)?;
-        let is_asked_for = self.rule.policies.iter().any(|it| it.options.omits_large_claims);
+        let is_asked_for =
+            self.rule.policies.iter().any(|policy| policy.options.omits_large_claims);
         if is_asked_for || self.backend.head_limit.refuses(shortened.full_bytes) {
             self.head.headers = shortened.headers;
             return None;
@@ -95,8 +100,9 @@ impl Forward<'_> {
         let timeouts = call.timeouts;
         let sent = self.send(call).await;
         // If the gateway has ended the body, that is the cause of the failure.
-        let reply =
-            sent.map_err(|refusal| ending.and_then(|it| it.get().cloned()).unwrap_or(refusal))?;
+        let reply = sent.map_err(|refusal| {
+            ending.and_then(|ending| ending.get().cloned()).unwrap_or(refusal)
+        })?;
         match shortened {
             Some(shortened) if is_refusal_of_head(&self.head.method, &reply) => {
                 Box::pin(self.send_shortened(shortened, whole, timeouts, reply)).await
@@ -147,7 +153,7 @@ impl Forward<'_> {
     ) -> Result<Reply, Refusal> {
         let target_bytes = call.path.as_str().len() + call.query.map_or(0, str::len);
         let Some(shortened) =
-            self.identity.and_then(|it| Shortened::of(&call.headers, target_bytes, it))
+            self.identity.and_then(|identity| Shortened::of(&call.headers, target_bytes, identity))
         else {
             return self.send(call).await;
         };
@@ -171,7 +177,7 @@ impl Forward<'_> {
         let host = self.host;
         let spec = &self.rule.spec;
         let mut timeouts = Timeouts::stream(host.settings.stream_idle_timeout);
-        if let Some(time) = spec.timeout.filter(|it| !it.is_zero()) {
+        if let Some(time) = spec.timeout.filter(|timeout| !timeout.is_zero()) {
             timeouts = timeouts.end_by(Deadline::after(&*host.world, time));
         }
         match spec.backend_timeout {
@@ -229,7 +235,7 @@ impl Forward<'_> {
         let wait = [self.rule.spec.backend_timeout, self.rule.spec.timeout]
             .into_iter()
             .flatten()
-            .find(|it| !it.is_zero());
+            .find(|timeout| !timeout.is_zero());
         let world = &*self.host.world;
         let timeouts = Timeouts::stream(Duration::MAX)
             .answer_by(Deadline::after(world, wait.unwrap_or(RESPOND_WITHIN)));

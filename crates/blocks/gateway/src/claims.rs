@@ -84,10 +84,11 @@ pub(crate) fn is_refusal_of_head(method: &http::Method, reply: &Reply) -> bool {
         reply
             .headers()
             .get(header::CONTENT_TYPE)
-            .is_some_and(|it| !it.as_bytes().starts_with(b"text/"))
+            .is_some_and(|media_type| !media_type.as_bytes().starts_with(b"text/"))
     };
     // gRPC's C core has no code of its own for this.
-    let text = |name| reply.headers().get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let text =
+        |name| reply.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_of_grpc =
         text("grpc-status") == RESOURCE_EXHAUSTED && text("grpc-message").contains("metadata size");
     is_of_grpc

@@ -64,7 +64,7 @@ impl Network {
     }
 
     pub(crate) fn any_has(all: &[Self], address: IpAddr) -> bool {
-        all.iter().any(|it| it.has(address))
+        all.iter().any(|network| network.has(address))
     }
 
     fn has(self, address: IpAddr) -> bool {
@@ -142,9 +142,10 @@ pub(crate) fn admit(
         );
         chain.push_str(", ");
     }
-    for hop in chain.rsplit(',').map(str::trim).filter(|it| !it.is_empty()) {
-        let hop =
-            hop.parse::<IpAddr>().or_else(|_| hop.parse().map(|it: std::net::SocketAddr| it.ip()));
+    for hop in chain.rsplit(',').map(str::trim).filter(|hop| !hop.is_empty()) {
+        let hop = hop
+            .parse::<IpAddr>()
+            .or_else(|_| hop.parse().map(|socket: std::net::SocketAddr| socket.ip()));
         match hop {
             Ok(hop) if is_trusted(address) => address = hop.to_canonical(),
             // A client that the proxy cannot name must not pass for the proxy.
@@ -174,14 +175,16 @@ pub(crate) fn admit(
 
 /// Whether `X-Forwarded-Proto` says that the client has used TLS. Some proxies append their own scheme, or write that of a WebSocket.
 fn is_secure(schemes: &HeaderValue) -> bool {
-    let of_client = schemes.as_bytes().split(|it| *it == b',').next().unwrap_or_default();
-    ["https", "wss"].iter().any(|it| of_client.trim_ascii().eq_ignore_ascii_case(it.as_bytes()))
+    let of_client = schemes.as_bytes().split(|byte| *byte == b',').next().unwrap_or_default();
+    ["https", "wss"]
+        .iter()
+        .any(|scheme| of_client.trim_ascii().eq_ignore_ascii_case(scheme.as_bytes()))
 }
 
 #[test]
 fn the_first_forwarded_scheme_is_that_of_the_client() {
     let schemes = ["https", "HTTPS, http", "wss", "http", "http,https"];
-    let verdicts = schemes.map(|it| is_secure(&HeaderValue::from_static(it)));
+    let verdicts = schemes.map(|text| is_secure(&HeaderValue::from_static(text)));
     assert_eq!(verdicts, [true, true, true, false, false]);
 }
 
@@ -199,5 +202,7 @@ fn a_network_has_the_addresses_of_its_prefix() {
     assert!(
         !has("10.0.0.0/8", "11.0.0.1") && !has("0.0.0.0/0", "::1") && !has("10.0.0.1", "10.0.0.2")
     );
-    assert!(["10.0.0.0/33", "host", "10.0.0.0/"].iter().all(|it| it.parse::<Network>().is_err()));
+    assert!(
+        ["10.0.0.0/33", "host", "10.0.0.0/"].iter().all(|text| text.parse::<Network>().is_err())
+    );
 }

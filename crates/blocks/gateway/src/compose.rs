@@ -44,7 +44,7 @@ fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Ref
         .collect();
     let mut query = BTreeMap::<_, String>::new();
     for (name, value) in Query(forward.head.uri.query().unwrap_or_default()).pairs() {
-        query.entry(name).and_modify(|it| it.push(',')).or_default().push_str(&value);
+        query.entry(name).and_modify(|values| values.push(',')).or_default().push_str(&value);
     }
     let headers: BTreeMap<_, _> = forward
         .head
@@ -52,7 +52,7 @@ fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Ref
         .iter()
         .map(|(name, it)| (name.as_str(), String::from_utf8_lossy(it.as_bytes())))
         .collect();
-    let claims = forward.identity.map(|it| &it.claims);
+    let claims = forward.identity.map(|identity| &identity.claims);
     Ok(json!({"params": params, "query": query, "headers": headers, "claims": claims}).into())
 }
 
@@ -65,11 +65,12 @@ pub(crate) async fn answer(
     let is_of_whole = |name: &str| {
         ["if-", "range", "accept-encoding", "content-", names::IDEMPOTENCY_KEY]
             .iter()
-            .any(|it| name.starts_with(it))
+            .any(|prefix| name.starts_with(prefix))
     };
     remove_headers(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
     forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
-    let time = forward.rule.spec.timeout.filter(|it| !it.is_zero()).unwrap_or(RESPOND_WITHIN);
+    let time =
+        forward.rule.spec.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(RESPOND_WITHIN);
     let deadline = Deadline::after(&*forward.host.world, time);
     let forward = &*forward;
     let scope = |parts: &BTreeMap<String, Json>| {
@@ -88,7 +89,7 @@ pub(crate) async fn answer(
     loop {
         // A part starts as soon as those that it comes after have ended.
         for part in
-            waiting.extract_if(.., |it| it.after.iter().all(|name| parts.contains_key(name)))
+            waiting.extract_if(.., |part| part.after.iter().all(|name| parts.contains_key(name)))
         {
             let target = part.get.path(&scope(&parts));
             running.push(async move { (part, get(forward, part, target, deadline).await) });
@@ -153,8 +154,8 @@ async fn get(
         .rule
         .spec
         .backend_timeout
-        .filter(|it| !it.is_zero())
-        .map_or(timeouts, |it| timeouts.always_respond_within(it).announced());
+        .filter(|timeout| !timeout.is_zero())
+        .map_or(timeouts, |timeout| timeouts.always_respond_within(timeout).announced());
     let whole = forward.call(forward.head.headers.clone(), body::empty());
     let call = OutsideCall {
         backend: &part.app,
@@ -165,8 +166,12 @@ async fn get(
         timeouts,
         ..whole
     };
-    let reply = Box::pin(forward.send_or_shorten(call, body::empty)).await.map_err(|it| {
-        if it.status == StatusCode::GATEWAY_TIMEOUT { failed(part, it.status) } else { bad() }
+    let reply = Box::pin(forward.send_or_shorten(call, body::empty)).await.map_err(|refusal| {
+        if refusal.status == StatusCode::GATEWAY_TIMEOUT {
+            failed(part, refusal.status)
+        } else {
+            bad()
+        }
     })?;
     match reply.status() {
         StatusCode::NO_CONTENT => Ok(Json::NULL),

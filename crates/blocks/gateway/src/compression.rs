@@ -28,8 +28,8 @@ fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> 
     headers
         .get_all(name)
         .into_iter()
-        .flat_map(|it| it.to_str().unwrap_or_default().split(','))
-        .map(|it| it.replace([' ', '\t'], "").to_ascii_lowercase())
+        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
+        .map(|item| item.replace([' ', '\t'], "").to_ascii_lowercase())
 }
 
 fn accepts_gzip(request: &HeaderMap) -> bool {
@@ -92,7 +92,8 @@ fn applies(settings: &Compression, headers: &HeaderMap) -> bool {
         let listed = listed.to_ascii_lowercase();
         listed.split_once('*').map_or(media == listed, |(start, _)| media.starts_with(start))
     };
-    let is_text = media.starts_with("text/") || TEXT_ENDINGS.iter().any(|it| media.ends_with(it));
+    let is_text =
+        media.starts_with("text/") || TEXT_ENDINGS.iter().any(|ending| media.ends_with(ending));
     let is_wanted =
         if settings.types.is_empty() { is_text } else { settings.types.iter().any(is_listed) };
     // A stream of events would hold its encoder for hours, and gRPC has its own compression.
@@ -100,8 +101,8 @@ fn applies(settings: &Compression, headers: &HeaderMap) -> bool {
     let is_fixed =
         ["content-encoding", "content-range", "content-digest", "repr-digest", "content-md5"]
             .iter()
-            .any(|it| headers.contains_key(*it))
-            || items(headers, header::CACHE_CONTROL).any(|it| it == "no-transform");
+            .any(|name| headers.contains_key(*name))
+            || items(headers, header::CACHE_CONTROL).any(|directive| directive == "no-transform");
     is_wanted && !is_message_stream && !is_fixed
 }
 
@@ -110,14 +111,14 @@ pub(crate) fn apply(settings: &Compression, wishes: Wishes, reply: &mut Reply) {
     if reply.status() != StatusCode::NOT_MODIFIED && !applies(settings, reply.headers()) {
         return;
     }
-    if !items(reply.headers(), header::VARY).any(|it| it == "accept-encoding") {
+    if !items(reply.headers(), header::VARY).any(|name| name == "accept-encoding") {
         reply.headers_mut().append(header::VARY, header::ACCEPT_ENCODING.into());
     }
     if reply.status() == StatusCode::NOT_MODIFIED && wishes.has_gzip_tag {
         mark_tag(reply.headers_mut());
     }
     let is_small = reply.body().is_end_stream()
-        || reply.body().size_hint().upper().is_some_and(|it| it < settings.min_bytes);
+        || reply.body().size_hint().upper().is_some_and(|length| length < settings.min_bytes);
     if !wishes.accepts_gzip
         || is_small
         || [StatusCode::PARTIAL_CONTENT, StatusCode::NOT_MODIFIED].contains(&reply.status())

@@ -53,7 +53,7 @@ fn downloads(host: &Host) -> &Tracker<Arc<Download>> {
 
 /// Lists a response of `backend`, unless it fits into the buffers on its way.
 pub(crate) fn watch(host: &Host, backend: &str, body: &mut Body) {
-    if body.size_hint().upper().is_some_and(|it| it <= REPLAY_BYTES_MAX as u64) {
+    if body.size_hint().upper().is_some_and(|length| length <= REPLAY_BYTES_MAX as u64) {
         return;
     }
     let state = Mutex::new(State {
@@ -69,7 +69,7 @@ pub(crate) fn watch(host: &Host, backend: &str, body: &mut Body) {
 }
 
 pub(crate) fn end_stalled(host: &Host) {
-    let all = downloads(host).select(|it| Some(Arc::clone(it)));
+    let all = downloads(host).select(|download| Some(Arc::clone(download)));
     let mut by_backend = BTreeMap::<&str, Vec<_>>::new();
     for download in &all {
         by_backend
@@ -78,7 +78,8 @@ pub(crate) fn end_stalled(host: &Host) {
             .extend(download.state().unread_since.map(|since| (since, download)));
     }
     for (backend, mut unread) in by_backend {
-        let is_endpoint = host.components.load().endpoints.iter().any(|it| it == backend);
+        let is_endpoint =
+            host.components.load().endpoints.iter().any(|endpoint| endpoint == backend);
         unread.sort_by_key(|(since, _)| *since);
         unread.truncate(unread.len().saturating_sub(if is_endpoint {
             OF_ENDPOINT_MAX

@@ -66,8 +66,8 @@ fn listed(
     let values = spec
         .headers
         .iter()
-        .map(|it| shown("", it))
-        .chain(spec.query.iter().map(|it| shown("?", it)));
+        .map(|wanted| shown("", wanted))
+        .chain(spec.query.iter().map(|wanted| shown("?", wanted)));
     let words = rule
         .is_grpc
         .then_some("gRPC")
@@ -76,14 +76,15 @@ fn listed(
         .map(str::to_owned)
         .chain([path])
         .chain(values);
-    let weighted = |it: &Backend| {
+    let weighted = |backend: &Backend| {
         if rule.backends.len() > 1 {
-            format!("{} ({})", it.name, it.weight)
+            format!("{} ({})", backend.name, backend.weight)
         } else {
-            it.name.clone()
+            backend.name.clone()
         }
     };
-    let to = rule.spec.filters.redirect.as_ref().map(|it| format!("redirect {}", it.status));
+    let to =
+        rule.spec.filters.redirect.as_ref().map(|redirect| format!("redirect {}", redirect.status));
     let pattern = if pattern.is_empty() {
         crate::matching::pattern(&site.listener.hostname)
     } else {
@@ -101,7 +102,7 @@ fn listed(
         policy: rule
             .policies
             .iter()
-            .map(|it| it.name.clone())
+            .map(|policy| policy.name.clone())
             .reduce(|all, next| format!("{all}, {next}")),
         to: to.unwrap_or_else(|| rule.backends.iter().map(weighted).collect::<Vec<_>>().join(", ")),
         origin: rule.spec.origin.to_string(),
@@ -137,7 +138,7 @@ fn outcome(
     let path = filters::rewrite(
         path,
         &entry.spec.path,
-        filters.redirect.as_ref().map_or(filters.path.as_ref(), |it| it.path.as_ref()),
+        filters.redirect.as_ref().map_or(filters.path.as_ref(), |redirect| redirect.path.as_ref()),
     )?;
     if let Some(to) = &filters.redirect {
         let authority =
@@ -156,7 +157,7 @@ fn outcome(
         )));
     }
     rule.request.apply(&mut headers);
-    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
     let start = [
         format!("{method} {path}{query}"),
         format!("host: {}", filters.hostname.as_deref().unwrap_or(host)),
@@ -167,8 +168,8 @@ fn outcome(
     let backends = rule
         .backends
         .iter()
-        .filter(|it| it.composition.is_none())
-        .map(|it| it.name.clone())
+        .filter(|backend| backend.composition.is_none())
+        .map(|backend| backend.name.clone())
         .collect();
     Ok(Explained { outcome: start.into_iter().chain(lines).collect(), backends, rules: Vec::new() })
 }
@@ -181,7 +182,7 @@ impl Table {
         for (address, site) in self
             .ports
             .iter()
-            .flat_map(|(address, sites)| sites.values().map(move |it| (address, it)))
+            .flat_map(|(address, sites)| sites.values().map(move |site| (address, site)))
         {
             let mut hosts: Vec<_> = site.hosts.0.iter().collect();
             hosts.sort_by_key(|(pattern, _)| {
@@ -189,12 +190,13 @@ impl Table {
             });
             for (pattern, paths) in hosts {
                 for (at, entry) in paths.all.iter().enumerate() {
-                    let earlier = paths.all[..at]
-                        .iter()
-                        .find(|it| it.spec == entry.spec && it.rule.is_grpc == entry.rule.is_grpc);
+                    let earlier = paths.all[..at].iter().find(|other| {
+                        other.spec == entry.spec && other.rule.is_grpc == entry.rule.is_grpc
+                    });
                     let has_target = entry.rule.backend(0).is_some()
                         || entry.rule.spec.filters.redirect.is_some();
-                    let verdict = earlier.map(|it| format!("{} has the same match", it.rule.name));
+                    let verdict =
+                        earlier.map(|earlier| format!("{} has the same match", earlier.rule.name));
                     let verdict = verdict
                         .or((!has_target).then(|| "it has no backend".to_owned()))
                         .unwrap_or_default();
@@ -208,13 +210,14 @@ impl Table {
     fn address_for(&self, url: &Uri) -> Option<&SocketAddr> {
         let mut addresses = self.ports.keys();
         if let Some(port) = url.port_u16() {
-            return addresses.find(|it| it.port() == port);
+            return addresses.find(|address| address.port() == port);
         }
         if self.ports.len() == 1 {
             return addresses.next();
         }
         let is_secure = url.scheme_str() == Some("https");
-        addresses.find(|it| self.ports[it].values().any(|site| site.is_secure() == is_secure))
+        addresses
+            .find(|address| self.ports[address].values().any(|site| site.is_secure() == is_secure))
     }
 
     /// What becomes of a request that passes the policy. Without a port in `url`, the first listener for its scheme is meant.
@@ -238,7 +241,7 @@ impl Table {
         };
         let is_grpc = headers
             .get(http::header::CONTENT_TYPE)
-            .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+            .is_some_and(|media_type| media_type.as_bytes().starts_with(b"application/grpc"));
         let asked = Asked {
             method,
             host: &host,
@@ -250,11 +253,13 @@ impl Table {
         let chosen = routing::choose(site, &asked, &mut Vec::new(), true)
             .and_then(|entry| routing::refuse_bypass(site, &asked, &path, entry).map(|()| entry));
         let mut rules = Vec::new();
-        for (pattern, paths) in patterns(&host).filter_map(|it| site.hosts.0.get_key_value(it)) {
+        for (pattern, paths) in
+            patterns(&host).filter_map(|pattern| site.hosts.0.get_key_value(pattern))
+        {
             rules.extend(paths.all.iter().map(|entry| {
                 let verdict = match entry.mismatch(&asked) {
                     Some(mismatch) => verdict_of(mismatch),
-                    None if chosen.as_ref().is_ok_and(|it| std::ptr::eq(*it, &**entry)) => {
+                    None if chosen.as_ref().is_ok_and(|winner| std::ptr::eq(*winner, &**entry)) => {
                         "wins".to_owned()
                     }
                     None => "matches, but comes later".to_owned(),
@@ -265,8 +270,9 @@ impl Table {
         let explained = chosen.and_then(|entry| outcome(entry, method, url, &host, path, headers));
         Ok(Explained {
             rules,
-            ..explained
-                .unwrap_or_else(|it| answered(format!("{}: {}", it.status.as_u16(), it.detail)))
+            ..explained.unwrap_or_else(|refusal| {
+                answered(format!("{}: {}", refusal.status.as_u16(), refusal.detail))
+            })
         })
     }
 }

@@ -59,7 +59,7 @@ fn json(status: StatusCode, content: Body) -> Reply {
 }
 
 fn is_protocol(name: &HeaderName) -> bool {
-    ["grpc-", "content-", "accept"].iter().any(|it| name.as_str().starts_with(it))
+    ["grpc-", "content-", "accept"].iter().any(|prefix| name.as_str().starts_with(prefix))
         && name != header::ACCEPT_LANGUAGE
 }
 
@@ -78,7 +78,7 @@ fn prefixed(prefix: &str, metadata: &HeaderMap) -> Vec<(HeaderName, HeaderValue)
 fn is_withheld(name: &HeaderName, rule: &Rule, backend: &Backend) -> bool {
     is_reserved(name)
         || is_spelling_of(name, &CLIENT_CERTIFICATE)
-        || rule.policies.iter().any(|it| it.replaces_header(name))
+        || rule.policies.iter().any(|policy| policy.replaces_header(name))
         || rule.request.removes(name)
         || backend.request.removes(name)
 }
@@ -93,10 +93,10 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
         .collect();
     headers.extend(named);
     outrigger_calls::strip_hop_by_hop(&mut headers);
-    let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_.".contains(&it);
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     remove_headers(&mut headers, |name| is_protocol(name) || !name.as_str().bytes().all(is_legal));
-    let is_base64 = |it: &HeaderValue| {
-        it.to_str().is_ok_and(|it| STANDARD_NO_PAD.decode(it.trim_end_matches('=')).is_ok())
+    let is_base64 = |value: &HeaderValue| {
+        value.to_str().is_ok_and(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).is_ok())
     };
     if let Some((name, _)) =
         headers.iter().find(|(name, it)| name.as_str().ends_with("-bin") && !is_base64(it))
@@ -180,6 +180,6 @@ fn lines(first: Vec<u8>, messages: Messages) -> Body {
         }
     });
     body::streamed(StreamBody::new(
-        stream::iter([first]).chain(rest).map(|it| Ok::<_, BoxError>(Frame::data(it.into()))),
+        stream::iter([first]).chain(rest).map(|chunk| Ok::<_, BoxError>(Frame::data(chunk.into()))),
     ))
 }

@@ -30,7 +30,7 @@ impl Identity {
     }
 
     pub(crate) fn subject(&self) -> Option<&str> {
-        self.subject.to_str().ok().filter(|it| !it.is_empty())
+        self.subject.to_str().ok().filter(|subject| !subject.is_empty())
     }
 
     pub(crate) fn write_to(&self, headers: &mut HeaderMap) {

@@ -140,8 +140,8 @@ impl Keys {
                     || Arc::new(Identity::of(json!({"sub": subject, "roles": roles, "key": name})));
                 let identity = before
                     .as_ref()
-                    .and_then(|it| it.get(&hash))
-                    .map_or_else(new, |it| Arc::clone(&it.identity));
+                    .and_then(|keys| keys.get(&hash))
+                    .map_or_else(new, |key| Arc::clone(&key.identity));
                 (hash, KnownKey { identity, expires_ms })
             };
             self.known.store(Some(Arc::new(all.into_iter().map(known).collect())));

@@ -72,7 +72,7 @@ fn expression(wanted: &ValueMatch) -> Result<Option<Regex>, MatchError> {
 }
 
 fn fits(wanted: &ValueMatch, expression: Option<&Regex>, value: &str) -> bool {
-    expression.map_or(wanted.value == value, |it| it.is_match(value))
+    expression.map_or(wanted.value == value, |expression| expression.is_match(value))
 }
 
 /// The patterns that cover `host`, the most specific first.
@@ -101,7 +101,7 @@ impl Entry {
         let headers = spec
             .headers
             .iter()
-            .map(|it| Ok((header_name(&it.name)?, expression(it)?)))
+            .map(|wanted| Ok((header_name(&wanted.name)?, expression(wanted)?)))
             .collect::<Result<_, MatchError>>()?;
         let query = spec.query.iter().map(expression).collect::<Result<_, _>>()?;
         Ok(Self { rule: Arc::clone(rule), spec, path, headers, query })
@@ -136,7 +136,7 @@ impl Entry {
             return Some(Mismatch::Path);
         } else if self.rule.is_grpc && !asked.is_grpc {
             return Some(Mismatch::Protocol);
-        } else if method.is_some_and(|it| it != asked.method) {
+        } else if method.is_some_and(|method| method != asked.method) {
             return Some(Mismatch::Method);
         }
         for (wanted, (name, expression)) in self.spec.headers.iter().zip(&self.headers) {
@@ -144,7 +144,7 @@ impl Entry {
                 .headers
                 .get_all(name)
                 .iter()
-                .map(|it| String::from_utf8_lossy(it.as_bytes()))
+                .map(|value| String::from_utf8_lossy(value.as_bytes()))
                 .collect();
             if values.is_empty() || !fits(wanted, expression.as_ref(), &values.join(",")) {
                 return Some(Mismatch::Header(&wanted.name));
@@ -155,7 +155,7 @@ impl Entry {
         };
         let mut query = self.spec.query.iter().zip(&self.query);
         let wrong = query.find(|(wanted, expression)| {
-            !value(&wanted.name).is_some_and(|it| fits(wanted, expression.as_ref(), &it))
+            !value(&wanted.name).is_some_and(|text| fits(wanted, expression.as_ref(), &text))
         });
         wrong.map(|(wanted, _)| Mismatch::QueryParameter(&wanted.name))
     }
@@ -179,8 +179,8 @@ pub(crate) struct Paths {
 impl Paths {
     /// Must follow the last change of `all`.
     pub(crate) fn index(&mut self) {
-        self.all.sort_by_cached_key(|it| it.precedence());
-        for (at, Match { kind, path, .. }) in self.all.iter().map(|it| &it.spec).enumerate() {
+        self.all.sort_by_cached_key(|entry| entry.precedence());
+        for (at, Match { kind, path, .. }) in self.all.iter().map(|entry| &entry.spec).enumerate() {
             match kind {
                 PathMatch::Exact => self.exact.entry(path.clone()).or_default().push(at),
                 PathMatch::Regex => self.expressions.push(at),
@@ -231,12 +231,12 @@ impl Hosts {
         let is_announced = move |name: &str| {
             let lines = preflight.headers.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS);
             let mut names =
-                lines.iter().filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(','));
-            names.any(|it| it.trim().eq_ignore_ascii_case(name))
+                lines.iter().filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
+            names.any(|listed| listed.trim().eq_ignore_ascii_case(name))
         };
         patterns(preflight.host)
-            .filter_map(|it| self.0.get(it))
-            .flat_map(move |it| it.candidates(preflight.path))
+            .filter_map(|pattern| self.0.get(pattern))
+            .flat_map(move |paths| paths.candidates(preflight.path))
             .filter(move |entry| {
                 matches!(entry.mismatch(&preflight), Some(Mismatch::Header(name)) if is_announced(name))
             })
@@ -249,8 +249,8 @@ impl Hosts {
         looked_at: &mut Vec<HeaderName>,
     ) -> Option<&Arc<Entry>> {
         patterns(asked.host)
-            .filter_map(|it| self.0.get(it))
-            .flat_map(|it| it.candidates(asked.path))
+            .filter_map(|pattern| self.0.get(pattern))
+            .flat_map(|paths| paths.candidates(asked.path))
             .find(|entry| {
                 let mismatch = entry.mismatch(asked);
                 if matches!(mismatch, None | Some(Mismatch::Header(_))) {

@@ -156,7 +156,7 @@ impl http_body::Body for Copied {
         let part = ready!(self.parts.poll_recv(cx))
             .ok_or("the original request has ended early, or its copy has fallen behind")?;
         self.bytes_left = match &part {
-            Some((data, _)) => self.bytes_left.map(|it| it.saturating_sub(data.len() as u64)),
+            Some((data, _)) => self.bytes_left.map(|left| left.saturating_sub(data.len() as u64)),
             None => Some(0),
         };
         Poll::Ready(part.map(|(data, _)| Ok(Frame::data(data))))

@@ -86,7 +86,7 @@ impl Gateway {
         settings: &GatewaySettings,
         previous: Option<&Arc<Self>>,
     ) -> Result<Self, Failure> {
-        let tls = Tls::open(&table, &settings.tls_dir, previous.map(|it| &it.tls))?;
+        let tls = Tls::open(&table, &settings.tls_dir, previous.map(|gateway| &gateway.tls))?;
         let mut ports = BTreeMap::new();
         for address in table.ports.keys() {
             if table.has_proxy_protocol(address) && settings.trusted_proxies.is_empty() {
@@ -97,7 +97,7 @@ impl Gateway {
                 )
                 .help("name the addresses of the load balancer with --trusted-proxies"));
             }
-            let port = match previous.and_then(|it| it.ports.get(address)) {
+            let port = match previous.and_then(|gateway| gateway.ports.get(address)) {
                 Some(port) => Arc::clone(port),
                 None => bind(*address).map_err(|why| {
                     let what = format!("the gateway cannot listen at {address}");
@@ -138,7 +138,7 @@ impl Gateway {
     ) {
         let gone = previous
             .iter()
-            .flat_map(|it| &it.ports)
+            .flat_map(|gateway| &gateway.ports)
             .filter(|(address, _)| !self.ports.contains_key(address));
         for (_, port) in gone {
             port.stop.cancel();
@@ -170,9 +170,9 @@ impl ClientRequests for Served {
     }
 
     fn expects_proxy_header(&self, peer: IpAddr) -> bool {
-        Gateway::among(&self.host.components.load()).is_some_and(|it| {
-            it.table.has_proxy_protocol(&self.address)
-                && Network::any_has(&it.settings.trusted_proxies, peer)
+        Gateway::among(&self.host.components.load()).is_some_and(|gateway| {
+            gateway.table.has_proxy_protocol(&self.address)
+                && Network::any_has(&gateway.settings.trusted_proxies, peer)
         })
     }
 

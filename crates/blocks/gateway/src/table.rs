@@ -86,19 +86,27 @@ fn refuse_ways_around_certificates(
     listeners: &[Declared<'_>],
     routes: &[Compiled<'_>],
 ) -> Result<(), Failure> {
-    let with_backends =
-        routes.iter().filter(|it| it.route.rules.iter().any(|rule| !rule.backends.is_empty()));
+    let with_backends = routes
+        .iter()
+        .filter(|route| route.route.rules.iter().any(|rule| !rule.backends.is_empty()));
     for Compiled { resource, route, .. } in with_backends {
         let is_implied = |declared: &&Declared<'_>| {
-            let mut whole_gateways =
-                route.parents.iter().filter(|it| it.listener.is_none() && it.port.is_none());
+            let mut whole_gateways = route
+                .parents
+                .iter()
+                .filter(|parent| parent.listener.is_none() && parent.port.is_none());
             route.parents.is_empty()
-                || whole_gateways
-                    .any(|parent| declared.gateway.is_some_and(|it| it.head.name == parent.gateway))
+                || whole_gateways.any(|parent| {
+                    declared.gateway.is_some_and(|gateway| gateway.head.name == parent.gateway)
+                })
         };
         let (guarded, open): (Vec<_>, Vec<_>) =
-            listeners.iter().filter(is_implied).partition(|it| {
-                it.options.client_validation.as_ref().is_some_and(|it| !it.is_optional)
+            listeners.iter().filter(is_implied).partition(|declared| {
+                declared
+                    .options
+                    .client_validation
+                    .as_ref()
+                    .is_some_and(|validation| !validation.is_optional)
             });
         if !guarded.is_empty()
             && let Some(open) = open.first()
@@ -126,7 +134,9 @@ impl Table {
         context: &MiddlewareContext,
         previous: Option<&Self>,
     ) -> Result<Self, Failure> {
-        let specs = || resources.iter().filter_map(|it| Some((*it, it.spec.as_ref().ok()?)));
+        let specs = || {
+            resources.iter().filter_map(|resource| Some((*resource, resource.spec.as_ref().ok()?)))
+        };
         let mut table = Self::default();
         let mut names = BTreeSet::new();
         for (resource @ GatewayResource { head, kind, origin, .. }, spec) in specs() {
@@ -139,7 +149,7 @@ impl Table {
             }
             match spec {
                 Spec::Policy(spec) => {
-                    let old = previous.and_then(|it| it.named.policies.get(&name));
+                    let old = previous.and_then(|table| table.named.policies.get(&name));
                     let policy = Policy::new(resource, spec, context, old)
                         .map_err(|why| refused(origin, why))?;
                     table.named.policies.insert(name, policy);
@@ -161,17 +171,21 @@ impl Table {
             }
         }
         refuse_ways_around_certificates(&listeners, &routes)?;
-        let mut unused: BTreeSet<_> = routes.iter().map(|it| &it.resource.head.name).collect();
+        let mut unused: BTreeSet<_> =
+            routes.iter().map(|route| &route.resource.head.name).collect();
         for Declared { gateway, listener, options } in listeners {
             let site = Arc::new(Site::new(
-                gateway.map(|it| &*it.head.name),
+                gateway.map(|gateway| &*gateway.head.name),
                 listener,
                 options,
                 &routes,
                 &mut unused,
             ));
             table.listen(&site).map_err(|why| {
-                refused(&gateway.map_or(Origin::file("".as_ref()), |it| it.origin.clone()), why)
+                refused(
+                    &gateway.map_or(Origin::file("".as_ref()), |gateway| gateway.origin.clone()),
+                    why,
+                )
             })?;
         }
         table.notices.extend(unused.iter().map(|name| {
@@ -190,10 +204,11 @@ impl Table {
             let Ok(Spec::Gateway(all)) = &resource.spec else { continue };
             let name = &resource.head.name;
             let mut options = resource.gateway_options();
-            self.notices
-                .extend(options.notices.iter().map(|it| format!("in the Gateway {name}, {it}")));
+            self.notices.extend(
+                options.notices.iter().map(|notice| format!("in the Gateway {name}, {notice}")),
+            );
             self.named.has_client_certificates |=
-                options.listeners.iter().any(|it| it.client_validation.is_some());
+                options.listeners.iter().any(|listener| listener.client_validation.is_some());
             options.listeners.resize_with(all.len(), ListenerOptions::default);
             listeners.extend(all.iter().zip(options.listeners).map(|(it, options)| Declared {
                 gateway: Some(resource),
@@ -215,9 +230,10 @@ impl Table {
                 options: ListenerOptions::default(),
             });
         }
-        let has_http = listeners.iter().any(|it| !is_secure(&it.listener, &it.options));
-        let with_acme = listeners.iter().find(|it| it.options.acme.is_some());
-        if !has_http && let Some(gateway) = with_acme.and_then(|it| it.gateway) {
+        let has_http =
+            listeners.iter().any(|declared| !is_secure(&declared.listener, &declared.options));
+        let with_acme = listeners.iter().find(|declared| declared.options.acme.is_some());
+        if !has_http && let Some(gateway) = with_acme.and_then(|declared| declared.gateway) {
             return Err(refused(
                 &gateway.origin,
                 "ACME needs a listener for HTTP too, which the authority reaches at port 80",
@@ -236,7 +252,7 @@ impl Table {
         let resolved = Resolved::of(resource).map_err(|why| refused(&resource.origin, why))?;
         let resolved = Arc::new(resolved);
         self.services
-            .add(&resolved, &context.outbound, previous.map(|it| &it.services))
+            .add(&resolved, &context.outbound, previous.map(|table| &table.services))
             .map_err(|why| refused(&resource.origin, why))?;
         let mut entries = Vec::new();
         for (at, spec) in route.rules.iter().enumerate() {
@@ -259,7 +275,7 @@ impl Table {
         let local = addresses.is_empty().then_some(Ipv4Addr::LOCALHOST.into());
         for address in addresses.iter().copied().chain(local) {
             let sites = self.ports.entry(SocketAddr::new(address, *port)).or_default();
-            if sites.values().any(|it| it.is_secure() != site.is_secure()) {
+            if sites.values().any(|other| other.is_secure() != site.is_secure()) {
                 return Err(PortConflict::Schemes { port: *port });
             }
             let has_other_clients = |other: &Arc<Site>| {
@@ -287,26 +303,27 @@ impl Table {
     /// The files that were read for its policies: OpenAPI documents, `.proto` files, and all that these refer to.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
-        let files: BTreeSet<_> = self.named.policies.values().flat_map(|it| it.files()).collect();
+        let files: BTreeSet<_> =
+            self.named.policies.values().flat_map(|policy| policy.files()).collect();
         files.into_iter().cloned().collect()
     }
 
     /// What its policies have noticed, as problems of `app`.
     pub(crate) fn policy_problems(&self, app: &str) -> Vec<ListedProblem> {
-        self.named.policies.values().flat_map(|it| it.problems(app)).collect()
+        self.named.policies.values().flat_map(|policy| policy.problems(app)).collect()
     }
 
     pub(crate) fn has_proxy_protocol(&self, address: &SocketAddr) -> bool {
         self.ports
             .get(address)
             .and_then(|sites| sites.values().next())
-            .is_some_and(|it| it.options.has_proxy_protocol)
+            .is_some_and(|site| site.options.has_proxy_protocol)
     }
 
     /// The listener for `host` at an address: the most specific one, whatever its routes.
     pub(crate) fn site(&self, address: &SocketAddr, host: &str) -> Option<&Arc<Site>> {
         let sites = self.ports.get(address)?;
-        patterns(host).find_map(|it| sites.get(it))
+        patterns(host).find_map(|pattern| sites.get(pattern))
     }
 }
 
@@ -329,16 +346,19 @@ impl Site {
         };
         for Compiled { resource, route, entries } in routes {
             if !options.route_kinds.is_empty()
-                && !options.route_kinds.iter().any(|it| it == resource.kind)
+                && !options.route_kinds.iter().any(|kind| kind == resource.kind)
             {
                 continue;
             }
             let is_attached = gateway.is_none_or(|name| {
                 route.parents.is_empty()
-                    || route.parents.iter().any(|it| {
-                        it.gateway == name
-                            && it.listener.as_ref().is_none_or(|it| *it == listener.name)
-                            && it.port.is_none_or(|it| it == listener.port)
+                    || route.parents.iter().any(|parent| {
+                        parent.gateway == name
+                            && parent
+                                .listener
+                                .as_ref()
+                                .is_none_or(|wanted| *wanted == listener.name)
+                            && parent.port.is_none_or(|port| port == listener.port)
                     })
             });
             if !is_attached {
@@ -347,7 +367,7 @@ impl Site {
             let names = route
                 .hostnames
                 .iter()
-                .map(|it| pattern(it))
+                .map(|hostname| pattern(hostname))
                 .chain(route.hostnames.is_empty().then_some(""));
             let served: BTreeSet<_> =
                 names.filter(|name| covers(name, own) || covers(own, name)).collect();

@@ -163,7 +163,8 @@ pub(crate) async fn pass(
         }
         _ => {
             let places = host.part().get_or_init(Places::default);
-            let is_endpoint = host.components.load().endpoints.iter().any(|it| it == backend);
+            let is_endpoint =
+                host.components.load().endpoints.iter().any(|endpoint| endpoint == backend);
             let places = if is_endpoint { &places.to_endpoints } else { &places.to_apps };
             let place = Arc::clone(places).try_acquire_owned().map_err(|_| too_many())?;
             let (body, ending) = guard(host, body, bytes_max, Some(place));

@@ -58,6 +58,10 @@ fn last_callee<'a>(hours: &'a [Vec<Edge>], guessed: &str) -> Option<&'a str> {
         edge.target.rsplit('/').next() == id && (edge.target != guessed || !is_unresolved(edge))
     };
     hours.iter().find_map(|calls| {
-        calls.iter().filter(is_known).map(|edge| &*edge.target).min_by_key(|it| *it != guessed)
+        calls
+            .iter()
+            .filter(is_known)
+            .map(|edge| &*edge.target)
+            .min_by_key(|target| *target != guessed)
     })
 }

@@ -185,7 +185,7 @@ impl Diagnostics for InsightBlock {
     fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(async move {
             let dropped = Insight::of(host)
-                .map(|it| metrics::dropped(it.recorder.dropped.load(Ordering::Relaxed)));
+                .map(|insight| metrics::dropped(insight.recorder.dropped.load(Ordering::Relaxed)));
             Ok(statuses(host, apps)
                 .await?
                 .iter()

@@ -99,12 +99,13 @@ impl Counts {
         for (bucket, count) in all.iter().enumerate().filter(|(_, count)| **count > 0) {
             let count = *count as f64;
             if rank <= count {
-                let upper =
-                    BOUNDS_US.get(bucket).map_or(self.longest_us, |it| self.longest_us.min(*it));
+                let upper = BOUNDS_US
+                    .get(bucket)
+                    .map_or(self.longest_us, |bound| self.longest_us.min(*bound));
                 let lower = bucket
                     .checked_sub(1)
                     .and_then(|below| BOUNDS_US.get(below))
-                    .map_or(self.shortest_us, |it| self.shortest_us.max(*it))
+                    .map_or(self.shortest_us, |bound| self.shortest_us.max(*bound))
                     .min(upper);
                 return Some(
                     (lower as f64 + (upper - lower) as f64 * rank / count).round() / 1_000.0,
@@ -163,7 +164,8 @@ pub(crate) fn push_without_ids(out: &mut String, path: &str, is_path: bool) {
 
 /// A segment of a path without its last `.` or `:`, if only letters follow that.
 fn without_suffix(segment: &str) -> &str {
-    let is_word = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_alphabetic());
+    let is_word =
+        |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphabetic());
     let parts = segment.rsplit_once(['.', ':']).filter(|(_, suffix)| is_word(suffix));
     parts.map_or(segment, |(stem, _)| stem)
 }
@@ -186,16 +188,18 @@ fn is_id(word: &str) -> bool {
 
 /// Whether a word is a name with one short number inside, such as `x509certificates`.
 fn has_inner_number(word: &str) -> bool {
-    let from_number = word.trim_start_matches(|it: char| it.is_ascii_alphabetic());
-    let rest = from_number.trim_start_matches(|it: char| it.is_ascii_digit());
+    let from_number = word.trim_start_matches(|character: char| character.is_ascii_alphabetic());
+    let rest = from_number.trim_start_matches(|character: char| character.is_ascii_digit());
     from_number.len() - rest.len() <= 5
         && rest.len() >= 4
-        && rest.bytes().all(|it| it.is_ascii_alphabetic())
+        && rest.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 
 /// Whether a word is a name with one or two short numbers, such as `computeSha256Checksum`.
 fn is_camel_case(word: &str) -> bool {
-    let mut numbers = word.split(|it: char| !it.is_ascii_digit()).filter(|it| !it.is_empty());
+    let mut numbers = word
+        .split(|character: char| !character.is_ascii_digit())
+        .filter(|digits| !digits.is_empty());
     let is_natural = |pair: &[u8]| match pair[0] {
         b'A'..=b'Z' => pair[1].is_ascii_lowercase(),
         b'0'..=b'9' => !pair[1].is_ascii_lowercase(),

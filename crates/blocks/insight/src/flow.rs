@@ -22,8 +22,8 @@ pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<EventFlow> {
                 return;
             };
             let certain =
-                &ancestors[path.iter().rposition(|it| it.is_parent_guessed).unwrap_or(0)..];
-            if let Some(handled) = certain.iter().rfind(|it| it.kind == EdgeKind::Delivery) {
+                &ancestors[path.iter().rposition(|span| span.is_parent_guessed).unwrap_or(0)..];
+            if let Some(handled) = certain.iter().rfind(|span| span.kind == EdgeKind::Delivery) {
                 let published = (span.app.clone(), name(&span.target, &span.operation));
                 causes
                     .entry(published)

@@ -41,9 +41,11 @@ pub(crate) fn of_slo(slo: &SloStatus) -> Vec<Sample> {
             [&*slo.app, &slo.name].into_iter().chain(more).map(ToOwned::to_owned).collect();
         Sample { gauge, labels, value }
     };
-    let rates =
-        slo.burn_rates.iter().filter_map(|it| Some(sample(burn_rate, Some(&it.window), it.rate?)));
-    let is_firing = |severity| slo.alert.as_ref().is_some_and(|it| it.severity == severity);
+    let rates = slo
+        .burn_rates
+        .iter()
+        .filter_map(|burn| Some(sample(burn_rate, Some(&burn.window), burn.rate?)));
+    let is_firing = |severity| slo.alert.as_ref().is_some_and(|alert| alert.severity == severity);
     let alerts = ["page", "ticket"]
         .map(|severity| sample(alert, Some(severity), is_firing(severity).into()));
     rates

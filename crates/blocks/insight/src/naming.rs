@@ -25,9 +25,9 @@ pub(crate) struct Naming<'a> {
 impl Naming<'_> {
     /// Whether an SLO needs an edge of this name, and an app with so many `edges` has room for it.
     pub(crate) fn keeps(self, edges: usize, kind: EdgeKind, target: &str, operation: &str) -> bool {
-        let needs = |it: &Objective| {
-            let named = if operation == OTHER { &it.target } else { &it.operation };
-            named.is_some() && it.watches(self.app, kind, target, operation)
+        let needs = |objective: &Objective| {
+            let named = if operation == OTHER { &objective.target } else { &objective.operation };
+            named.is_some() && objective.watches(self.app, kind, target, operation)
         };
         edges < WATCHED_EDGES_MAX && self.objectives.iter().any(needs)
     }
@@ -35,8 +35,9 @@ impl Naming<'_> {
     /// The path that the SLOs of a call name, with the call's method, if they all name the same. With placeholders, it stands
     /// for any number of paths.
     fn template(self, edge: &Edge) -> Option<String> {
-        let watches =
-            |it: &&Objective| it.watches(self.app, edge.kind(), &edge.target, &edge.operation);
+        let watches = |objective: &&Objective| {
+            objective.watches(self.app, edge.kind(), &edge.target, &edge.operation)
+        };
         let mut paths = self.objectives.iter().filter(watches).filter_map(Objective::path);
         let path = paths.next()?;
         let start = edge.operation.find('/')?;

@@ -63,7 +63,7 @@ pub(crate) fn erased(
 fn erase_edge(edge: &mut Edge, app: &str, objectives: &[Objective]) {
     let counts = &mut edge.counts;
     let examples = [&mut counts.last_failure, &mut counts.last_degraded, &mut counts.last_resent];
-    for example in examples.into_iter().flatten().filter(|it| !it.cause.is_empty()) {
+    for example in examples.into_iter().flatten().filter(|example| !example.cause.is_empty()) {
         ERASED.clone_into(&mut example.cause);
     }
     // The other kinds have operations that are written in code, such as the type of an event.

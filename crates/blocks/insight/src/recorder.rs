@@ -232,7 +232,7 @@ impl AppObserver {
     /// A call with its own path, if the pattern that stands for it would hide it from an SLO.
     fn with_watched_path<'a>(&self, seen: &Observation<'a>) -> Option<Observation<'a>> {
         let operation =
-            seen.path.filter(|it| it.trim_matches('/') != seen.operation.trim_matches('/'))?;
+            seen.path.filter(|path| path.trim_matches('/') != seen.operation.trim_matches('/'))?;
         let own = Observation { operation, path: None, ..*seen };
         let objectives = self.0.objectives();
         let [mut target, mut path, mut pattern] = Default::default();
@@ -364,7 +364,8 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
         Outcome::Ok => &mut counts.ok,
         Outcome::Degraded(_) => {
             if has_span || counts.last_degraded.is_none() {
-                counts.last_degraded = Some(example()).filter(|it| !it.cause.contains("; flag="));
+                counts.last_degraded =
+                    Some(example()).filter(|example| !example.cause.contains("; flag="));
             }
             &mut counts.degraded
         }

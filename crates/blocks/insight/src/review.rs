@@ -84,7 +84,9 @@ pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<Finding> {
 pub(crate) fn without_traces(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<String> {
     let calls = edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Call);
     let mut apps: BTreeSet<_> = calls.map(|(app, _)| app).collect();
-    for span in traces.iter().flat_map(|it| &it.spans).filter(|it| it.kind == EdgeKind::Call) {
+    for span in
+        traces.iter().flat_map(|trace| &trace.spans).filter(|span| span.kind == EdgeKind::Call)
+    {
         apps.remove(&span.app);
     }
     let rules = "deep-chain, chatty and stacked-retries";
@@ -105,12 +107,12 @@ fn chains(trace: &Trace, findings: &mut Findings) {
         let mut chain: Vec<Span> = path
             .iter()
             .rev()
-            .take_while(|it| it.kind == EdgeKind::Call)
-            .map(|it| (*it).clone())
+            .take_while(|span| span.kind == EdgeKind::Call)
+            .map(|span| (*span).clone())
             .collect();
         // Which of several requests a call belongs to matters only if these came from different apps.
-        let is_ambiguous = |it: &Span| {
-            it.is_parent_guessed && callers.get(&*it.app).is_some_and(|all| all.len() > 1)
+        let is_ambiguous = |span: &Span| {
+            span.is_parent_guessed && callers.get(&*span.app).is_some_and(|all| all.len() > 1)
         };
         chain.truncate(chain.iter().position(is_ambiguous).map_or(usize::MAX, |at| at + 1));
         let returned = chain.windows(2).position(|pair| !waits_for(&pair[1], &pair[0]));
@@ -142,8 +144,11 @@ fn chains(trace: &Trace, findings: &mut Findings) {
                 &trace.id,
             );
         }
-        let attempts: Vec<u32> =
-            chain.iter().map(|call| call.unchecked_attempts).filter(|it| *it > 1).collect();
+        let attempts: Vec<u32> = chain
+            .iter()
+            .map(|call| call.unchecked_attempts)
+            .filter(|attempts| *attempts > 1)
+            .collect();
         if attempts.len() > 1 {
             let factors = attempts.iter().map(u32::to_string).collect::<Vec<_>>().join(" x ");
             let product = attempts.iter().try_fold(1_u32, |all, one| all.checked_mul(*one));

@@ -166,7 +166,7 @@ async fn follow(
     wait: Option<Duration>,
 ) -> Result<RolloutStatus, Failure> {
     let began = context.world.mono();
-    let is_over = || wait.is_some_and(|it| context.world.mono().since(began) >= it);
+    let is_over = || wait.is_some_and(|wait| context.world.mono().since(began) >= wait);
     let mut told = String::new();
     let mut answered = None;
     let mut awaited = None;
@@ -203,14 +203,14 @@ async fn follow(
                     .waits_for
                     .as_deref()
                     .unwrap_or_default()
-                    .replace(|it: char| it.is_ascii_digit(), "");
+                    .replace(|character: char| character.is_ascii_digit(), "");
                 if std::mem::replace(&mut told, format!("{}{cause}", summary(&status))) != told {
                     output::note(&format!(
                         "{}{}",
                         summary(&status),
                         status
                             .waits_for
-                            .map(|it| format!("; it waits for {it}"))
+                            .map(|awaited| format!("; it waits for {awaited}"))
                             .unwrap_or_default()
                     ));
                 }

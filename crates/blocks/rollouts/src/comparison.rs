@@ -53,22 +53,23 @@ pub(crate) fn compare(new: &Outcomes, old: &Outcomes) -> Vec<Comparison> {
         new: sample(new),
         old: sample(old),
     };
-    let mut all = vec![by(Bad::Failed, &|it| Sample { count: it.count, bad: it.failed })];
+    let mut all =
+        vec![by(Bad::Failed, &|outcomes| Sample { count: outcomes.count, bad: outcomes.failed })];
     let Some(twice) = old.p99().map(|p99| p99 + PER_DOUBLING + 1) else { return all };
 
     let at = twice.max(HANGING_MIN);
-    let mut hanging = by(Bad::Hanging(at), &|it| Sample {
-        count: it.count + sum_from(&it.open, at),
-        bad: sum_from(&it.open, at),
+    let mut hanging = by(Bad::Hanging(at), &|outcomes| Sample {
+        count: outcomes.count + sum_from(&outcomes.open, at),
+        bad: sum_from(&outcomes.open, at),
     });
     // Those that have ended as late count for the old version, whose rare long handlers may not be running just now.
     hanging.old.bad += sum_from(&old.times, at);
     all.push(hanging);
 
     let at = twice.max(SLOW_MIN);
-    let slow = by(Bad::Slow(at), &|it| Sample {
-        count: sum_from(&it.times, 0),
-        bad: sum_from(&it.times, at),
+    let slow = by(Bad::Slow(at), &|outcomes| Sample {
+        count: sum_from(&outcomes.times, 0),
+        bad: sum_from(&outcomes.times, at),
     });
     let timed = slow.new.count.min(slow.old.count).min(TIMED_ENOUGH);
     if slow.new.rate() * timed as f64 >= SLOW_SHARE_MIN * TIMED_ENOUGH as f64 {

@@ -98,16 +98,19 @@ impl Outcomes {
     pub(crate) fn add(&mut self, other: &Self) {
         self.count += other.count;
         self.failed += other.failed;
-        self.first_ms =
-            [self.first_ms, other.first_ms].into_iter().filter(|it| *it > 0).min().unwrap_or(0);
+        self.first_ms = [self.first_ms, other.first_ms]
+            .into_iter()
+            .filter(|millis| *millis > 0)
+            .min()
+            .unwrap_or(0);
         self.last_ms = self.last_ms.max(other.last_ms);
-        other.times.iter().enumerate().for_each(|it| add(&mut self.times, it));
-        other.open.iter().enumerate().for_each(|it| add(&mut self.open, it));
+        other.times.iter().enumerate().for_each(|bucket| add(&mut self.times, bucket));
+        other.open.iter().enumerate().for_each(|bucket| add(&mut self.open, bucket));
     }
 
     pub(crate) fn sum<'a>(all: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut sum = Self::default();
-        all.into_iter().for_each(|it| sum.add(it));
+        all.into_iter().for_each(|outcomes| sum.add(outcomes));
         sum
     }
 
@@ -120,7 +123,7 @@ impl Outcomes {
     }
 
     pub(crate) fn p99_ms(&self) -> Option<f64> {
-        self.p99().map(|it| millis(it).round())
+        self.p99().map(|time| millis(time).round())
     }
 }
 
@@ -158,8 +161,8 @@ impl Counts {
     pub(crate) fn total(&self) -> Outcomes {
         let all = || [&self.calls, &self.events].into_iter().chain(self.others.values());
         Outcomes {
-            count: all().map(|it| it.count).sum(),
-            failed: all().map(|it| it.failed).sum(),
+            count: all().map(|outcomes| outcomes.count).sum(),
+            failed: all().map(|outcomes| outcomes.failed).sum(),
             ..Outcomes::default()
         }
     }
@@ -176,7 +179,7 @@ impl Counts {
     /// Forgets the outcomes of one kind. The topics that the old version has had tell the two kinds of events apart.
     pub(crate) fn forget(&mut self, kind: Kind, is_old_topic: impl Fn(&u32) -> bool) {
         if let Kind::Work(kind) = kind {
-            return self.change(Source::Work(kind), |it| *it = Outcomes::default());
+            return self.change(Source::Work(kind), |outcomes| *outcomes = Outcomes::default());
         }
         for (topic, outcomes) in &mut self.topics {
             if is_old_topic(topic) == (kind == Kind::Events) {
@@ -189,7 +192,7 @@ impl Counts {
     /// Forgets the work that has not ended. It is counted when it ends.
     pub(crate) fn clear_open(&mut self) {
         let named = self.topics.values_mut().chain(self.others.values_mut());
-        named.chain([&mut self.calls, &mut self.events]).for_each(|it| it.open.clear());
+        named.chain([&mut self.calls, &mut self.events]).for_each(|outcomes| outcomes.open.clear());
     }
 }
 
@@ -197,8 +200,8 @@ impl Counts {
 fn forgetting_one_kind_of_events_keeps_the_other() {
     for (kind, failures_left) in [(Kind::Events, 1), (Kind::NewTopics, 0)] {
         let mut counts = Counts::default();
-        counts.change(Source::Event(1), |it| it.record(Wall(1), None, false));
-        counts.change(Source::Event(2), |it| it.record(Wall(1), None, true));
+        counts.change(Source::Event(1), |outcomes| outcomes.record(Wall(1), None, false));
+        counts.change(Source::Event(2), |outcomes| outcomes.record(Wall(1), None, true));
         counts.forget(kind, |topic| *topic == 1);
         assert_eq!((counts.events.count, counts.events.failed), (1, failures_left));
     }

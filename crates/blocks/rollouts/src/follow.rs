@@ -32,10 +32,12 @@ pub(crate) fn app_of(namespace: &str, id: &str) -> App {
 /// The version of each registered instance of `app` and whether it is ready; `None` while this runtime has not read the registry.
 pub(crate) fn instances(host: &Host, app: &App) -> Option<Vec<(String, bool)>> {
     let nodes = Some((host.registry.get()?.read)())
-        .filter(|all| all.iter().any(|it| it.own && it.incarnation > 0))?;
-    let apps =
-        nodes.into_iter().flat_map(|it| it.apps).filter(|it| app_of(&it.namespace, &it.id) == *app);
-    Some(apps.map(|it| (it.profile.version, it.profile.ready)).collect())
+        .filter(|all| all.iter().any(|node| node.own && node.incarnation > 0))?;
+    let apps = nodes
+        .into_iter()
+        .flat_map(|node| node.apps)
+        .filter(|hosted| app_of(&hosted.namespace, &hosted.id) == *app);
+    Some(apps.map(|hosted| (hosted.profile.version, hosted.profile.ready)).collect())
 }
 
 pub(crate) struct Follower {
@@ -96,7 +98,7 @@ impl Follower {
         }
         let had_work = |(namespace, id): &App, rollout: &Rollout| {
             let split = self.host.directory.split(&AppName::new(namespace, id).address());
-            split.is_some_and(|it| !it.losers.contains(&rollout.version))
+            split.is_some_and(|split| !split.losers.contains(&rollout.version))
         };
         let gone_back: Vec<_> = all
             .iter()
@@ -110,8 +112,12 @@ impl Follower {
             self.host.components.load().calls.clear_caches((id, namespace), self.host.world.mono());
         }
         let own = all.into_iter().find(|(app, _)| *app == self.app).map(|(_, it)| it);
-        let round = own.as_ref().filter(|it| it.is_running()).map(|it| it.round);
-        self.tally.set_round(round, own.as_ref().is_some_and(|it| it.version == self.version()));
+        let round =
+            own.as_ref().filter(|rollout| rollout.is_running()).map(|rollout| rollout.round);
+        self.tally.set_round(
+            round,
+            own.as_ref().is_some_and(|rollout| rollout.version == self.version()),
+        );
         if let Some(channel) = &self.host.app {
             channel.set_watch(round.map(|_| self.tally.watch(WorkKind::Calls)));
         }
@@ -121,15 +127,15 @@ impl Follower {
     }
 
     fn stand_by(&self, rollout: Option<&Rollout>) {
-        let rank = rollout.map_or(0, |it| it.rank(&self.version()));
+        let rank = rollout.map_or(0, |rollout| rollout.rank(&self.version()));
         let is_ahead = |(version, is_ready): &(String, bool)| {
-            *is_ready && rollout.is_some_and(|it| it.rank(version) < rank)
+            *is_ready && rollout.is_some_and(|rollout| rollout.rank(version) < rank)
         };
         let is_on_standby =
             rank > 0 && instances(&self.host, &self.app).is_none_or(|all| all.iter().any(is_ahead));
         self.host
             .standby
-            .send_if_modified(|it| std::mem::replace(it, is_on_standby) != is_on_standby);
+            .send_if_modified(|standby| std::mem::replace(standby, is_on_standby) != is_on_standby);
     }
 
     pub(crate) async fn run(&self) -> Infallible {
@@ -169,7 +175,8 @@ impl Follower {
         };
         loop {
             let rollout = own.borrow_and_update().clone();
-            let Some(rollout) = rollout.filter(|it| it.is_running() || !it.losers.is_empty())
+            let Some(rollout) =
+                rollout.filter(|rollout| rollout.is_running() || !rollout.losers.is_empty())
             else {
                 drop(own.changed().await);
                 continue;
@@ -196,23 +203,29 @@ impl Follower {
         let now = self.host.world.mono();
         let is_due = turn.reported.as_ref().is_none_or(|(at, _)| now.since(*at) >= REPORT_INTERVAL);
         let is_ready = host.health.is_ready()
-            && host.app.as_ref().is_none_or(|it| it.is_healthy() && it.closed_since().is_none());
+            && host
+                .app
+                .as_ref()
+                .is_none_or(|channel| channel.is_healthy() && channel.closed_since().is_none());
         let (round, counts) = self.tally.read();
         let last = turn.reported.as_ref().map(|(_, it)| it);
-        let has_worker = Workflows::of(host).map(|it| it.workers() > 0);
+        let has_worker = Workflows::of(host).map(|workflows| workflows.workers() > 0);
         if is_due
-            || last.is_some_and(|it| has_worker > it.has_worker)
-            || last.is_none_or(|it| {
-                it.round != round || it.counts != counts || is_ready && it.ready_ms == 0
+            || last.is_some_and(|last| has_worker > last.has_worker)
+            || last.is_none_or(|last| {
+                last.round != round || last.counts != counts || is_ready && last.ready_ms == 0
             })
         {
-            let ready_ms =
-                if is_ready { self.rollouts.0.now().0 } else { last.map_or(0, |it| it.ready_ms) };
-            let started_ms = last.map_or_else(|| self.rollouts.0.now().0, |it| it.started_ms);
+            let ready_ms = if is_ready {
+                self.rollouts.0.now().0
+            } else {
+                last.map_or(0, |last| last.ready_ms)
+            };
+            let started_ms = last.map_or_else(|| self.rollouts.0.now().0, |last| last.started_ms);
             // A worker that restarts is no missing worker.
             let had_worker =
-                last.is_some_and(|it| it.round == round && it.has_worker == Some(true));
-            let has_worker = has_worker.map(|it| it || had_worker);
+                last.is_some_and(|last| last.round == round && last.has_worker == Some(true));
+            let has_worker = has_worker.map(|has_worker| has_worker || had_worker);
             let report = Report {
                 round,
                 version: self.version(),
@@ -251,7 +264,8 @@ impl Follower {
         } else if now.since(turn.losers_seen.max(turn.steady_since)) >= FORGOTTEN_AFTER
             && self.rollouts.0.now().0 >= rollout.since_ms + 60_000
         {
-            let losers = rollout.losers.iter().filter(|it| !is_replaced(it)).cloned().collect();
+            let losers =
+                rollout.losers.iter().filter(|loser| !is_replaced(loser)).cloned().collect();
             self.rollouts
                 .replace(&self.app, Some(rollout), Some(&Rollout { losers, ..rollout.clone() }))
                 .await?;

@@ -15,7 +15,7 @@ impl Rollout {
     pub(crate) fn percent(&self) -> f64 {
         match self.phase() {
             Phase::Waiting | Phase::RolledBack => 0.0,
-            Phase::Stepping => self.steps.get(self.step as usize).map_or(0.0, |it| it.percent),
+            Phase::Stepping => self.steps.get(self.step as usize).map_or(0.0, |step| step.percent),
             Phase::Checking => 50.0,
             Phase::Baking | Phase::Done => 100.0,
         }
@@ -42,7 +42,7 @@ impl Rollout {
     /// The same with `version` as the last of those that get work.
     pub(crate) fn holding_back(&self, version: &str) -> Self {
         let mut next = self.clone();
-        next.losers.retain(|it| it != version);
+        next.losers.retain(|loser| loser != version);
         next.losers.push(version.to_owned());
         next
     }
@@ -52,7 +52,7 @@ impl Rollout {
         Self {
             started_ms: now.0,
             since_ms: now.0,
-            round: before.map_or(0, |it| it.round) + 1,
+            round: before.map_or(0, |rollout| rollout.round) + 1,
             ..self.clone()
         }
     }
@@ -79,13 +79,13 @@ impl Rollout {
         let mut next =
             self.holding_back(&self.version).in_phase(Phase::RolledBack, &Seen::default(), now);
         next.cause = Some(cause);
-        next.losers.retain(|it| !self.old.contains(it));
+        next.losers.retain(|loser| !self.old.contains(loser));
         next.losers.drain(..next.losers.len().saturating_sub(LOSERS_MAX));
         next
     }
 
     fn with_old_replaced(mut self) -> Self {
-        self.losers.retain(|it| !self.old.contains(it));
+        self.losers.retain(|loser| !self.old.contains(loser));
         self.losers.drain(
             ..(self.losers.len() + self.old.len())
                 .saturating_sub(LOSERS_MAX)

@@ -79,7 +79,7 @@ impl Rollout {
             // The old version has no work to compare with, so it is given some again.
             Phase::Baking
                 if let Some(check) =
-                    judge.begin_check(|it| it.suspicion(FAILURES_MIN).is_some()) =>
+                    judge.begin_check(|trial| trial.suspicion(FAILURES_MIN).is_some()) =>
             {
                 check
             }
@@ -89,7 +89,7 @@ impl Rollout {
 
     fn overtime(&self) -> Duration {
         let planned_ms =
-            self.bake_ms + self.steps.iter().filter_map(|it| it.duration_ms).sum::<u64>();
+            self.bake_ms + self.steps.iter().filter_map(|step| step.duration_ms).sum::<u64>();
         (Duration::from_millis(planned_ms) * OVERTIME_FACTOR).max(OVERTIME_MIN)
     }
 
@@ -151,23 +151,27 @@ impl Judge<'_> {
             return None;
         } else if is_baking && self.lacks_worker() && self.age() >= UNREADY_MAX {
             return Some("it has no worker for the workflows that the old version runs".to_owned());
-        } else if let Some(it) = self.trials.iter().find(|it| it.has_hung_for(rollout.overtime())) {
+        } else if let Some(it) =
+            self.trials.iter().find(|trial| trial.has_hung_for(rollout.overtime()))
+        {
             return Some(format!(
                 "one of its {} has not ended after {} s",
                 it.name,
                 rollout.overtime().as_secs()
             ));
         }
-        let mut side_by_side = self.trials.iter().filter(|it| it.kind.is_drawn() && !is_baking);
+        let mut side_by_side =
+            self.trials.iter().filter(|trial| trial.kind.is_drawn() && !is_baking);
         side_by_side
-            .find_map(|it| Some(it.worse_now()?.describe(it.name)))
+            .find_map(|trial| Some(trial.worse_now()?.describe(trial.name)))
             .or_else(|| Some(format!("the SLO {} pages: {}", rollout.slo(), page?)))
     }
 
     /// The old version stands in for such a version, so no outcome would show it.
     fn lacks_worker(&self) -> bool {
-        let runs_workflows =
-            |it: &Trial| matches!(it.kind, Kind::Work(WorkKind::Activities | WorkKind::Workflows));
+        let runs_workflows = |trial: &Trial| {
+            matches!(trial.kind, Kind::Work(WorkKind::Activities | WorkKind::Workflows))
+        };
         self.seen.new.has_worker == Some(false)
             && self.seen.old.has_worker == Some(true)
             && self.trials.iter().any(runs_workflows)
@@ -183,14 +187,15 @@ impl Judge<'_> {
                 .steps
                 .get(rollout.step as usize)?
                 .duration_ms
-                .map(|it| rollout.since_ms.max(seen.back_ms) + it),
+                .map(|duration_ms| rollout.since_ms.max(seen.back_ms) + duration_ms),
             Phase::Baking => Some(self.end_of_baking().0),
             _ => Some(0),
         };
         // A new topic says nothing about the work that the old version has.
-        let comparable =
-            trials.iter().filter(|it| it.kind != Kind::NewTopics || it.old_ever.count == 0);
-        let count: u64 = comparable.map(|it| it.new_now.count).sum();
+        let comparable = trials
+            .iter()
+            .filter(|trial| trial.kind != Kind::NewTopics || trial.old_ever.count == 0);
+        let count: u64 = comparable.map(|trial| trial.new_now.count).sum();
         let is_compared = phase == Phase::Stepping && seen.old.is_ready(*now);
         let is_young = phase != Phase::Waiting && self.age() < REPORTED_WITHIN;
         Some(match end {
@@ -204,10 +209,10 @@ impl Judge<'_> {
             }
             _ if rollout.percent() == 0.0 => return None,
             Some(end) if seen.new.ready.0 < end => format!("the next report of {version}"),
-            _ if let Some(it) = trials.iter().find(|it| it.hangs()) => {
+            _ if let Some(it) = trials.iter().find(|trial| trial.hangs()) => {
                 format!("the end of {} that hang at {version}", it.name)
             }
-            _ if let Some(it) = trials.iter().find(|it| it.has_never_ended()) => {
+            _ if let Some(it) = trials.iter().find(|trial| trial.has_never_ended()) => {
                 format!("the end of the first of the {} at {version}", it.name)
             }
             _ if phase == Phase::Baking && rollout.bake_ms == 0 => return None,
@@ -220,7 +225,7 @@ impl Judge<'_> {
             _ if is_compared && count < INCONCLUSIVE_FACTOR * outcomes_min => {
                 format!(
                     "more {}, since {version} may be worse",
-                    trials.iter().find(|it| it.is_inconclusive(BAD_MIN))?.name
+                    trials.iter().find(|trial| trial.is_inconclusive(BAD_MIN))?.name
                 )
             }
             _ => return None,
@@ -242,11 +247,12 @@ impl Judge<'_> {
         if self.seen.old.is_ready(self.now) {
             return None;
         }
-        let describe = |it: &Trial| {
+        let describe = |trial: &Trial| {
             Some(
-                it.suspicion(FAILURES_MIN)
-                    .filter(|it| it.new.rate() >= ALONE_BAD_MAX)?
-                    .describe(it.name),
+                trial
+                    .suspicion(FAILURES_MIN)
+                    .filter(|comparison| comparison.new.rate() >= ALONE_BAD_MAX)?
+                    .describe(trial.name),
             )
         };
         let cause = self.trials.iter().find_map(describe)?;
@@ -262,8 +268,8 @@ impl Judge<'_> {
         let Self { rollout, now, .. } = self;
         let is_baking = rollout.phase() == Phase::Baking;
         let has_time = !is_baking || now.since(self.end_of_baking()) < rollout.overtime();
-        let is_awaited = |it: &&Trial| {
-            has_time && it.is_awaited(rollout.overtime(), Wall(rollout.since_ms), *now)
+        let is_awaited = |trial: &&Trial| {
+            has_time && trial.is_awaited(rollout.overtime(), Wall(rollout.since_ms), *now)
         };
         let version = &rollout.version;
         let awaited = match self.trials.iter().find(is_awaited) {
@@ -272,7 +278,7 @@ impl Judge<'_> {
                 format!("{}: {version} has had {} of {}", it.name, it.new_ever.count, it.needed)
             }
             Some(it) => format!("more {}, since {version} may be worse", it.name),
-            None => return self.begin_check(|it| it.is_inconclusive(BAD_MIN)),
+            None => return self.begin_check(|trial| trial.is_inconclusive(BAD_MIN)),
         };
         Some(if is_baking {
             Next::Wait(awaited)
@@ -283,7 +289,7 @@ impl Judge<'_> {
 
     fn begin_check(&self, is_suspected: impl Fn(&Trial) -> bool) -> Option<Next> {
         let suspected = Vec::from_iter(
-            self.trials.iter().filter(|it| is_suspected(it)).map(|it| it.kind.number()),
+            self.trials.iter().filter(|trial| is_suspected(trial)).map(|trial| trial.kind.number()),
         );
         if suspected.is_empty() || !self.seen.old.is_ready(self.now) {
             return None;
@@ -298,8 +304,8 @@ impl Judge<'_> {
         let rollout = self.rollout;
         let is_over = self.age() >= rollout.overtime() * CHECK_FACTOR;
         // A runtime of 0.3 begins a check without naming a kind.
-        let is_suspected = |it: &&Trial| {
-            rollout.suspected.is_empty() || rollout.suspected.contains(&it.kind.number())
+        let is_suspected = |trial: &&Trial| {
+            rollout.suspected.is_empty() || rollout.suspected.contains(&trial.kind.number())
         };
         let mut open = (self.age() < REPORTED_WITHIN).then_some("reports");
         let mut passed = rollout.clone();
@@ -317,7 +323,7 @@ impl Judge<'_> {
                     if trial.old_now.count > 0 {
                         passed.baseline.forget(trial.kind, is_old_topic);
                     }
-                    passed.checked.retain(|it| *it != trial.kind.number());
+                    passed.checked.retain(|kind| *kind != trial.kind.number());
                     passed.checked.push(trial.kind.number());
                 }
             }

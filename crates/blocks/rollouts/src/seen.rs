@@ -41,7 +41,7 @@ impl Rollout {
         let mut stays = Vec::new();
         for report in reports
             .into_iter()
-            .filter(|it| it.round == self.round && !self.losers.contains(&it.version))
+            .filter(|report| report.round == self.round && !self.losers.contains(&report.version))
         {
             let side = if self.is_stranger(&report.version) {
                 seen.stranger = Some(report.version.clone());
@@ -75,6 +75,6 @@ impl Rollout {
     /// Whether `version` has appeared while the rollout runs, and is not held back yet.
     pub(crate) fn is_stranger(&self, version: &str) -> bool {
         let mut known = self.old.iter().chain(&self.losers).chain([&self.version]);
-        self.is_running() && !self.old.is_empty() && known.all(|it| it != version)
+        self.is_running() && !self.old.is_empty() && known.all(|known| known != version)
     }
 }

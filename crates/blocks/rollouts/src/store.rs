@@ -45,7 +45,7 @@ impl Rollouts {
         let Some(found) = snapshot.get(&ROLLOUTS.key(app)).await? else { return Ok(None) };
         let rollout = ROLLOUTS.decode(found.bytes)?;
         let reports = Scan::new(&*snapshot, &REPORTS, REPORTS.range(app)).rows().await?;
-        let seen = rollout.seen(reports.iter().map(|it| &it.value));
+        let seen = rollout.seen(reports.iter().map(|report| &report.value));
         Ok(Some((rollout, seen)))
     }
 
@@ -65,7 +65,7 @@ impl Rollouts {
                 None => tx.delete(&ROLLOUTS, app),
             }
             // Within a round they stay: the last of an absent instance tells since when it is unavailable.
-            if old.map(|it| it.round) != new.map(|it| it.round) {
+            if old.map(|rollout| rollout.round) != new.map(|rollout| rollout.round) {
                 tx.write(Write::DeleteRange { range: REPORTS.range(app) });
             }
             // A full disk must not keep a bad version in service.

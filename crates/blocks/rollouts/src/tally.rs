@@ -63,8 +63,8 @@ impl Tally {
         let state = self.state();
         let now = self.world.mono();
         let mut counts = state.counts.clone();
-        for (source, began) in state.open.select(|it| Some(*it)) {
-            counts.change(source, |it| it.record_open(now.since(began)));
+        for (source, began) in state.open.select(|work| Some(*work)) {
+            counts.change(source, |outcomes| outcomes.record_open(now.since(began)));
         }
         (state.round.unwrap_or(0), counts)
     }
@@ -79,8 +79,8 @@ impl Tally {
             !*is_new || all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
         // A workflow mostly waits for others.
         let is_timed = is_warm && source != Source::Work(WorkKind::Workflows);
-        counts.change(source, |it| {
-            it.record(self.world.wall(), is_timed.then_some(took), has_failed)
+        counts.change(source, |outcomes| {
+            outcomes.record(self.world.wall(), is_timed.then_some(took), has_failed)
         });
     }
 }

@@ -95,16 +95,17 @@ impl Trial {
     pub(crate) fn suspicion(&self, bad_min: u64) -> Option<Comparison> {
         compare(&self.new_ever, &self.old_ever)
             .into_iter()
-            .find(|it| it.new.bad >= bad_min && it.is_suspect())
+            .find(|comparison| comparison.new.bad >= bad_min && comparison.is_suspect())
     }
 
     /// Whether a regression is not ruled out. After a check, only a new suspicion counts.
     pub(crate) fn is_inconclusive(&self, bad_min: u64) -> bool {
-        let needs_more =
-            |it: &Comparison| if self.was_checked { it.is_suspect() } else { it.is_inconclusive() };
+        let needs_more = |comparison: &Comparison| {
+            if self.was_checked { comparison.is_suspect() } else { comparison.is_inconclusive() }
+        };
         compare(&self.new_ever, &self.old_ever)
             .iter()
-            .any(|it| self.weighs(it, bad_min) && needs_more(it))
+            .any(|comparison| self.weighs(comparison, bad_min) && needs_more(comparison))
     }
 
     /// Fewer than `bad_min` are enough if nothing else has come, since the circuit breakers of callers may let no more through.
@@ -120,7 +121,7 @@ impl Trial {
     /// Whether the new version is busy with work of a kind that it has never finished, and for which the old one gives no time.
     /// That may be a hang or a long job, so the version neither wins nor loses.
     pub(crate) fn has_never_ended(&self) -> bool {
-        let is_busy = |it: &Outcomes| sum_from(&it.open, HANGING_MIN) > 0;
+        let is_busy = |outcomes: &Outcomes| sum_from(&outcomes.open, HANGING_MIN) > 0;
         let has_baseline = self.old_ever.p99().is_some() || is_busy(&self.old_now);
         !has_baseline && self.new_ever.count == 0 && is_busy(&self.new_now)
     }
@@ -156,10 +157,10 @@ impl Trial {
         let new =
             if has_none(&self.new_now, &self.old_now) { &self.new_ever } else { &self.new_now };
         let all = compare(new, if is_old_idle { &self.old_ever } else { &self.old_now });
-        let fails = |it: &&Comparison| {
-            it.is_worse()
-                || is_old_idle && it.is_worse_than_before()
-                || is_over && self.weighs(it, BAD_MIN) && it.is_suspect()
+        let fails = |comparison: &&Comparison| {
+            comparison.is_worse()
+                || is_old_idle && comparison.is_worse_than_before()
+                || is_over && self.weighs(comparison, BAD_MIN) && comparison.is_suspect()
         };
         if let Some(worse) = all.iter().find(fails) {
             return Check::Failed(*worse);

@@ -82,7 +82,7 @@ impl Rollout {
         if self.version == version {
             return Some(Duty::ReplayAll);
         }
-        let is_old = !self.is_stranger(version) && self.losers.iter().all(|it| it != version);
+        let is_old = !self.is_stranger(version) && self.losers.iter().all(|loser| loser != version);
         (is_old && !self.suspects.is_empty()).then_some(Duty::ReplaySuspects)
     }
 
@@ -137,10 +137,10 @@ impl Rollouts {
                 && let Some(duty) = rollout.duty_of(&version)
             {
                 let is_settled = |now: &Option<Rollout>| {
-                    now.as_ref().is_none_or(|it| {
-                        it.round != rollout.round
-                            || !it.continues(&rollout)
-                            || it.duty_of(&version) != Some(duty)
+                    now.as_ref().is_none_or(|current| {
+                        current.round != rollout.round
+                            || !current.continues(&rollout)
+                            || current.duty_of(&version) != Some(duty)
                     })
                 };
                 let settled = async { drop(own.wait_for(is_settled).await) };

@@ -36,9 +36,9 @@ impl<'a> Unanswered<'a> {
     }
 
     pub(crate) fn end(mut self, error: Option<&CallError>) {
-        self.has_broken_off = Some(
-            error.is_some_and(|it| !it.nothing_sent() && !matches!(it, CallError::RequestBody(_))),
-        );
+        self.has_broken_off = Some(error.is_some_and(|error| {
+            !error.nothing_sent() && !matches!(error, CallError::RequestBody(_))
+        }));
     }
 }
 

@@ -27,9 +27,9 @@ pub(crate) struct Watched {
 
 /// Whether the gRPC status is one of unknown, deadline exceeded, unimplemented, internal, unavailable and data loss.
 fn is_failure(headers: &HeaderMap) -> bool {
-    headers
-        .get(GRPC_STATUS)
-        .is_some_and(|code| ["2", "4", "12", "13", "14", "15"].iter().any(|it| code == it))
+    headers.get(GRPC_STATUS).is_some_and(|code| {
+        ["2", "4", "12", "13", "14", "15"].iter().any(|failure| code == failure)
+    })
 }
 
 /// Whether a response below 500 neither completes the step of a saga nor is the app's decision against it.
@@ -38,7 +38,7 @@ fn stops_saga(response: &Response<Body>) -> bool {
     let by_grpc = response
         .headers()
         .get(GRPC_STATUS)
-        .is_some_and(|code| ["7", "8", "16"].iter().any(|it| code == it));
+        .is_some_and(|code| ["7", "8", "16"].iter().any(|refusal| code == refusal));
     by_grpc
         || lacks_route(response.status())
         || matches!(response.status().as_u16(), 300..=399 | 401 | 403 | 407 | 408 | 425 | 429)
@@ -71,7 +71,9 @@ impl Watched {
         self.took = Some(self.world.mono().since(self.began));
         // A body without a length may be a stream.
         self.open.take_if(|_| {
-            !result.as_ref().is_ok_and(|it| it.headers().contains_key(http::header::CONTENT_LENGTH))
+            !result
+                .as_ref()
+                .is_ok_and(|response| response.headers().contains_key(http::header::CONTENT_LENGTH))
         });
         match result {
             Err(error) if error.nothing_sent() || matches!(error, CallError::RequestBody(_)) => {
@@ -90,7 +92,8 @@ impl Watched {
                 *response.body_mut() = observed(body, move |frame, is_last| {
                     self.open.take_if(|_| is_last);
                     self.has_failed |= frame.as_ref().is_some_and(|it| {
-                        it.as_ref().map_or(true, |it| it.trailers_ref().is_some_and(is_failure))
+                        it.as_ref()
+                            .map_or(true, |frame| frame.trailers_ref().is_some_and(is_failure))
                     });
                 });
             }

@@ -51,7 +51,8 @@ pub struct ProvenNamespace(pub Arc<str>);
 impl Border {
     pub(super) fn separates(&self, callers: &str, app: AppName<'_>) -> bool {
         !app.is_in(callers)
-            && (self.isolated.is_some() || self.neighbours.iter().any(|it| app.is_in(it)))
+            && (self.isolated.is_some()
+                || self.neighbours.iter().any(|neighbour| app.is_in(neighbour)))
     }
 
     pub(super) fn allows(&self, callers: &str, app: AppName<'_>) -> bool {
@@ -59,7 +60,9 @@ impl Border {
     }
 
     fn has_grant(&self, callers: &str, app: AppName<'_>) -> bool {
-        self.grants.iter().any(|it| it.callers == namespace_or_default(callers) && it.covers(app))
+        self.grants
+            .iter()
+            .any(|grant| grant.callers == namespace_or_default(callers) && grant.covers(app))
     }
 
     fn admits(&self, proven: Option<&str>, claimed: Option<&str>, app: AppName<'_>) -> bool {
@@ -94,8 +97,8 @@ impl Directory {
         caller: Option<&Caller>,
         app: AppName<'_>,
     ) -> Result<(), CallError> {
-        let proven = proven.map(|it| &*it.0);
-        let claimed = caller.map(|it| &*it.namespace);
+        let proven = proven.map(|proven| &*proven.0);
+        let claimed = caller.map(|caller| &*caller.namespace);
         if self.border.load().admits(proven, claimed, app) {
             return Ok(());
         }

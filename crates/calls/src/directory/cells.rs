@@ -35,17 +35,18 @@ impl Directory {
     /// [`CallError::NoTenant`] or [`CallError::BadTarget`] if the headers lead to no cell.
     pub fn in_cell(&self, address: &str, headers: &HeaderMap) -> Result<Option<String>, CallError> {
         let lookup = self.lookup.load();
-        let Some(all) = lookup.as_ref().map(|it| it.cells()).filter(|all| !all.is_empty()) else {
+        let Some(all) = lookup.as_ref().map(|lookup| lookup.cells()).filter(|all| !all.is_empty())
+        else {
             return Ok(None);
         };
         let app = percent_encoding::percent_decode_str(address).decode_utf8_lossy();
         let Some(cells) = all.get(&*app) else { return Ok(None) };
         let refused = |reason| CallError::BadTarget { target: address.to_owned(), reason };
         let mut values = headers.get_all(&cells.header).iter();
-        let tenant = values.next().and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
-        let tenant = tenant
-            .map(str::trim)
-            .filter(|it| !it.is_empty() && !it.contains(',') && values.next().is_none());
+        let tenant = values.next().and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
+        let tenant = tenant.map(str::trim).filter(|tenant| {
+            !tenant.is_empty() && !tenant.contains(',') && values.next().is_none()
+        });
         let tenant = tenant.ok_or_else(|| CallError::NoTenant {
             app: app.to_string(),
             header: cells.header.to_string(),

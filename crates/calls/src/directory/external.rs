@@ -205,7 +205,13 @@ impl External {
             };
             let endpoints = match self.proxy {
                 Some(_) => vec![Endpoint::host(self.base.host(), self.base.port())],
-                None => self.resolved.lock().hosts.iter().map(|it| it.endpoint.clone()).collect(),
+                None => self
+                    .resolved
+                    .lock()
+                    .hosts
+                    .iter()
+                    .map(|endpoint_host| endpoint_host.endpoint.clone())
+                    .collect(),
             };
             backend.set_endpoints(&endpoints, 0);
             Arc::new(backend)

@@ -226,7 +226,7 @@ impl Instances {
             }
         }
         let turn = if count > 1 {
-            self.next_turn(required, |it| takes(&it) && !it.is_unavailable())
+            self.next_turn(required, |channel| takes(&channel) && !channel.is_unavailable())
         } else {
             0
         };
@@ -234,7 +234,9 @@ impl Instances {
         let fresh = || near_first().filter(takes).filter(untried);
         let picked = fresh()
             .find(|channel| count == 1 || !channel.is_unavailable())
-            .or_else(|| fresh().find(|it| it.is_reached_directly() && !it.is_refusing()))
+            .or_else(|| {
+                fresh().find(|channel| channel.is_reached_directly() && !channel.is_refusing())
+            })
             .or_else(|| fresh().find(|channel| channel.is_reached_directly()))
             .or_else(|| near_first().filter(untried).find(|channel| channel.may_be_ready()))
             .or_else(|| fresh().next())

@@ -46,9 +46,12 @@ impl Requirements {
         let Side { split, is_for_new } = self.side.as_ref()?;
         match &self.version {
             // Only known versions count, since callers choose the header.
-            Some(named) => {
-                split.new.iter().chain(&split.losers).map(String::as_str).find(|it| named == it)
-            }
+            Some(named) => split
+                .new
+                .iter()
+                .chain(&split.losers)
+                .map(String::as_str)
+                .find(|version| named == version),
             None if *is_for_new => split.new.as_deref(),
             None => None,
         }
@@ -97,14 +100,14 @@ impl Requirements {
                 split.rank(&channel.version(), *is_for_new && attempt == Try::First)
             })
         };
-        let is_fresh = |it: &&Arc<AppChannel>| {
-            self.are_met_by(it) && !tried.iter().any(|other| Arc::ptr_eq(it, other))
+        let is_fresh = |channel: &&Arc<AppChannel>| {
+            self.are_met_by(channel) && !tried.iter().any(|other| Arc::ptr_eq(channel, other))
         };
         let best = self.side.as_ref().and_then(|_| {
             // Without the store all are suspected, and the shares must stay as they are.
             let fresh = || channels.iter().filter(is_fresh);
-            let is_there = |it: &&Arc<AppChannel>| {
-                !it.is_unavailable() || it.is_reached_directly() && !it.is_refusing()
+            let is_there = |channel: &&Arc<AppChannel>| {
+                !channel.is_unavailable() || channel.is_reached_directly() && !channel.is_refusing()
             };
             fresh().filter(is_there).map(rank).min().or_else(|| fresh().map(rank).min())
         });

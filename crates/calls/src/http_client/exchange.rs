@@ -124,7 +124,7 @@ impl Pool {
                 connection
                     .iter_mut()
                     .filter(|_| !reused)
-                    .for_each(|it| it.note_keep_alive(response.headers()));
+                    .for_each(|connection| connection.note_keep_alive(response.headers()));
                 let done = upload.is_none_or(|upload| upload.ended());
                 let (mut head, incoming) = response.into_parts();
                 head.version = Version::HTTP_11;
@@ -302,9 +302,9 @@ fn origin_form(uri: &Uri) -> Uri {
 }
 
 fn is_reset(error: &hyper::Error) -> bool {
-    let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
-    cause.is_some_and(|it| {
-        matches!(it.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+    let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| {
+        matches!(cause.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
     })
 }
 
@@ -333,6 +333,6 @@ fn join_cookies(headers: &mut http::HeaderMap) {
     let all = headers.get_all(COOKIE);
     if all.iter().nth(1).is_some() {
         let joined = all.iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(&b"; "[..]);
-        headers.extend(HeaderValue::from_bytes(&joined).map(|it| (Some(COOKIE), it)));
+        headers.extend(HeaderValue::from_bytes(&joined).map(|cookie| (Some(COOKIE), cookie)));
     }
 }

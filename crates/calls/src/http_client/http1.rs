@@ -95,12 +95,12 @@ impl Http1Connection {
     pub(super) fn note_keep_alive(&mut self, headers: &HeaderMap) {
         let parts = headers
             .get("keep-alive")
-            .and_then(|it| it.to_str().ok())
+            .and_then(|value| value.to_str().ok())
             .unwrap_or_default()
             .split(',');
         let mut seconds =
-            parts.filter_map(|it| it.trim().strip_prefix("timeout=")?.parse::<u32>().ok());
-        if let Some(seconds) = seconds.find(|it| *it > 0) {
+            parts.filter_map(|part| part.trim().strip_prefix("timeout=")?.parse::<u32>().ok());
+        if let Some(seconds) = seconds.find(|seconds| *seconds > 0) {
             self.idle_max = Duration::from_millis(800) * seconds;
         }
     }

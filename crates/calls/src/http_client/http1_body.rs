@@ -164,9 +164,11 @@ impl http_body::Body for Http1Body {
         if self.ended && self.first.is_none() {
             return SizeHint::with_exact(0);
         }
-        let first =
-            self.first.as_ref().and_then(|it| it.as_ref().ok()?.data_ref()).map_or(0, Bytes::len)
-                as u64;
+        let first = self
+            .first
+            .as_ref()
+            .and_then(|frame| frame.as_ref().ok()?.data_ref())
+            .map_or(0, Bytes::len) as u64;
         let rest = self.incoming.size_hint();
         match rest.exact() {
             Some(rest) => SizeHint::with_exact(rest.saturating_add(first)),

@@ -383,7 +383,9 @@ impl Pool {
             let lifetime = self.lifetime(connected.is_other_address);
             let keep_alive = self.settings.keep_alive;
             let is_free = |windows: &Windows| {
-                lock(&self.http2).iter().all(|it| it.windows() != *windows || it.is_gone())
+                lock(&self.http2)
+                    .iter()
+                    .all(|connection| connection.windows() != *windows || connection.is_gone())
             };
             let windows = Windows::WIDE.into_iter().find(is_free).unwrap_or(Windows::NARROW);
             let connection =
@@ -392,7 +394,7 @@ impl Pool {
             let connection = connection.map_err(|error| broken(error.into()))?;
             let mut connections = lock(&self.http2);
             // The widest is tried first.
-            let place = connections.partition_point(|it| it.windows() >= windows);
+            let place = connections.partition_point(|other| other.windows() >= windows);
             connections.insert(place, connection.clone());
             drop(connections);
             self.sweep_later();

@@ -90,7 +90,12 @@ fn host_and_port(host: &str, port: u16) -> String {
 #[cfg(test)]
 impl Proxies {
     pub(crate) fn of(variables: &[(&str, &str)]) -> Self {
-        Self::read(&|name| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()))
+        Self::read(&|name| {
+            variables
+                .iter()
+                .find(|variable| variable.0 == name)
+                .map(|variable| variable.1.to_owned())
+        })
     }
 }
 

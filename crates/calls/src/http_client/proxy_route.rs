@@ -78,7 +78,8 @@ impl ProxyRoute {
     pub(super) async fn tunnel(&self, transport: &mut Transport) -> io::Result<()> {
         let target = &self.target;
         let login = self.login().and_then(|login| login.to_str().ok());
-        let login = login.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
+        let login =
+            login.map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();
         let request = format!(
             "CONNECT {target} HTTP/1.1\r\nHost: {target}\r\nUser-Agent: {AGENT}\r\n{login}\r\n"
         );

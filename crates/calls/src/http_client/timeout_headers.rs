@@ -66,10 +66,11 @@ impl Outgoing {
         if let Some(wait) = timeouts.announced_wait() {
             let of_attempt = Deadline::after(world, wait);
             if is_grpc(headers) {
-                grpc_deadline = Some(self.budget.map_or(of_attempt, |it| it.earliest(of_attempt)));
+                grpc_deadline =
+                    Some(self.budget.map_or(of_attempt, |budget| budget.earliest(of_attempt)));
             } else {
                 let named = named_deadline(headers, now);
-                let left = named.map_or(wait, |it| it.remaining(now).min(wait));
+                let left = named.map_or(wait, |deadline| deadline.remaining(now).min(wait));
                 let left_ms = whole_millis(left);
                 headers.insert(TIMEOUT_MS, HeaderValue::from(left_ms));
             }

@@ -97,7 +97,10 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(own)?;
-        let other = self.other_names.iter().find(|it| verify_server_name(&parsed, it).is_ok());
+        let other = self
+            .other_names
+            .iter()
+            .find(|other_name| verify_server_name(&parsed, other_name).is_ok());
         let name = other.unwrap_or(name);
         if !self.authorities.iter().any(|authority| authority[..] == own[..]) {
             return self.chains.verify_server_cert(own, intermediates, name, ocsp, now);

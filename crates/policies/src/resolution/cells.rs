@@ -24,7 +24,7 @@ fn of_app(given: &Value) -> Result<Cells, Mistake> {
     let mut fields =
         ComponentFields::new(Some(given)).map_err(|_| Mistake::shape("it", "be a mapping"))?;
     let header = fields.text("header")?.and_then(|name| name.trim().parse().ok());
-    let hashed = fields.take("hashed").map_or(Some(Vec::new()), |it| texts(&it));
+    let hashed = fields.take("hashed").map_or(Some(Vec::new()), |value| texts(&value));
     let pins = fields.take("pins").map(serde_json::from_value).transpose();
     let cells = Cells {
         header: header
@@ -35,12 +35,13 @@ fn of_app(given: &Value) -> Result<Cells, Mistake> {
     if let Some(name) = fields.unread().next() {
         return Err(Mistake::UnknownFieldOfCells(name.clone()));
     }
-    if let Some(cell) = cells.hashed.iter().chain(cells.pins.values()).find(|it| !is_name(it)) {
+    if let Some(cell) = cells.hashed.iter().chain(cells.pins.values()).find(|cell| !is_name(cell)) {
         return Err(Mistake::CellName(cell.clone()));
     }
     Ok(cells)
 }
 
 fn is_name(cell: &str) -> bool {
-    !cell.is_empty() && cell.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    !cell.is_empty()
+        && cell.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }

@@ -41,8 +41,8 @@ impl Resolution {
     pub fn read(configuration: &Configuration, world: &Arc<dyn World>) -> Result<Self, Failure> {
         let NameResolution { component, version, configuration: given } =
             &configuration.name_resolution;
-        let has_cells =
-            ComponentFields::new(given.as_ref()).is_ok_and(|mut it| it.take("cells").is_some());
+        let has_cells = ComponentFields::new(given.as_ref())
+            .is_ok_and(|mut fields| fields.take("cells").is_some());
         let Some(component) =
             component.as_deref().filter(|name| !name.is_empty()).or(has_cells.then_some("default"))
         else {

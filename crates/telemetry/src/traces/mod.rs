@@ -58,7 +58,9 @@ impl Exporters {
         outbound: &Arc<OutboundClient>,
     ) -> Result<Arc<dyn TelemetrySink>, Failure> {
         let mut all = self.0.lock();
-        if let Some(running) = all.iter().find(|it| targets.is_empty() || it.targets == targets) {
+        if let Some(running) =
+            all.iter().find(|exporter| targets.is_empty() || exporter.targets == targets)
+        {
             return Ok(Arc::clone(running) as _);
         }
         if targets.is_empty() {

@@ -102,7 +102,8 @@ fn otlp(environment: &Environment) -> Result<Target, UnsupportedExport> {
         Some((name.trim().to_owned(), value))
     });
     let timeout = variable("TIMEOUT").and_then(|text| text.parse().ok()).map(Duration::from_millis);
-    let timeout = timeout.map(|it| if it.is_zero() { EXPORT_TIMEOUT_UNLIMITED } else { it });
+    let timeout =
+        timeout.map(|timeout| if timeout.is_zero() { EXPORT_TIMEOUT_UNLIMITED } else { timeout });
     let collector = |endpoint: String| Collector { endpoint, headers: headers.collect(), timeout };
     match variable("PROTOCOL").unwrap_or("grpc").to_ascii_lowercase().as_str() {
         "grpc" => {

@@ -51,7 +51,7 @@ impl Zipkin {
                 pause.ok_or_else(|| ExportError::Refused { url: url.to_string(), status })?;
             let asked = response.headers().get(header::RETRY_AFTER);
             let asked =
-                asked.and_then(|it| it.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+                asked.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
             world.sleep(asked.map_or(pause, |asked| asked.clamp(pause, RETRY_AFTER_MAX))).await;
         }
     }

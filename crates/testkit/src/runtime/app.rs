@@ -67,7 +67,7 @@ impl App {
     }
 
     pub(super) async fn until_started(&self) {
-        drop(self.process.subscribe().wait_for(|it| it.stage != Stage::Starting).await);
+        drop(self.process.subscribe().wait_for(|process| process.stage != Stage::Starting).await);
     }
 
     /// Kills the process, which its supervisor then starts again.
@@ -125,7 +125,7 @@ impl App {
     pub(super) async fn send(&self, request: Request<Body>) -> Outcome {
         let mut process = self.process.subscribe();
         let channel = process
-            .wait_for(|it| it.channel.is_some() || it.stage != Stage::Starting)
+            .wait_for(|process| process.channel.is_some() || process.stage != Stage::Starting)
             .await?
             .channel
             .clone();

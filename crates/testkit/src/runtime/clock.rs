@@ -98,8 +98,9 @@ impl Runtime {
             return Ok(Some(format!("there is no response to {interaction}")));
         }
         // A request may be on its way between a sidecar and its proxy.
-        let has_calls =
-            apps.iter().any(|app| app.sidecar.host().app.as_ref().is_some_and(|it| it.calls() > 0));
+        let has_calls = apps
+            .iter()
+            .any(|app| app.sidecar.host().app.as_ref().is_some_and(|channel| channel.calls() > 0));
         let work = self.world.work_in_flight().or(has_calls.then_some("a call of an app"));
         Ok(work.map(|what| format!("{what} has not ended")))
     }
@@ -160,9 +161,12 @@ impl Runtime {
             return Ok(());
         }
         let awaited =
-            awaited.map(|it| format!(", and {} has not ended", it.name)).unwrap_or_default();
-        let latest =
-            self.journal.latest_callback().map(|it| format!(", such as {it},")).unwrap_or_default();
+            awaited.map(|work| format!(", and {} has not ended", work.name)).unwrap_or_default();
+        let latest = self
+            .journal
+            .latest_callback()
+            .map(|callback| format!(", such as {callback},"))
+            .unwrap_or_default();
         Err(RouteError::NotSettled(format!(
             "so much work recurs{latest} that after {taken:.0?} the clock has only reached {}{awaited}",
             rfc3339(self.world.wall())

@@ -41,7 +41,8 @@ struct TwoNames {
 /// The method, if the request is for one of the runtime's gRPC services.
 fn rpc_name(head: &Parts) -> Option<&str> {
     let path = head.uri.path();
-    let is_ours = is_grpc(&head.headers) && RUNTIME_SERVICES.iter().any(|it| path.starts_with(it));
+    let is_ours =
+        is_grpc(&head.headers) && RUNTIME_SERVICES.iter().any(|service| path.starts_with(service));
     if is_ours { path.rsplit('/').next() } else { None }
 }
 
@@ -132,20 +133,26 @@ fn grpc_target(method: &str, content: &[u8]) -> [String; 2] {
     let name = |bytes: &[u8]| {
         str::from_utf8(bytes)
             .ok()
-            .filter(|it| !it.contains(char::is_control))
+            .filter(|text| !text.contains(char::is_control))
             .unwrap_or_default()
             .to_owned()
     };
     let subject = match method {
-        "SaveState" => {
-            grpc_message::<pb::SaveStateRequest>(content).states.into_iter().next().map(|it| it.key)
-        }
+        "SaveState" => grpc_message::<pb::SaveStateRequest>(content)
+            .states
+            .into_iter()
+            .next()
+            .map(|item| item.key),
         "ExecuteStateTransaction" => {
             let request: pb::ExecuteStateTransactionRequest = grpc_message(content);
-            request.operations.into_iter().find_map(|it| it.request).map(|it| it.key)
+            request
+                .operations
+                .into_iter()
+                .find_map(|operation| operation.request)
+                .map(|item| item.key)
         }
         "InvokeService" => {
-            grpc_message::<pb::InvokeServiceRequest>(content).message.map(|it| it.method)
+            grpc_message::<pb::InvokeServiceRequest>(content).message.map(|message| message.method)
         }
         "InvokeBinding" => Some(grpc_message::<pb::InvokeBindingRequest>(content).operation),
         // These begin with the id of an instance or the name of a job.

@@ -53,7 +53,8 @@ impl Externals {
 
     /// An endpoint or binding that would be real only because it has the host of one that was asked for.
     pub(super) fn real_by_accident(&self, asked_for: &[String]) -> Option<&str> {
-        let is_asked_for = |name: &str| asked_for.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let is_asked_for =
+            |name: &str| asked_for.iter().any(|host| host.eq_ignore_ascii_case(name));
         self.named.iter().find_map(|(name, url)| {
             let host = url.as_ref()?.host()?;
             (self.stub_address(host).is_none() && !is_asked_for(host) && !is_asked_for(name))

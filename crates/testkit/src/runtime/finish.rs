@@ -65,7 +65,10 @@ impl Runtime {
             let due_times = self.world.due_times();
             let unfinished = self.unfinished().await?;
             let awaits_timer = fired_timers.len() < ACTOR_TIMERS_MAX
-                && due_times.iter().filter_map(actor_timer).any(|it| !fired_timers.contains(&it));
+                && due_times
+                    .iter()
+                    .filter_map(actor_timer)
+                    .any(|timer| !fired_timers.contains(&timer));
             let is_done = unfinished.is_empty() && !awaits_timer;
             if is_done && seemed_done || unfinished.iter().any(|work| failing.is_hopeless(work)) {
                 return Ok(unfinished);

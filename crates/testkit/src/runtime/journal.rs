@@ -207,7 +207,7 @@ impl Journal {
             .ended
             .values()
             .map(|entry| &entry.interaction)
-            .rfind(|it| it.kind.is_callback())
+            .rfind(|interaction| interaction.kind.is_callback())
             .cloned()
     }
 

@@ -75,7 +75,7 @@ impl ReadAhead {
     /// The status of the response with this body.
     pub(super) fn status(&self, head: &http::response::Parts) -> u16 {
         let of_grpc = self.trailers.as_ref().unwrap_or(&head.headers).get("grpc-status");
-        let status = match of_grpc.map(|it| Code::from_bytes(it.as_bytes())) {
+        let status = match of_grpc.map(|value| Code::from_bytes(value.as_bytes())) {
             None | Some(Code::Ok) => head.status,
             Some(Code::InvalidArgument | Code::FailedPrecondition) => StatusCode::BAD_REQUEST,
             Some(Code::NotFound) => StatusCode::NOT_FOUND,

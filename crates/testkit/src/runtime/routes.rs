@@ -139,8 +139,8 @@ async fn move_clock(
     let world = &*runtime.world;
     let limits = WaitLimits {
         since: world.mono(),
-        timeout: request.timeout.map_or(runtime.timeout, |it| it.0),
-        quiet: request.quiet.map_or(Duration::ZERO, |it| it.0),
+        timeout: request.timeout.map_or(runtime.timeout, |timeout| timeout.0),
+        quiet: request.quiet.map_or(Duration::ZERO, |quiet| quiet.0),
     };
     let after = |span: Duration| -> Result<Wall, RouteError> {
         if sandbox::skipped(world).saturating_add(span) > SKIPPED_MAX {
@@ -169,7 +169,7 @@ async fn move_clock(
             runtime.advance(Target::Time(after(to.since(world.wall()))?), limits).await?;
         }
         ("finish", None, None) => {
-            let horizon = after(request.within.map_or(HORIZON, |it| it.0))?;
+            let horizon = after(request.within.map_or(HORIZON, |within| within.0))?;
             let unfinished = runtime.finish(horizon, limits).await?;
             return Ok(Json::of(&Finished { now: now(runtime), unfinished }));
         }
@@ -217,7 +217,9 @@ async fn add_stub(runtime: &Arc<Runtime>, stub: Stub) -> Result<(), RouteError> 
         return Err(invalid(format!("{target} is real, as --real says")));
     }
     match runtime.apps().iter().find(|app| app.id() == target) {
-        Some(app) if app.sidecar.settings().channel.as_ref().is_none_or(|it| it.is_grpc()) => {
+        Some(app)
+            if app.sidecar.settings().channel.as_ref().is_none_or(|channel| channel.is_grpc()) =>
+        {
             return Err(invalid(format!(
                 "{target} is not called over HTTP; replace all of it with --stub {target}"
             )));

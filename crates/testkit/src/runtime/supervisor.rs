@@ -154,9 +154,16 @@ impl Supervisor {
             std::pin::pin!(futures_util::future::maybe_done(self.until_listening(pid)));
         let mut state = self.app.process.subscribe();
         let works_without_port = async {
-            drop(state.wait_for(|it| it.has_made_request).await);
+            drop(state.wait_for(|process| process.has_made_request).await);
             let until = Deadline::after(&**self.world(), STARTS_WITHIN);
-            drop(within(&**self.world(), until, state.wait_for(|it| it.has_asked_for_work)).await);
+            drop(
+                within(
+                    &**self.world(),
+                    until,
+                    state.wait_for(|process| process.has_asked_for_work),
+                )
+                .await,
+            );
             let wait = if self.streams > 0 { Duration::ZERO } else { LISTENS_WITHIN };
             self.world().sleep(wait).await;
         };
@@ -165,7 +172,14 @@ impl Supervisor {
             () = works_without_port, if !self.must_listen() => {}
         }
         let until = Deadline::after(&**self.world(), RECONNECTS_WITHIN);
-        drop(within(&**self.world(), until, state.wait_for(|it| it.streams >= self.streams)).await);
+        drop(
+            within(
+                &**self.world(),
+                until,
+                state.wait_for(|process| process.streams >= self.streams),
+            )
+            .await,
+        );
         if !state.borrow().is_killed {
             self.set_stage(Stage::Ready);
         }

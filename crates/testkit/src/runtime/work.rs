@@ -122,7 +122,8 @@ async fn scheduled(app: &App) -> Result<Vec<Unfinished>, RouteError> {
             add("job", &job["name"], failure);
         }
     }
-    for hosted in list(app, "actors?", "hosts").await?.iter().filter(|it| it["app"] == app.id()) {
+    for hosted in list(app, "actors?", "hosts").await?.iter().filter(|host| host["app"] == app.id())
+    {
         let path = format!("actors/{}/reminders?", url::segment(text(&hosted["type"])));
         for reminder in list(app, &path, "reminders").await? {
             let failure = &reminder["lastFailure"];

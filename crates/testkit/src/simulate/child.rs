@@ -42,7 +42,7 @@ impl Child {
 
     /// What it has printed so far, on both streams.
     pub(super) fn output(&self) -> String {
-        let length = self.output.metadata().map_or(0, |it| it.len());
+        let length = self.output.metadata().map_or(0, |metadata| metadata.len());
         let start = length.saturating_sub(OUTPUT_BYTES_MAX);
         let mut bytes = vec![0; (length - start) as usize];
         let count = self.output.read_at(&mut bytes, start).unwrap_or_default();

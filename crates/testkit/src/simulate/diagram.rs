@@ -20,8 +20,9 @@ fn without_repetitions<'a>(mut rest: &[&'a Interaction]) -> Vec<Row<'a>> {
     const TIMES_MIN: usize = 3;
     let mut rows = Vec::new();
     while !rest.is_empty() {
-        let times_of =
-            |length| rest.chunks(length).take_while(|it| Some(*it) == rest.get(..length)).count();
+        let times_of = |length| {
+            rest.chunks(length).take_while(|chunk| Some(*chunk) == rest.get(..length)).count()
+        };
         let repeated = (1..=SEQUENCE_MAX).find(|length| times_of(*length) >= TIMES_MIN);
         let length = repeated.unwrap_or(1);
         let times = repeated.map_or(1, times_of);
@@ -33,9 +34,10 @@ fn without_repetitions<'a>(mut rest: &[&'a Interaction]) -> Vec<Row<'a>> {
 
 pub(super) fn draw(interactions: &[Interaction]) -> String {
     // A call is drawn where it reaches its target.
-    let shown = interactions.iter().filter(|it| {
-        it.fault.is_some()
-            || it.kind != Kind::Invoke && (it.takes_faults() || it.kind != Kind::Read)
+    let shown = interactions.iter().filter(|interaction| {
+        interaction.fault.is_some()
+            || interaction.kind != Kind::Invoke
+                && (interaction.takes_faults() || interaction.kind != Kind::Read)
     });
     let all_rows = without_repetitions(&Vec::from_iter(shown));
     let first_fault =
@@ -52,14 +54,14 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
     }
     let width = parties
         .iter()
-        .map(|it| it.chars().count())
+        .map(|party| party.chars().count())
         .max()
         .unwrap_or_default()
         .clamp(4, NAME_WIDTH_MAX)
         + 1;
     let heading: String = parties
         .iter()
-        .map(|it| format!("{:<width$.NAME_WIDTH_MAX$}", it.escape_debug().to_string()))
+        .map(|party| format!("{:<width$.NAME_WIDTH_MAX$}", party.escape_debug().to_string()))
         .collect();
     let mut lines = vec![heading.trim_end().to_owned()];
     if start > 0 {
@@ -67,7 +69,8 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
     }
     for row in rows {
         let interaction = row.interaction;
-        let column = |party| width * parties.iter().position(|it| *it == party).unwrap_or_default();
+        let column =
+            |party| width * parties.iter().position(|other| *other == party).unwrap_or_default();
         let mut line =
             arrow(width, parties.len(), column(&interaction.from), column(&interaction.to));
         line += &format!(" {:.LABEL_WIDTH_MAX$}", interaction.label());

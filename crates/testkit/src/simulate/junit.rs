@@ -75,7 +75,8 @@ fn element(name: &str, text: &str) -> String {
 
 /// Also leaves out what XML cannot hold, such as the escape character of a coloured output.
 fn escaped(text: &str) -> String {
-    let is_legal = |it: &char| matches!(it, '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'..);
+    let is_legal =
+        |character: &char| matches!(character, '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'..);
     let text: String = text.chars().filter(is_legal).collect();
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -118,7 +118,7 @@ pub fn run(args: SimulateArgs, context: Context) -> LocalBoxFuture<'static, Outc
             output::line(&report::text(&results));
         }
         match ended {
-            Ok(()) if results.trials.iter().all(|it| it.verdict == Verdict::NotReached) => {
+            Ok(()) if results.trials.iter().all(|trial| trial.verdict == Verdict::NotReached) => {
                 Err(cannot_run("no fault was injected, since the runs differ too much")
                     .help("give the scenario fixed ids, or raise --budget"))
             }

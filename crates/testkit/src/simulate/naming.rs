@@ -53,7 +53,10 @@ fn is_separator(character: char) -> bool {
 }
 
 fn words(run: &[Interaction]) -> BTreeSet<String> {
-    run.iter().flat_map(|it| it.subject.split(is_separator)).map(str::to_owned).collect()
+    run.iter()
+        .flat_map(|interaction| interaction.subject.split(is_separator))
+        .map(str::to_owned)
+        .collect()
 }
 
 impl Naming {
@@ -69,7 +72,7 @@ impl Naming {
         // Only the recovery from a fault has it, so its looks must decide.
         !self.generated.contains(word)
             && word.chars().all(char::is_lowercase)
-            && !word.chars().all(|it| it.is_ascii_hexdigit())
+            && !word.chars().all(|character| character.is_ascii_hexdigit())
     }
 
     /// `text` with one star from its first generated word to its last. Ids have separators in varying places.
@@ -136,7 +139,7 @@ impl Naming {
 }
 
 fn count(fault: &Fault, run: &[Interaction]) -> usize {
-    run.iter().filter(|it| fault.matches(it)).count()
+    run.iter().filter(|interaction| fault.matches(interaction)).count()
 }
 
 /// How many of the `earlier` interactions probably came from the same line of code. The second order of a scenario teaches less
@@ -147,7 +150,7 @@ fn rank(interaction: &Interaction, earlier: &[Interaction]) -> usize {
             |text| str::split(text, is_separator).find(|word| !word.is_empty()).unwrap_or_default();
         [&it.from, &it.to, &it.operation, first_word(&it.subject), first_word(&it.cause)]
     }
-    earlier.iter().filter(|it| place(it) == place(interaction)).count()
+    earlier.iter().filter(|other| place(other) == place(interaction)).count()
 }
 
 #[cfg(test)]

@@ -31,13 +31,14 @@ pub(super) fn text(results: &Results) -> String {
         lines.extend(
             describe(finding).lines().map(|line| format!("  {line}").trim_end().to_owned()),
         );
-        let same = results.trials.iter().filter(|it| it.verdict == Verdict::Failed(position));
+        let same = results.trials.iter().filter(|trial| trial.verdict == Verdict::Failed(position));
         lines.extend(
-            same.skip(1).map(|it| format!("  The same happens with {}", replay_word(&it.faults))),
+            same.skip(1)
+                .map(|trial| format!("  The same happens with {}", replay_word(&trial.faults))),
         );
         lines.push(String::new());
     }
-    let tried = |faults| results.trials.iter().filter(|it| it.faults.len() == faults).count();
+    let tried = |faults| results.trials.iter().filter(|trial| trial.faults.len() == faults).count();
     if results.singles > 0 {
         let pairs = if results.pairs > 0 {
             format!(", and {} of {} pairs", tried(2), results.pairs)
@@ -47,14 +48,17 @@ pub(super) fn text(results: &Results) -> String {
         lines.push(format!("Tried {} of {} single faults{pairs}.", tried(1), results.singles));
     }
     let not_reached =
-        Vec::from_iter(results.trials.iter().filter(|it| it.verdict == Verdict::NotReached));
+        Vec::from_iter(results.trials.iter().filter(|trial| trial.verdict == Verdict::NotReached));
     if !not_reached.is_empty() {
         lines.push(format!(
             "In {}, the interaction for the fault was not reached, for example:",
             counted(not_reached.len(), "run")
         ));
         lines.extend(
-            not_reached.iter().take(LISTED_MAX).map(|it| format!("  {}", replay_word(&it.faults))),
+            not_reached
+                .iter()
+                .take(LISTED_MAX)
+                .map(|trial| format!("  {}", replay_word(&trial.faults))),
         );
     }
     lines.push(format!(
@@ -76,11 +80,9 @@ pub(super) fn text(results: &Results) -> String {
 
 /// One finding with its diagram.
 pub(super) fn describe(Finding { run, has_repeated }: &Finding) -> String {
-    let mut faults = Vec::from_iter(
-        run.interactions
-            .iter()
-            .filter_map(|it| Some(format!("{it}    {}", what_happened(it, it.fault?)))),
-    );
+    let mut faults = Vec::from_iter(run.interactions.iter().filter_map(|interaction| {
+        Some(format!("{interaction}    {}", what_happened(interaction, interaction.fault?)))
+    }));
     faults.dedup();
     if faults.is_empty() {
         faults.push("No fault was injected.".to_owned());
@@ -122,11 +124,18 @@ fn what_happened(interaction: &Interaction, fault: FaultKind) -> String {
 /// The usual cause of a failure with the run's last fault.
 fn hint(run: &Run) -> &'static str {
     use FaultKind::{Delay, Duplicate, KillAfter, Late, LoseResponse, Outage};
-    if run.defect.as_ref().is_some_and(|it| it.to_string().contains("ERR_IDEMPOTENCY_INTERRUPTED"))
+    if run
+        .defect
+        .as_ref()
+        .is_some_and(|defect| defect.to_string().contains("ERR_IDEMPOTENCY_INTERRUPTED"))
     {
         return "commit the effect together with the key, and set `onInterruption: repeat`. See docs/concepts/idempotency.md.";
     }
-    let last = run.interactions.iter().rev().find_map(|it| Some((it.kind, it.fault?)));
+    let last = run
+        .interactions
+        .iter()
+        .rev()
+        .find_map(|interaction| Some((interaction.kind, interaction.fault?)));
     match last {
         None | Some((Kind::Write, Delay)) => {
             "another request may have changed the value after it was read. Write with its etag or version, and decide again after a conflict. See docs/concepts/state.md."
@@ -170,7 +179,8 @@ fn hint(run: &Run) -> &'static str {
 /// The command line of this process without `--replay`.
 fn own_command_line() -> String {
     let mut words = vec!["outrigger".to_owned()];
-    let mut arguments = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned());
+    let mut arguments =
+        std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
     while let Some(word) = arguments.next() {
         if word == "--replay" {
             arguments.next();

@@ -37,8 +37,8 @@ pub(super) fn thorough_quiet(args: &SimulateArgs) -> Duration {
 fn may_retry_later(interactions: &[Interaction]) -> bool {
     interactions.iter().enumerate().any(|(position, failed)| {
         let is_error = matches!(failed.fault, Some(FaultKind::Fail | FaultKind::LoseResponse));
-        let is_retry = |it: &Interaction| {
-            it.from == failed.from && it.to == failed.to && it.label() == failed.label()
+        let is_retry = |other: &Interaction| {
+            other.from == failed.from && other.to == failed.to && other.label() == failed.label()
         };
         is_error && failed.from != TEST && !interactions[position + 1..].iter().any(is_retry)
     })
@@ -95,8 +95,9 @@ impl fmt::Display for Defect {
             Self::Check(ending) => write!(f, "The check {ending}"),
             Self::Hangs(message) => write!(f, "Work never ends; {message}"),
             Self::NeverEnds(work) => {
-                let lines =
-                    Vec::from_iter(work.iter().map(|it| format!("{}: {}", it.name, it.detail)));
+                let lines = Vec::from_iter(
+                    work.iter().map(|item| format!("{}: {}", item.name, item.detail)),
+                );
                 write!(f, "Work never ends:\n{}", last_lines(&lines.join("\n")))
             }
         }
@@ -146,11 +147,11 @@ impl Started {
         let response = client
             .send(method, &format!("{ROUTES}{route}"), &[], body.to_string())
             .await
-            .map_err(|it| failed(&it.what()))?;
-        let json: Value = serde_json::from_slice(&response.body).map_err(|it| failed(&it))?;
+            .map_err(|error| failed(&error.what()))?;
+        let json: Value = serde_json::from_slice(&response.body).map_err(|error| failed(&error))?;
         let message = json["message"].as_str().unwrap_or_default();
         match response.status {
-            StatusCode::OK => Ok(Ok(T::deserialize(&json).map_err(|it| failed(&it))?)),
+            StatusCode::OK => Ok(Ok(T::deserialize(&json).map_err(|error| failed(&error))?)),
             StatusCode::GATEWAY_TIMEOUT => Ok(Err(Defect::Hangs(message.to_owned()))),
             _ => Err(failed(&message)),
         }
@@ -176,7 +177,7 @@ impl Started {
 }
 
 fn has_ended(finished: &Result<Finished, Defect>) -> bool {
-    finished.as_ref().is_ok_and(|it| it.unfinished.is_empty())
+    finished.as_ref().is_ok_and(|finished| finished.unfinished.is_empty())
 }
 
 impl Runner<'_> {

@@ -93,8 +93,11 @@ impl<'a> Search<'a> {
         }
         let mut pairs = Vec::new();
         for run in passed {
-            let start =
-                run.interactions.iter().position(|it| it.fault.is_some()).unwrap_or_default();
+            let start = run
+                .interactions
+                .iter()
+                .position(|interaction| interaction.fault.is_some())
+                .unwrap_or_default();
             for (rank, second) in faults_of(&run.interactions, start).into_iter().enumerate() {
                 pairs.push((
                     (!naming.is_recovery(&second), second.kind, rank),
@@ -115,7 +118,8 @@ impl<'a> Search<'a> {
 
     fn is_over(&self) -> bool {
         let trials = &self.results.trials;
-        let failing = trials.iter().filter(|it| matches!(it.verdict, Verdict::Failed(_))).count();
+        let failing =
+            trials.iter().filter(|trial| matches!(trial.verdict, Verdict::Failed(_))).count();
         // One fault is tried even if the runs without faults have used up the budget.
         failing >= FAILING_RUNS_MAX
             || !trials.is_empty() && self.until.expired(self.runner.world().mono())
@@ -147,7 +151,7 @@ impl<'a> Search<'a> {
     async fn baselines(&mut self) -> Result<Option<[Vec<Interaction>; 2]>, Failure> {
         let first = self.play_without_faults(self.thorough).await?;
         self.results.interactions =
-            first.interactions.iter().filter(|it| it.takes_faults()).count();
+            first.interactions.iter().filter(|interaction| interaction.takes_faults()).count();
         if first.interactions.len() > INTERACTIONS_MAX {
             let what = format!(
                 "the scenario has {} interactions, and at most {INTERACTIONS_MAX} can be simulated",
@@ -161,8 +165,9 @@ impl<'a> Search<'a> {
             return Err(wrong_without_faults(defect, &first));
         }
         let mut second = self.play_without_faults(self.hasty).await?;
-        let changes =
-            |run: &Run| run.interactions.iter().filter(|it| it.kind != Kind::Read).count();
+        let changes = |run: &Run| {
+            run.interactions.iter().filter(|interaction| interaction.kind != Kind::Read).count()
+        };
         if first.defect.is_none() && (second.defect.is_some() || changes(&second) < changes(&first))
         {
             // The apps work in the background, so all runs have to wait for them.
@@ -260,7 +265,7 @@ fn wrong_without_faults(defect: &Defect, run: &Run) -> Failure {
     let mut failure =
         cannot_run("the result is wrong without any fault, so no fault was tried").why(defect);
     if let Defect::NeverEnds(work) = defect
-        && work.iter().any(|it| !it.failing)
+        && work.iter().any(|item| !item.failing)
     {
         failure = failure.help("if it is meant to go on, say when to check, as with --advance 1d");
     }

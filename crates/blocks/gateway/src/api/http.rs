@@ -61,7 +61,7 @@ fn shown(name: String, stored: StoredKey, key: Option<String>) -> ApiKey {
 
 fn check(text: &str) -> Result<(), Fault> {
     let is_plain = (1..=128).contains(&text.len())
-        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.:@/".contains(&it));
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:@/".contains(&byte));
     if !is_plain {
         return Err(malformed(&format!(
             "{text:.130?} is no name, subject or role: use up to 128 letters, digits and -_.:@/"
@@ -89,7 +89,7 @@ async fn create(
         .transpose()
         .map_err(|why| malformed(&why.to_string()))?
         .flatten();
-    let expires_ms = lifetime.map(|it| now.plus(it).0);
+    let expires_ms = lifetime.map(|lifetime| now.plus(lifetime).0);
     let stored = StoredKey {
         subject,
         roles: new.roles,

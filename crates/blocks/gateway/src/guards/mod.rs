@@ -65,7 +65,7 @@ impl Table {
         let audit = Audit::new(self, own, others);
         let mut issues = Vec::new();
         // The controller has dealt with `bypasses`, so that one team's mistake does not hold up the routes of all.
-        for written in rules_of(own).filter(|it| !is_resolved(it.document)) {
+        for written in rules_of(own).filter(|written| !is_resolved(written.document)) {
             issues.extend(
                 audit
                     .lost_filter(written)
@@ -81,7 +81,7 @@ impl Table {
     #[must_use]
     pub fn bypasses(&self, own: &[&GatewayResource]) -> Vec<Bypass> {
         let audit = Audit::new(self, own, &[]);
-        let guarded = rules_of(own).filter(|it| audit.guard_of(*it).is_some());
+        let guarded = rules_of(own).filter(|written| audit.guard_of(*written).is_some());
         let bypass = |written: Written<'_>| {
             let (severity, path, winner) = audit.gravest_way_around(written)?;
             (severity == Severity::Error).then(|| Bypass {
@@ -102,13 +102,13 @@ impl<'a> Audit<'a> {
             rules: rules_of(&all).map(|written| (&written.rule.origin, written)).collect(),
             restricting: all
                 .iter()
-                .filter(|it| it.restricts())
+                .filter(|policy| policy.restricts())
                 .map(|policy| &*policy.head.name)
                 .collect(),
             other_gateways: others
                 .iter()
-                .filter(|it| it.kind == "Gateway")
-                .map(|it| &*it.head.name)
+                .filter(|resource| resource.kind == "Gateway")
+                .map(|gateway| &*gateway.head.name)
                 .collect(),
             sites: table.ports.values().flat_map(BTreeMap::values).map(|site| &**site).collect(),
             places_of_rule: BTreeMap::new(),
@@ -290,7 +290,7 @@ impl<'a> Audit<'a> {
         let other = *self.rules.get(&winner.rule.spec.origin)?;
         let of_other = self.guards_of(other);
         let own = self.guards_of(probe.guarded);
-        if own.iter().all(|it| of_other.contains(it)) {
+        if own.iter().all(|policy| of_other.contains(policy)) {
             return None;
         }
         let whereabouts = self.whereabouts(probe, other.route, place);
@@ -300,15 +300,15 @@ impl<'a> Audit<'a> {
         let has_rewrite =
             other.rule.filters.path.is_some() || probe.guarded.rule.filters.path.is_some();
         let admits_strangers = |name: &String| {
-            self.table.named.policies.get(name).is_some_and(|it| {
-                !it.has_login()
-                    && it.spec.allow.is_none()
-                    && it.options.allowed_addresses.is_empty()
+            self.table.named.policies.get(name).is_some_and(|policy| {
+                !policy.has_login()
+                    && policy.spec.allow.is_none()
+                    && policy.options.allowed_addresses.is_empty()
             })
         };
         let is_plain = !has_rewrite
             && !probe.is_one_level_of(winner)
-            && of_other.iter().all(|it| own.contains(it) || admits_strangers(it));
+            && of_other.iter().all(|policy| own.contains(policy) || admits_strangers(policy));
         match whereabouts {
             Whereabouts::OtherGateway => None,
             Whereabouts::Here | Whereabouts::Astray if is_plain => {

@@ -107,7 +107,7 @@ impl<'a> Probe<'a> {
         };
         let mut probes = Vec::new();
         for path in paths {
-            for method in methods.iter().filter_map(|it| it.parse::<Method>().ok()) {
+            for method in methods.iter().filter_map(|method| method.parse::<Method>().ok()) {
                 probes.push(Self {
                     guarded,
                     one,

@@ -34,14 +34,14 @@ pub(super) struct ExternalAuth {
 }
 
 fn target(head: &Parts) -> &str {
-    head.uri.path_and_query().map_or("/", |it| it.as_str())
+    head.uri.path_and_query().map_or("/", |target| target.as_str())
 }
 
 impl ExternalAuth {
     pub(super) fn new(spec: &spec::ExternalAuth) -> Result<Self, PolicyError> {
         let names = spec.response_headers.iter().chain([&spec.subject_header]);
-        let passed = names.map(|it| header_name(it)).collect::<Result<Vec<_>, _>>()?;
-        if let Some(name) = passed.iter().find(|it| client::is_of_runtimes(it)) {
+        let passed = names.map(|name| header_name(name)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(name) = passed.iter().find(|name| client::is_of_runtimes(name)) {
             return Err(HeaderError::OfRuntime(name.clone()).into());
         }
         spec.sign_in.as_deref().map(header_value).transpose()?;
@@ -57,7 +57,7 @@ impl ExternalAuth {
 
     /// Whether only the service may set this header.
     pub(super) fn replaces(&self, name: &HeaderName) -> bool {
-        self.passed.iter().any(|it| is_spelling_of(name, it))
+        self.passed.iter().any(|passed| is_spelling_of(name, passed))
     }
 
     /// Breaks with the response for a client that is kept out.
@@ -73,11 +73,11 @@ impl ExternalAuth {
         // A proxy would see the client's credentials, and could admit it from a cache.
         request.extensions_mut().insert(NoProxy);
         let response = self.url.ask(host.invoker.outbound(), &*host.world, request, TIMEOUT).await;
-        let response = response.and_then(|it| match it.status() {
+        let response = response.and_then(|response| match response.status() {
             status if status.is_server_error() => {
                 Err(format!("{} has responded with {status}", self.url).into())
             }
-            _ => Ok(it),
+            _ => Ok(response),
         });
         self.outage.note(policy, &response);
         let mut response = response.map_err(|_| {
@@ -98,9 +98,10 @@ impl ExternalAuth {
         visitor.cookies.extend(answer.get_all(header::SET_COOKIE).iter().cloned());
         if visitor.login.is_none() {
             // Even a nameless identity keeps the response out of shared caches.
-            let mut claims = answer
-                .get(&self.subject)
-                .map_or(json!({}), |it| json!({"sub": String::from_utf8_lossy(it.as_bytes())}));
+            let mut claims = answer.get(&self.subject).map_or(
+                json!({}),
+                |subject| json!({"sub": String::from_utf8_lossy(subject.as_bytes())}),
+            );
             if let Some(name) = &self.session_cookie {
                 claims[marks::SESSION_COOKIE_CLAIM] = json!(name);
             }
@@ -115,13 +116,14 @@ impl ExternalAuth {
             // These are about the client's own resource, and could make the service respond with 304 or 416.
             let is_of_resource = ["if-", "content-", "range", names::IDEMPOTENCY_KEY]
                 .iter()
-                .any(|it| name.as_str().starts_with(it));
+                .any(|prefix| name.as_str().starts_with(prefix));
             let is_credential = [header::AUTHORIZATION, header::COOKIE].contains(name);
             is_of_resource || !is_credential && self.replaces(name)
         });
         // The service must judge the host that has chosen the route, whatever a proxy has passed on.
-        let named = head.headers.get(header::HOST).and_then(|it| it.to_str().ok());
-        let host = head.uri.authority().map(|it| it.as_str()).or(named).unwrap_or_default();
+        let named = head.headers.get(header::HOST).and_then(|value| value.to_str().ok());
+        let host =
+            head.uri.authority().map(|authority| authority.as_str()).or(named).unwrap_or_default();
         for (name, text) in
             [(client::HOST, host), (METHOD, head.method.as_str()), (TARGET, target(head))]
         {
@@ -139,7 +141,7 @@ impl ExternalAuth {
     /// The service's own response, or for a browser without a login a redirect.
     fn refusal(&self, head: &Parts, mut reply: Reply) -> Reply {
         let text =
-            |name| head.headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+            |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let wants_page = head.method == Method::GET && text(header::ACCEPT).contains("text/html");
         if let Some(sign_in) = &self.sign_in
             && wants_page
@@ -155,7 +157,7 @@ impl ExternalAuth {
             *reply.status_mut() = StatusCode::FOUND;
             reply.headers_mut().extend(
                 header_value(&sign_in.replace("{url}", &page))
-                    .map(|it| (Some(header::LOCATION), it)),
+                    .map(|location| (Some(header::LOCATION), location)),
             );
         }
         reply

@@ -54,7 +54,7 @@ pub(crate) struct Policy {
 }
 
 fn networks(ranges: &[String]) -> Result<Vec<Network>, BadNetwork> {
-    ranges.iter().map(|it| it.parse()).collect()
+    ranges.iter().map(|range| range.parse()).collect()
 }
 
 fn handler(
@@ -120,8 +120,8 @@ impl Policy {
             )?,
             (None, _) => None,
         };
-        let limiter = old.filter(|it| it.spec.rate_limit == spec.rate_limit).map_or_else(
-            || spec.rate_limit.map(|it| Limiter::new(name, it, context.world.random())),
+        let limiter = old.filter(|policy| policy.spec.rate_limit == spec.rate_limit).map_or_else(
+            || spec.rate_limit.map(|limit| Limiter::new(name, limit, context.world.random())),
             |old| old.limiter.clone(),
         );
         // In a cluster, the author of a policy has no right to the files of the gateway's pod.
@@ -163,8 +163,8 @@ impl Policy {
 
     /// The files that were read for it.
     pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let of_contract = self.contract.iter().flat_map(|it| it.files());
-        of_contract.chain(self.transcoder.iter().flat_map(|it| it.files()))
+        let of_contract = self.contract.iter().flat_map(|contract| contract.files());
+        of_contract.chain(self.transcoder.iter().flat_map(|transcoder| transcoder.files()))
     }
 
     /// What it has noticed, as problems of `app`.
@@ -174,7 +174,7 @@ impl Policy {
         if let Some(jwt) = &self.jwt {
             problems.extend(jwt.problems(app, &format!("the RoutePolicy {name}")));
         }
-        if let Some(cause) = self.external_auth.as_ref().and_then(|it| it.outage.cause()) {
+        if let Some(cause) = self.external_auth.as_ref().and_then(|auth| auth.outage.cause()) {
             let what = format!(
                 "the RoutePolicy {name} cannot check logins, so its routes respond with 503"
             );
@@ -184,7 +184,7 @@ impl Policy {
                     .next("start that service, or correct externalAuth.url"),
             );
         }
-        if let Some(cause) = self.limiter.as_ref().and_then(|it| it.outage.cause()) {
+        if let Some(cause) = self.limiter.as_ref().and_then(|limiter| limiter.outage.cause()) {
             let what =
                 format!("each process counts the rate limit of the RoutePolicy {name} by itself");
             problems.push(
@@ -198,7 +198,7 @@ impl Policy {
 
     /// Whether its external authorisation replaces a client's header of this name.
     pub(crate) fn replaces_header(&self, name: &HeaderName) -> bool {
-        self.external_auth.as_ref().is_some_and(|it| it.replaces(name))
+        self.external_auth.as_ref().is_some_and(|auth| auth.replaces(name))
     }
 
     /// Whether it may let one path pass and refuse another. It reads a path in one way, and cannot know that of the backend.
@@ -261,7 +261,7 @@ impl Policy {
             .as_ref()
             .and_then(|name| Some((name, head.headers.get(name)?.as_bytes())));
         if let Some((name, given)) = given {
-            let key = given.rsplit(|it| *it == b' ').next().unwrap_or_default();
+            let key = given.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
             let found = Keys::of(host).map_or(KeyCheck::Unknown, |keys| keys.check(key));
             // A token in the same header is passed on.
             if name != header::AUTHORIZATION || matches!(found, KeyCheck::Valid(_)) {

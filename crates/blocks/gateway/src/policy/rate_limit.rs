@@ -225,6 +225,6 @@ fn a_client_gets_its_burst_and_then_its_rate() {
     let limit = RateLimit { calls: 2, period: Duration::from_secs(10), is_by_subject: false };
     let mut usage = Usage::default();
     let waits = [0, 0, 0, 4, 5, 5, 99, 99, 99]
-        .map(|second| usage.take(limit, Wall(second * 1_000)).err().map(|it| it.as_secs()));
+        .map(|second| usage.take(limit, Wall(second * 1_000)).err().map(|wait| wait.as_secs()));
     assert_eq!(waits, [None, None, Some(5), Some(1), None, Some(5), None, None, Some(5)]);
 }

@@ -20,11 +20,11 @@ pub(super) fn is_avoided(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool 
     let Some(path) = at_backend(entry, asked.path) else { return false };
     let method = FoldedPath::new(path.as_str());
     let is_own = |backend: &Backend| rule.backends.iter().any(|own| own.name == backend.name);
-    let is_open = rule.policies.iter().all(|it| !it.is_restricted);
+    let is_open = rule.policies.iter().all(|policy| !policy.is_restricted);
     // An open rule wins only where it also decides about the method's JSON requests.
     let never_wins = is_open && !serves(entry, method.as_str());
-    let hosts = patterns(asked.host).filter_map(|it| site.hosts.0.get(it));
-    hosts.flat_map(|it| &it.all).any(|other| {
+    let hosts = patterns(asked.host).filter_map(|pattern| site.hosts.0.get(pattern));
+    hosts.flat_map(|paths| &paths.all).any(|other| {
         other.rule.backends.iter().any(is_own)
             && rule.lacks_guard_of(&other.rule)
             && (never_wins || other.precedence() < entry.precedence())

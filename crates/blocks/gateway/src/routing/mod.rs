@@ -40,7 +40,7 @@ pub(crate) fn choose<'a>(
 /// slash, so such a spelling must not get past the policy of the plain one.
 fn is_spelling_of_guarded(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool {
     let is_plain = !asked.path.ends_with('/')
-        && !asked.path.bytes().any(|it| it.is_ascii_uppercase() || b";%".contains(&it));
+        && !asked.path.bytes().any(|byte| byte.is_ascii_uppercase() || b";%".contains(&byte));
     if is_plain && site.folded_guards.0.is_empty() {
         return false;
     }
@@ -72,7 +72,7 @@ pub(crate) fn refuse_bypass(
     }
     let refusal =
         || Refusal::malformed(format!("{ambiguity}, which could lead past a rule of the gateway"));
-    if entry.rule.policies.iter().any(|it| it.judges_paths()) {
+    if entry.rule.policies.iter().any(|policy| policy.judges_paths()) {
         return Err(refusal());
     }
     for reading in readings(path).map_err(Refusal::malformed)? {
@@ -86,9 +86,11 @@ pub(crate) fn refuse_bypass(
 
 /// Whether `other` sends a request wherever `own` does, and has no further policy.
 fn allows_as_much(other: &Rule, own: &Rule) -> bool {
-    let has_backend = |name| other.backends.iter().any(|it| it.weight > 0 && it.name == name);
-    let has_policy = |policy| own.policies.iter().any(|it| Arc::ptr_eq(it, policy));
-    own.backends.iter().all(|it| it.weight == 0 || has_backend(it.name.as_str()))
+    let has_backend =
+        |name| other.backends.iter().any(|backend| backend.weight > 0 && backend.name == name);
+    let has_policy =
+        |policy| own.policies.iter().any(|other_policy| Arc::ptr_eq(other_policy, policy));
+    own.backends.iter().all(|backend| backend.weight == 0 || has_backend(backend.name.as_str()))
         && other.policies.iter().all(has_policy)
         && other.spec.filters.path == own.spec.filters.path
 }

@@ -18,7 +18,7 @@ pub(crate) struct Backend {
 
 /// The backend into whose share the number `drawn` falls. `None` if none has a weight.
 pub(super) fn by_weight(backends: &[Backend], drawn: u64) -> Option<&Backend> {
-    let mut left = drawn.checked_rem(backends.iter().map(|it| it.weight).sum())?;
+    let mut left = drawn.checked_rem(backends.iter().map(|backend| backend.weight).sum())?;
     for backend in backends {
         if left < backend.weight {
             return Some(backend);

@@ -19,16 +19,17 @@ pub(crate) struct Cors {
 impl Cors {
     pub(crate) fn new(spec: &spec::Cors) -> Result<Self, HeaderError> {
         let list = |all: &[String]| {
-            header_value(&if all.iter().any(|it| it == "*") {
+            header_value(&if all.iter().any(|item| item == "*") {
                 "*".to_owned()
             } else {
                 all.join(", ")
             })
         };
-        let origin = |it: &String| {
-            let it = it.to_ascii_lowercase();
-            it.strip_suffix(if it.starts_with("https") { ":443" } else { ":80" })
-                .unwrap_or(&it)
+        let origin = |origin: &String| {
+            let origin = origin.to_ascii_lowercase();
+            origin
+                .strip_suffix(if origin.starts_with("https") { ":443" } else { ":80" })
+                .unwrap_or(&origin)
                 .to_owned()
         };
         Ok(Self {
@@ -57,7 +58,7 @@ impl Cors {
     pub(crate) fn preflight(&self, request: &HeaderMap) -> Reply {
         let mut reply = Reply::new(body::empty());
         *reply.status_mut() = StatusCode::NO_CONTENT;
-        if request.get(header::ORIGIN).is_some_and(|it| self.allows(it)) {
+        if request.get(header::ORIGIN).is_some_and(|origin| self.allows(origin)) {
             for (name, allowed, asked) in [
                 (
                     header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -72,9 +73,9 @@ impl Cors {
             ] {
                 // With credentials, a browser does not take `*` for all.
                 let value = if allowed == "*" { request.get(asked) } else { Some(allowed) };
-                reply
-                    .headers_mut()
-                    .extend(value.filter(|it| !it.is_empty()).map(|it| (name, it.clone())));
+                reply.headers_mut().extend(
+                    value.filter(|value| !value.is_empty()).map(|value| (name, value.clone())),
+                );
             }
             reply.headers_mut().insert(header::ACCESS_CONTROL_MAX_AGE, self.max_age.into());
         }
@@ -89,13 +90,13 @@ impl Cors {
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
         ];
         remove_headers(response, |name| own.contains(name));
-        let Some(origin) = origin.filter(|it| self.allows(it)) else { return };
+        let Some(origin) = origin.filter(|origin| self.allows(origin)) else { return };
         let exposed = if self.exposed == "*" && self.allows_credentials {
             // With credentials, a browser does not take `*` for all.
-            let names: Vec<_> = response.keys().map(|it| it.as_str()).collect();
+            let names: Vec<_> = response.keys().map(|name| name.as_str()).collect();
             header_value(&names.join(", ")).ok()
         } else {
-            Some(self.exposed.clone()).filter(|it| !it.is_empty())
+            Some(self.exposed.clone()).filter(|exposed| !exposed.is_empty())
         };
         response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         if self.allows_credentials {

@@ -76,16 +76,16 @@ pub(crate) fn redirect(
     // The client's port, and not the listener's, which may lie behind a mapping.
     let port = if to.scheme.is_some() { to.port } else { to.port.or(authority.port_u16()) };
     let port = port
-        .filter(|it| ![("http", 80), ("https", 443)].contains(&(scheme, *it)))
-        .map(|it| format!(":{it}"))
+        .filter(|port| ![("http", 80), ("https", 443)].contains(&(scheme, *port)))
+        .map(|port| format!(":{port}"))
         .unwrap_or_default();
     let host = to.hostname.as_deref().unwrap_or(authority.host());
-    let query = query.map(|it| format!("?{it}")).unwrap_or_default();
+    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let mut reply = Reply::new(body::empty());
     *reply.status_mut() = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
     let location =
         HeaderValue::from_bytes(format!("{scheme}://{host}{port}{path}{query}").as_bytes());
-    reply.headers_mut().extend(location.map(|it| (header::LOCATION, it)));
+    reply.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
     reply
 }
 

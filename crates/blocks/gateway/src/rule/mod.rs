@@ -86,22 +86,23 @@ impl Named {
     fn policies_of_rule(&self, names: &[String]) -> Result<Vec<Arc<Policy>>, RuleError> {
         let policies = names
             .iter()
-            .map(|it| find(&self.policies, "RoutePolicy", it))
+            .map(|name| find(&self.policies, "RoutePolicy", name))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut before_login =
-            policies.iter().take_while(|it| !self.has_client_certificates && !it.has_login());
-        if let Some(policy) =
-            before_login.find(|it| it.spec.rate_limit.is_some_and(|it| it.is_by_subject))
+        let mut before_login = policies
+            .iter()
+            .take_while(|policy| !self.has_client_certificates && !policy.has_login());
+        if let Some(policy) = before_login
+            .find(|policy| policy.spec.rate_limit.is_some_and(|limit| limit.is_by_subject))
         {
             return Err(RuleError::SubjectWithoutLogin { policy: policy.name.clone() });
         }
-        if policies.iter().filter(|it| it.transcoder.is_some()).count() > 1 {
+        if policies.iter().filter(|policy| policy.transcoder.is_some()).count() > 1 {
             return Err(RuleError::SecondTranscoder);
         }
         // Idempotency keys, caches and limits go by one identity, so only the first login names the client.
-        let mut later_logins = policies.iter().filter(|it| it.has_login()).skip(1);
+        let mut later_logins = policies.iter().filter(|policy| policy.has_login()).skip(1);
         if let Some(policy) =
-            later_logins.find(|it| it.spec.jwt.is_some() || it.spec.api_key.is_some())
+            later_logins.find(|policy| policy.spec.jwt.is_some() || policy.spec.api_key.is_some())
         {
             return Err(RuleError::SecondLogin { policy: policy.name.clone() });
         }
@@ -119,25 +120,27 @@ impl Rule {
         named: &Named,
     ) -> Result<Self, RuleError> {
         let filters = &spec.filters;
-        for path in filters.redirect.iter().flat_map(|it| &it.path).chain(&filters.path) {
+        for path in filters.redirect.iter().flat_map(|redirect| &redirect.path).chain(&filters.path)
+        {
             canonical(&path.text)
                 .map_err(|error| RuleError::Replacement { path: path.text.clone(), error })?;
         }
-        let backend = |it: &spec::Backend| {
-            let changes = [&filters.request, &it.filters.request];
-            let is_changed = changes.iter().any(|it| **it != spec::HeaderChanges::default());
+        let backend = |backend: &spec::Backend| {
+            let changes = [&filters.request, &backend.filters.request];
+            let is_changed =
+                changes.iter().any(|change| **change != spec::HeaderChanges::default());
             Ok(Backend {
-                name: it.name.clone(),
-                weight: it.weight.into(),
+                name: backend.name.clone(),
+                weight: backend.weight.into(),
                 head_limit: HeadLimit::default(),
                 variant: is_changed
                     .then(|| outrigger_resilience::sticky_key(format!("{changes:?}").as_bytes())),
-                composition: it
+                composition: backend
                     .is_composition
-                    .then(|| find(&named.compositions, "Composition", &it.name))
+                    .then(|| find(&named.compositions, "Composition", &backend.name))
                     .transpose()?,
-                request: HeaderChanges::new(&it.filters.request)?,
-                response: HeaderChanges::new(&it.filters.response)?,
+                request: HeaderChanges::new(&backend.filters.request)?,
+                response: HeaderChanges::new(&backend.filters.response)?,
             })
         };
         let (route, _) = &order;
@@ -153,7 +156,11 @@ impl Rule {
             cors: filters.cors.as_ref().map(Cors::new).transpose()?,
             policies: named.policies_of_rule(&options.policies)?,
             mirrors: options.mirrors,
-            session: spec.session.as_ref().map(|it| Session::new(it, route, spec)).transpose()?,
+            session: spec
+                .session
+                .as_ref()
+                .map(|session| Session::new(session, route, spec))
+                .transpose()?,
             order,
             backends: spec.backends.iter().map(backend).collect::<Result<_, RuleError>>()?,
             spec: spec.clone(),
@@ -162,12 +169,12 @@ impl Rule {
     }
 
     pub(crate) fn transcoder(&self) -> Option<&Transcoder> {
-        self.policies.iter().find_map(|it| it.transcoder.as_deref())
+        self.policies.iter().find_map(|policy| policy.transcoder.as_deref())
     }
 
     /// Whether `other` has a policy that keeps somebody out, and that this rule does not have.
     pub(crate) fn lacks_guard_of(&self, other: &Self) -> bool {
-        let mut guards = other.policies.iter().filter(|it| it.is_restricted);
+        let mut guards = other.policies.iter().filter(|policy| policy.is_restricted);
         guards.any(|guard| !self.policies.iter().any(|own| Arc::ptr_eq(own, guard)))
     }
 
@@ -180,9 +187,9 @@ impl Rule {
     pub(crate) fn own_body_bytes_max(&self) -> Option<usize> {
         self.policies
             .iter()
-            .filter_map(|it| it.options.max_body_bytes)
+            .filter_map(|policy| policy.options.max_body_bytes)
             .min()
-            .map(|it| usize::try_from(it).unwrap_or(usize::MAX))
+            .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
     /// A backend, by the weights.

@@ -61,12 +61,12 @@ impl Session {
     pub(crate) fn of(&self, request: &HeaderMap, is_secure: bool, world: &dyn World) -> Visit<'_> {
         let spec::Session { name, is_header, lifetime, .. } = &self.spec;
         let given = if *is_header {
-            request.get(&self.issued_in).and_then(|it| it.to_str().ok())
+            request.get(&self.issued_in).and_then(|value| value.to_str().ok())
         } else {
             outrigger_server::middleware::cookie_values(request, name).next()
         };
         let mut parts =
-            given.filter(|it| it.len() <= VALUE_BYTES_MAX).unwrap_or_default().split('~');
+            given.filter(|text| text.len() <= VALUE_BYTES_MAX).unwrap_or_default().split('~');
         let id = parts.next().unwrap_or_default();
         let is_current =
             |lifetime| issued_at(id).is_some_and(|at| world.wall().since(at) < lifetime);
@@ -109,20 +109,20 @@ impl Visit<'_> {
         backends: &'a [Backend],
         headers: &mut HeaderMap,
     ) -> Option<&'a Backend> {
-        let hash = |it: &Backend| sticky_key(it.name.as_bytes());
+        let hash = |backend: &Backend| sticky_key(backend.name.as_bytes());
         let drawn = backend::by_weight(backends, sticky_key(self.id.as_bytes()));
-        let own = || self.pins.iter().filter(|it| it.rule == self.session.rule);
+        let own = || self.pins.iter().filter(|pin| pin.rule == self.session.rule);
         let kept = drawn
             .into_iter()
             .chain(backends)
-            .find(|it| it.weight > 0 && own().any(|pin| pin.backend == hash(it)));
+            .find(|backend| backend.weight > 0 && own().any(|pin| pin.backend == hash(backend)));
         let backend = kept.or(drawn)?;
         // Rules with the same backend share its instance.
-        let known = self.pins.iter().find(|it| it.backend == hash(backend));
-        let instance = known.map_or(0, |it| it.instance);
+        let known = self.pins.iter().find(|pin| pin.backend == hash(backend));
+        let instance = known.map_or(0, |pin| pin.instance);
         self.pin = Some(Pin { rule: self.session.rule, backend: hash(backend), instance });
         let value = HeaderValue::try_from(format!("{}~{instance:x}", self.id));
-        headers.extend(value.map(|it| (marks::SESSION, it)));
+        headers.extend(value.map(|value| (marks::SESSION, value)));
         Some(backend)
     }
 
@@ -136,8 +136,9 @@ impl Visit<'_> {
 
     /// The header that tells the client of a new session, or of a move.
     pub(crate) fn issued(mut self) -> Option<(HeaderName, HeaderValue)> {
-        let new = self.pin.filter(|it| !self.pins.contains(it) && issued_at(&self.id).is_some())?;
-        self.pins.retain(|it| it.rule != new.rule);
+        let new =
+            self.pin.filter(|pin| !self.pins.contains(pin) && issued_at(&self.id).is_some())?;
+        self.pins.retain(|pin| pin.rule != new.rule);
         self.pins.push(new);
         let spec::Session { name, is_header, lifetime, is_permanent } = &self.session.spec;
         let mut value = self.id;

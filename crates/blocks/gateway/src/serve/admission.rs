@@ -35,7 +35,7 @@ impl Admission {
         head: &mut Parts,
     ) -> Result<ControlFlow<Reply>, Refusal> {
         // First, so that a refusal has the id too.
-        if let Some(name) = rule.policies.iter().find_map(|it| it.request_id.clone()) {
+        if let Some(name) = rule.policies.iter().find_map(|policy| policy.request_id.clone()) {
             let is_usable = |id: &HeaderValue| {
                 self.visitor.sender.is_proxied && (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())
             };
@@ -52,7 +52,7 @@ impl Admission {
                 return Ok(ControlFlow::Break(reply));
             }
         }
-        if rule.policies.iter().any(|it| it.options.compression.is_some()) {
+        if rule.policies.iter().any(|policy| policy.options.compression.is_some()) {
             self.compression = compression::Wishes::take(&mut head.headers);
         }
         if let Some(identity) = self.visitor.identity() {
@@ -63,7 +63,8 @@ impl Admission {
 
     /// Compresses the response, if a policy of `rule` and the client both want that.
     pub(super) fn compress(&self, rule: &Rule, reply: &mut Reply) {
-        if let Some(settings) = rule.policies.iter().find_map(|it| it.options.compression.as_ref())
+        if let Some(settings) =
+            rule.policies.iter().find_map(|policy| policy.options.compression.as_ref())
         {
             compression::apply(settings, self.compression, reply);
         }

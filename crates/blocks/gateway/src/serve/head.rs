@@ -17,9 +17,12 @@ pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusa
         Some(authority) => HeaderValue::try_from(authority.as_str()).ok(),
         None => named.cloned(),
     };
-    let is_plain = |it: &HeaderValue| {
-        it.len() < AUTHORITY_BYTES_LIMIT
-            && it.as_bytes().iter().all(|it| it.is_ascii_alphanumeric() || b"-._:[]".contains(it))
+    let is_plain = |value: &HeaderValue| {
+        value.len() < AUTHORITY_BYTES_LIMIT
+            && value
+                .as_bytes()
+                .iter()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte))
     };
     if let Some(value) = value
         && is_single
@@ -34,7 +37,7 @@ pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusa
 /// The host as routes name it: in lower case, and without a final dot.
 pub(super) fn host_name(authority: &Authority) -> Cow<'_, str> {
     let host = authority.host().trim_end_matches('.');
-    if host.bytes().any(|it| it.is_ascii_uppercase()) {
+    if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
         host.to_ascii_lowercase().into()
     } else {
         host.into()

@@ -91,7 +91,7 @@ pub(crate) async fn answer(
         head: &head,
         client: exchange.admission.visitor.sender.address,
         request_id: exchange.admission.request_id(),
-        rule: exchange.entry.map(|it| &it.rule.name),
+        rule: exchange.entry.map(|entry| &entry.rule.name),
         status: reply.status(),
         code,
     };
@@ -177,17 +177,17 @@ impl<'a> Exchange<'a> {
         let named = filters
             .hostname
             .as_deref()
-            .and_then(|it| HeaderValue::try_from(it).ok())
+            .and_then(|hostname| HeaderValue::try_from(hostname).ok())
             .unwrap_or(named);
         let backend = self.backend(&entry.rule, &mut head.headers, self.admission.visitor.sender);
         let backend = backend
-            .filter(|it| !entry.rule.resolved.missing.contains(&it.name))
+            .filter(|backend| !entry.rule.resolved.missing.contains(&backend.name))
             .ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
         let variant = self.variant(backend, &head.headers);
         entry.rule.request.apply(&mut head.headers);
         let mark = |headers: &mut HeaderMap| {
             headers.insert(marks::GATEWAY, named.clone());
-            headers.extend(variant.map(|it| (marks::VARIANT, it.into())));
+            headers.extend(variant.map(|variant| (marks::VARIANT, variant.into())));
         };
         // A mirror does not get what is meant for one backend, such as its credentials.
         let mirrored =
@@ -224,7 +224,7 @@ impl<'a> Exchange<'a> {
         let chosen_by: Vec<_> = self
             .varies
             .iter()
-            .flat_map(|name| headers.get_all(name).iter().map(move |it| (name, it)))
+            .flat_map(|name| headers.get_all(name).iter().map(move |value| (name, value)))
             .collect();
         if chosen_by.is_empty() {
             return backend.variant;
@@ -239,11 +239,12 @@ impl<'a> Exchange<'a> {
         }
         let method = asked.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = &Method::from_bytes(method.as_bytes()).ok()?;
-        let found =
-            [Asked { method, ..*asked }, *asked].map(|it| site.hosts.find(&it, &mut Vec::new()));
+        let found = [Asked { method, ..*asked }, *asked]
+            .map(|request| site.hosts.find(&request, &mut Vec::new()));
         let announced = site.hosts.by_announced_headers(Asked { method, ..*asked });
         let mut candidates = found.into_iter().flatten().chain(announced);
-        let (entry, cors) = candidates.find_map(|it| Some((it, it.rule.cors.as_ref()?)))?;
+        let (entry, cors) =
+            candidates.find_map(|entry| Some((entry, entry.rule.cors.as_ref()?)))?;
         self.entry = Some(entry);
         Some(cors.preflight(asked.headers))
     }
@@ -276,7 +277,7 @@ impl<'a> Exchange<'a> {
             upload::check_length(body, bytes_max)?;
         }
         let mut body = std::mem::take(body);
-        for policy in rule.policies.iter().filter(|it| it.spec.openapi.is_some()) {
+        for policy in rule.policies.iter().filter(|policy| policy.spec.openapi.is_some()) {
             let (checked, violation) =
                 Box::pin(policy.check_contract(self.host, head, path, body, bytes_max)).await?;
             if let Some(violation) = violation {

@@ -90,8 +90,8 @@ pub(super) async fn answer_challenge(
     hostname: &str,
     token: &str,
 ) -> Option<String> {
-    let renewals = certificates.iter().filter_map(|it| Renewal::of(host, it));
-    for renewal in renewals.filter(|it| it.issuer.hostname == hostname) {
+    let renewals = certificates.iter().filter_map(|certificate| Renewal::of(host, certificate));
+    for renewal in renewals.filter(|renewal| renewal.issuer.hostname == hostname) {
         let response = renewal.read(&ISSUANCES, hostname).await.ok()?.key_authorization;
         if response.split_once('.').is_some_and(|(own, _)| own == token) {
             return Some(response);
@@ -143,8 +143,9 @@ impl<'a> Renewal<'a> {
         };
         certificate.failure.store(failure.map(Arc::new));
         let stored = Issued::from_pem(seen.pem.as_bytes(), seen.pem.as_bytes()).ok();
-        let due_in = stored.as_ref().map_or(Duration::ZERO, |it| it.until_renewal(now));
-        let expiry = stored.as_ref().map(|it| it.ends);
+        let due_in =
+            stored.as_ref().map_or(Duration::ZERO, |certificate| certificate.until_renewal(now));
+        let expiry = stored.as_ref().map(|certificate| certificate.ends);
         if let Some(stored) = stored {
             certificate.present(stored);
         }
@@ -263,7 +264,7 @@ impl<'a> Renewal<'a> {
             return Ok(builder.from_credentials(credentials).await?);
         }
         let settings = &self.issuer.settings;
-        let contact = settings.email.as_ref().map(|it| format!("mailto:{it}"));
+        let contact = settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = contact.as_deref();
         let new = NewAccount {
             contact: contact.as_slice(),
@@ -291,7 +292,7 @@ impl<'a> Renewal<'a> {
             .await?
             .get(&table.key(&self.key(name)))
             .await?;
-        Ok(stored.map(|it| table.decode(it.bytes)).transpose()?.unwrap_or_default())
+        Ok(stored.map(|row| table.decode(row.bytes)).transpose()?.unwrap_or_default())
     }
 
     /// Replaces a row, unless `change` returns `None`. Returns whether it did.
@@ -324,6 +325,6 @@ async fn cause_of_failure(order: &mut Order) -> Option<String> {
         .ok()?
         .challenges
         .iter()
-        .find_map(|it| it.error.as_ref())
+        .find_map(|challenge| challenge.error.as_ref())
         .map(ToString::to_string)
 }

@@ -66,7 +66,7 @@ impl Issued {
         let (_, parsed) = x509_parser::parse_x509_certificate(key.end_entity_cert()?)
             .map_err(|_| TlsError::NoCertificate)?;
         let [begins, ends] = [parsed.validity.not_before, parsed.validity.not_after]
-            .map(|it| Wall(u64::try_from(it.timestamp()).unwrap_or(0) * 1_000));
+            .map(|time| Wall(u64::try_from(time.timestamp()).unwrap_or(0) * 1_000));
         Ok(Self {
             key: Arc::new(key),
             ends,
@@ -110,7 +110,7 @@ impl Certificate {
     }
 
     pub(super) fn present(&self, new: Issued) {
-        if self.current.load().as_ref().is_none_or(|it| it.key.cert != new.key.cert) {
+        if self.current.load().as_ref().is_none_or(|current| current.key.cert != new.key.cert) {
             tracing::info!(
                 certificate = self.name,
                 expires = rfc3339(new.ends),
@@ -140,7 +140,7 @@ impl Certificate {
     pub(super) fn problems(&self, app: &str, now: Wall) -> Vec<ListedProblem> {
         let name = &self.name;
         let current = self.current.load_full();
-        let severity = if current.as_ref().is_some_and(|it| it.ends > now) {
+        let severity = if current.as_ref().is_some_and(|current| current.ends > now) {
             Severity::Warning
         } else {
             Severity::Error
@@ -161,7 +161,7 @@ impl Certificate {
                 )),
             });
         }
-        if let Some(current) = current.filter(|it| it.ends_soon(now)) {
+        if let Some(current) = current.filter(|current| current.ends_soon(now)) {
             let verb = if current.ends > now { "expires soon" } else { "has expired" };
             let problem = ListedProblem::new(
                 severity,

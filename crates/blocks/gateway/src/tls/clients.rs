@@ -67,7 +67,7 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Option<Identity> {
     let extension = parsed.subject_alternative_name().ok().flatten();
     let names: Vec<&str> = extension
         .iter()
-        .flat_map(|it| &it.value.general_names)
+        .flat_map(|extension| &extension.value.general_names)
         .filter_map(|name| match name {
             GeneralName::DNSName(it) | GeneralName::URI(it) | GeneralName::RFC822Name(it) => {
                 Some(*it)

@@ -33,6 +33,6 @@ impl TlsError {
 
 pub(super) fn read_file(path: PathBuf) -> Result<Vec<u8>, TlsError> {
     std::fs::read(&path)
-        .map(|it| without_bom(&it).to_vec())
+        .map(|content| without_bom(&content).to_vec())
         .map_err(|error| TlsError::File { path, error })
 }

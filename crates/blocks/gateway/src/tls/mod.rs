@@ -47,7 +47,9 @@ pub fn is_certificate(chain: &[u8], key: &[u8]) -> bool {
 /// Whether a listener can use this as `ca.crt`.
 #[must_use]
 pub fn is_authority(content: &[u8]) -> bool {
-    Authorities::parse(without_bom(content).to_vec()).and_then(|it| it.verifier()).is_ok()
+    Authorities::parse(without_bom(content).to_vec())
+        .and_then(|authorities| authorities.verifier())
+        .is_ok()
 }
 
 /// The certificates of a gateway, and its ports that have TLS.
@@ -85,14 +87,14 @@ impl Tls {
     ) -> Result<Self, Failure> {
         let mut tls = Self { folder: folder.to_owned(), ..Self::default() };
         for (address, sites) in &table.ports {
-            let Some(first) = sites.values().find(|it| it.is_secure()) else { continue };
+            let Some(first) = sites.values().find(|site| site.is_secure()) else { continue };
             let by_host = sites
                 .iter()
                 .map(|(pattern, site)| Ok((pattern.clone(), tls.certificates_of(site, previous)?)));
             let resolver = Arc::new(Resolver(by_host.collect::<Result<_, Failure>>()?));
             let validation = first.options.client_validation.clone();
             let configured = Authorities::read(folder, validation.as_ref())
-                .and_then(|it| Configured::new(it, &resolver));
+                .and_then(|authorities| Configured::new(authorities, &resolver));
             let configured = configured.map_err(|error| error.of(&authorities_of(address)))?;
             tls.ports.insert(
                 *address,
@@ -126,7 +128,9 @@ impl Tls {
             ));
         }
         let open = |(name, source): (&String, Source)| {
-            let find = |tls: &Self| tls.certificates.iter().find(|it| it.source == source).cloned();
+            let find = |tls: &Self| {
+                tls.certificates.iter().find(|certificate| certificate.source == source).cloned()
+            };
             if let Some(known) = find(self) {
                 return Ok(known);
             }
@@ -134,9 +138,9 @@ impl Tls {
                 previous.and_then(find).map_or_else(|| Certificate::open(name, source), Ok);
             let opened = opened.map_err(|error| error.of(&format!("the certificate {name}")))?;
             // A new directory, which may be mistyped, does not cost a name its certificate.
-            let mut former = previous.into_iter().flat_map(|it| &it.certificates);
+            let mut former = previous.into_iter().flat_map(|tls| &tls.certificates);
             if opened.current.load().is_none()
-                && let Some(former) = former.find(|it| it.name == *name)
+                && let Some(former) = former.find(|certificate| certificate.name == *name)
             {
                 opened.current.store(former.current.load_full());
             }
@@ -160,7 +164,7 @@ impl Tls {
     ) -> bool {
         let Some(port) = self.ports.get(port) else { return true };
         match chain.split_first() {
-            None => port.validation.as_ref().is_none_or(|it| it.is_optional),
+            None => port.validation.as_ref().is_none_or(|validation| validation.is_optional),
             Some((own, intermediates)) => {
                 port.validation.is_some()
                     && port.current.load().verifies(own, intermediates, world.host_wall())
@@ -186,7 +190,7 @@ impl Tls {
     }
 
     pub(crate) fn reload(&self, now: Wall) {
-        self.certificates.iter().for_each(|it| it.reload(now));
+        self.certificates.iter().for_each(|certificate| certificate.reload(now));
         for port in self.ports.values() {
             let reloaded =
                 Authorities::read(&self.folder, port.validation.as_ref()).and_then(|new| {
@@ -200,7 +204,7 @@ impl Tls {
             {
                 tracing::warn!(%error, "the new files of an authority for clients cannot be used");
             }
-            port.failure.store(reloaded.err().map(|it| Arc::new(it.to_string())));
+            port.failure.store(reloaded.err().map(|error| Arc::new(error.to_string())));
             port.current.load().verified().clear();
         }
     }
@@ -213,7 +217,11 @@ impl Tls {
                 &port.failure.load_full()?,
             ))
         });
-        self.certificates.iter().flat_map(|it| it.problems(app, now)).chain(of_ports).collect()
+        self.certificates
+            .iter()
+            .flat_map(|certificate| certificate.problems(app, now))
+            .chain(of_ports)
+            .collect()
     }
 }
 
@@ -267,9 +275,9 @@ impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
         let all = patterns(name)
-            .find_map(|it| self.0.get(it))?
+            .find_map(|pattern| self.0.get(pattern))?
             .iter()
-            .filter_map(|it| Some(Arc::clone(&it.current.load_full()?.key)));
+            .filter_map(|certificate| Some(Arc::clone(&certificate.current.load_full()?.key)));
         let has_name = |key: &Arc<CertifiedKey>| {
             let parsed = ParsedCertificate::try_from(key.cert.first()?).ok()?;
             rustls::client::verify_server_name(&parsed, &ServerName::try_from(name).ok()?).ok()

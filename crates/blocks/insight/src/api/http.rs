@@ -121,9 +121,9 @@ fn summary(Trace { id, spans, .. }: Trace) -> TraceSummary {
         .iter()
         .filter(|span| span.outcome == SpanOutcome::Failed)
         .max_by_key(|span| span.depth);
-    let apps = spans
-        .iter()
-        .flat_map(|it| [Some(&*it.app), traces::serving_app(&it.app, it.kind, &it.target)]);
+    let apps = spans.iter().flat_map(|span| {
+        [Some(&*span.app), traces::serving_app(&span.app, span.kind, &span.target)]
+    });
     TraceSummary {
         id,
         title: spans.first().map(|span| span.title()).unwrap_or_default(),
@@ -172,7 +172,10 @@ async fn observed(
     let sample = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
     let (mut found, missing) = find_traces(x.host, recorder, &sample).await?;
     found.retain(|trace| {
-        trace.spans.iter().any(|it| (range.from_ms..range.to_ms).contains(&(it.start_us / 1_000)))
+        trace
+            .spans
+            .iter()
+            .any(|span| (range.from_ms..range.to_ms).contains(&(span.start_us / 1_000)))
     });
     Ok((operations, found, missing))
 }

@@ -36,17 +36,17 @@ impl<'a> Selection<'a> {
 
     pub(super) fn has_edge(mut self, app: &str, edge: &crate::tables::Edge) -> bool {
         // A gateway serves what it passes on.
-        self.served_by.take_if(|it| edge.is_of_gateway && *it == app);
+        self.served_by.take_if(|server| edge.is_of_gateway && *server == app);
         self.has(app, edge.kind(), &edge.target, &edge.operation)
     }
 
     pub(crate) fn has(&self, app: &str, kind: EdgeKind, target: &str, operation: &str) -> bool {
-        self.app.is_none_or(|it| it == app)
-            && self.served_by.is_none_or(|it| server(app, kind, target) == Some(it))
-            && self.kind.is_none_or(|it| it == kind)
-            && self.target.is_none_or(|it| it == target)
-            && self.operation.is_none_or(|it| it == operation)
-            && self.slo.is_none_or(|it| it.watches(app, kind, target, operation))
+        self.app.is_none_or(|wanted| wanted == app)
+            && self.served_by.is_none_or(|wanted| server(app, kind, target) == Some(wanted))
+            && self.kind.is_none_or(|wanted| wanted == kind)
+            && self.target.is_none_or(|wanted| wanted == target)
+            && self.operation.is_none_or(|wanted| wanted == operation)
+            && self.slo.is_none_or(|objective| objective.watches(app, kind, target, operation))
     }
 }
 

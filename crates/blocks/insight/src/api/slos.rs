@@ -66,7 +66,7 @@ pub(super) async fn named(
     let Some(name) = name else { return Ok(None) };
     let space = &Insight::of(x.host)?.recorder.space;
     let reading = async { objectives(&*space.snapshot(Level::Linearizable).await?).await };
-    let found = with_store(x, reading).await?.into_iter().find(|it| it.name == name);
+    let found = with_store(x, reading).await?.into_iter().find(|objective| objective.name == name);
     found.map(Some).ok_or_else(|| not_found(name))
 }
 
@@ -124,7 +124,7 @@ pub fn page_of<'a>(
 ) -> BoxFuture<'a, Result<Option<String>, Fault>> {
     Box::pin(async move {
         let status = status_of(host, name).await?;
-        Ok(status.alert.filter(|it| it.severity == "page").map(|it| it.reason))
+        Ok(status.alert.filter(|alert| alert.severity == "page").map(|alert| alert.reason))
     })
 }
 
@@ -137,12 +137,15 @@ pub fn unknown_app_of<'a>(
         let status = status_of(host, name).await?;
         let slos = &Insight::of(host)?.slos;
         let known = KnownApps::gather(host, slos).await;
-        Ok(known.problem(&status).map(|it| format!("{}: {}", it.what, it.cause)))
+        Ok(known.problem(&status).map(|problem| format!("{}: {}", problem.what, problem.cause)))
     })
 }
 
 async fn status_of(host: &Arc<outrigger_server::Host>, name: &str) -> Result<SloStatus, Fault> {
     let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
     let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
-    all.into_iter().map(|it| it.status).find(|it| it.name == name).ok_or_else(|| not_found(name))
+    all.into_iter()
+        .map(|slo| slo.status)
+        .find(|status| status.name == name)
+        .ok_or_else(|| not_found(name))
 }

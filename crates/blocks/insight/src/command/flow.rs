@@ -98,7 +98,7 @@ pub(crate) fn mermaid(events: &[EventFlow]) -> Vec<String> {
         lines.extend(
             flow.consumers
                 .iter()
-                .map(|it| format!("  {event} --> {}", node(false, it.app.clone()))),
+                .map(|consumer| format!("  {event} --> {}", node(false, consumer.app.clone()))),
         );
     }
     lines

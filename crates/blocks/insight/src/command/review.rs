@@ -54,11 +54,10 @@ pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
         return Err(failure
             .help("run the apps' usual work or their tests first, with a --history-size above 0"));
     }
-    review.findings.retain(|it| {
-        !args
-            .allow
-            .iter()
-            .any(|(rule, app)| *rule == it.rule && app.as_ref().is_none_or(|app| *app == it.app))
+    review.findings.retain(|finding| {
+        !args.allow.iter().any(|(rule, app)| {
+            *rule == finding.rule && app.as_ref().is_none_or(|app| *app == finding.app)
+        })
     });
     if format == OutputFormat::Table {
         for same_rule in review.findings.chunk_by(|a, b| a.rule == b.rule) {

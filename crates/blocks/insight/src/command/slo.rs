@@ -70,7 +70,7 @@ const COLUMNS: [Column; 6] = [
 ];
 
 fn row(slo: &SloStatus) -> Value {
-    let burn = slo.burn_rates.iter().find(|it| it.window == "1h").and_then(|it| it.rate);
+    let burn = slo.burn_rates.iter().find(|burn| burn.window == "1h").and_then(|burn| burn.rate);
     json!({
         "name": slo.name,
         "app": slo.app,

@@ -40,7 +40,7 @@ pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
             Ok(shown) => {
                 match format {
                     OutputFormat::Table => {
-                        story(&shown.trace).iter().for_each(|it| output::text(it))
+                        story(&shown.trace).iter().for_each(|line| output::text(line))
                     }
                     _ => output::rows(format, &[Column("APP", "app")], &shown.trace.spans),
                 }
@@ -64,13 +64,13 @@ pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
     }
     let columns = [Column("TRACE", "id"), Column("TOOK", "took"), Column("WHAT", "what")];
     if format == OutputFormat::Table {
-        let rows = list.traces.iter().map(|it| {
-            let what = it
+        let rows = list.traces.iter().map(|trace| {
+            let what = trace
                 .failure
                 .as_ref()
-                .map_or_else(|| it.title.clone(), |failure| format!("failed: {failure}"));
+                .map_or_else(|| trace.title.clone(), |failure| format!("failed: {failure}"));
             let what = what.replace(['\r', '\n'], " ");
-            json!({ "id": it.id, "took": time(it.duration_us), "what": what })
+            json!({ "id": trace.id, "took": time(trace.duration_us), "what": what })
         });
         output::rows(format, &columns, &rows.collect::<Vec<_>>());
     } else {

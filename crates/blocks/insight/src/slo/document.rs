@@ -28,7 +28,8 @@ const METADATA_KEYS: [&str; 3] = ["name", "namespace", "generation"];
 /// Whether `document` is an SLO, or would be one but for a slip in its `kind`.
 pub(crate) fn is_meant_as_slo(document: &Value) -> bool {
     let spec = &document["spec"];
-    let watches = ["calls", "events", "workflow"].iter().any(|it| spec[it]["app"].is_string());
+    let watches =
+        ["calls", "events", "workflow"].iter().any(|indicator| spec[indicator]["app"].is_string());
     has_kind(document) || (watches && !spec["target"].is_null())
 }
 

@@ -46,9 +46,9 @@ impl KnownApps {
         let unknown = [&slo.app].into_iter().chain(&slo.from).find(|app| !self.0.contains(*app))?;
         let names = || self.0.iter().map(String::as_str);
         let in_other_namespace =
-            names().find(|it| it.rsplit('/').next() == unknown.rsplit('/').next());
+            names().find(|name| name.rsplit('/').next() == unknown.rsplit('/').next());
         let meant = in_other_namespace.or_else(|| nearest(unknown, names()));
-        let advice = meant.map(|it| format!("; did you mean {it}?")).unwrap_or_default();
+        let advice = meant.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
         let what = format!("the SLO {} names the unknown app {unknown}", slo.name);
         let problem = ListedProblem::new(Severity::Warning, "slo-unknown-app", &slo.app, what)
             .cause(format!("no app of that name is running or has been counted{advice}"))

@@ -140,7 +140,7 @@ impl Slos {
                 one.page_if_overdue(host).await?;
             }
             if let Some(alert) =
-                one.status.alert.as_mut().filter(|it| it.severity == one.stored.severity)
+                one.status.alert.as_mut().filter(|alert| alert.severity == one.stored.severity)
             {
                 alert.since = Some(rfc3339(Wall(one.stored.since_ms)));
             }
@@ -161,7 +161,10 @@ impl Cache {
         for step in [HOURS, MINUTES] {
             let intervals = history::intervals(snapshot, step).await?;
             self.intervals.retain(|(of, start_ms), _| {
-                *of != step || intervals.binary_search_by_key(start_ms, |it| it.start_ms).is_ok()
+                *of != step
+                    || intervals
+                        .binary_search_by_key(start_ms, |interval| interval.start_ms)
+                        .is_ok()
             });
             for interval in intervals {
                 let key = (step, interval.start_ms);

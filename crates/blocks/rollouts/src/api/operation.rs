@@ -27,7 +27,7 @@ pub(super) fn named(x: &Exchange<'_>, name: &str) -> Result<App, Fault> {
     let is_name = !id.is_empty()
         && !namespace.contains('.')
         && name.len() <= 320
-        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     is_name
         .then(|| app_of(namespace, id))
         .ok_or_else(|| malformed("an app is named by its id, or as ID.NAMESPACE"))
@@ -46,10 +46,11 @@ pub(super) fn shown(
             format!("{}s", ms as f64 / 1_000.0)
         }
     };
-    let step =
-        |it: &Step| format!("{}%:{}", it.percent, it.duration_ms.map_or("manual".to_owned(), time));
+    let step = |step: &Step| {
+        format!("{}%:{}", step.percent, step.duration_ms.map_or("manual".to_owned(), time))
+    };
     let has_had = |kind| {
-        [&seen.new, &seen.old].iter().any(|it| it.counts.of_work(kind) != Default::default())
+        [&seen.new, &seen.old].iter().any(|side| side.counts.of_work(kind) != Default::default())
     };
     let outcomes = [("new", &seen.new), ("old", &seen.old)]
         .into_iter()
@@ -83,7 +84,7 @@ pub(super) fn shown(
         started_at: rfc3339(Wall(rollout.started_ms)),
         since: rfc3339(Wall(rollout.since_ms)),
         waits_for: if let Next::Wait(what) = rollout.next(seen, now, None, false) {
-            Some(what).filter(|it| !it.is_empty())
+            Some(what).filter(|text| !text.is_empty())
         } else {
             None
         },

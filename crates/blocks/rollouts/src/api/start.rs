@@ -43,22 +43,23 @@ fn millis(text: &str) -> Result<u64, Fault> {
     } else {
         lifetime(text.trim()).ok().flatten()
     };
-    let time =
-        time.and_then(|it| u64::try_from(it.as_millis()).ok()).filter(|it| *it <= TIME_MAX_MS);
+    let time = time
+        .and_then(|time| u64::try_from(time.as_millis()).ok())
+        .filter(|millis| *millis <= TIME_MAX_MS);
     time.ok_or_else(|| malformed(&format!("{text:.40?} is no time of up to a year, such as 10m")))
 }
 
 pub(super) fn steps(text: &str) -> Result<Vec<Step>, Fault> {
-    let step = |it: &str| {
-        let (share, time) = it.split_once(':').ok_or_else(|| {
-            malformed(&format!("{it:.40?} is no step, such as 5%:10m or 0%:manual"))
+    let step = |text: &str| {
+        let (share, time) = text.split_once(':').ok_or_else(|| {
+            malformed(&format!("{text:.40?} is no step, such as 5%:10m or 0%:manual"))
         })?;
         let percent =
             spellings::percent(share.trim()).map_err(|why| malformed(&why.to_string()))?;
         // It may be meant as a fraction of 1, which is a hundred times as much.
         if percent > 0.0 && percent < 1.0 && !share.contains('%') {
             return Err(malformed(&format!(
-                "the share of the step {it:.40?} needs a percent sign: write 5% for a twentieth, or {percent}% if so little is meant"
+                "the share of the step {text:.40?} needs a percent sign: write 5% for a twentieth, or {percent}% if so little is meant"
             )));
         }
         Ok(Step {
@@ -69,7 +70,7 @@ pub(super) fn steps(text: &str) -> Result<Vec<Step>, Fault> {
     let all = text.split(',').take(STEPS_MAX + 1).map(step).collect::<Result<Vec<_>, Fault>>()?;
     let is_valid = all.len() <= STEPS_MAX
         && all.is_sorted_by(|one, next| one.percent < next.percent)
-        && all.iter().all(|it| (0.0..100.0).contains(&it.percent));
+        && all.iter().all(|step| (0.0..100.0).contains(&step.percent));
     is_valid.then_some(all).ok_or_else(|| malformed("there are up to 20 steps, with rising shares below 100 %; the time at 100 % is that of bake"))
 }
 
@@ -150,12 +151,12 @@ async fn start(
             Err(conflict(format!("the SLO {} pages already: {page}; see outrigger slo show", plan.slo())))
         }
         before => {
-            let mut losers = before.map(|it| it.losers.clone()).unwrap_or_default();
+            let mut losers = before.map(|rollout| rollout.losers.clone()).unwrap_or_default();
             // A loser that does all the work has become the old version.
             let working = if ready.is_empty() { &old } else { &ready };
-            let is_alone = working.iter().all(|it| losers.contains(it));
-            losers.retain(|it| *it != plan.version && !(is_alone && working.contains(it)));
-            let old = old.iter().filter(|it| !losers.contains(it)).cloned().collect();
+            let is_alone = working.iter().all(|version| losers.contains(version));
+            losers.retain(|loser| *loser != plan.version && !(is_alone && working.contains(loser)));
+            let old = old.iter().filter(|version| !losers.contains(version)).cloned().collect();
             Ok(Rollout { old, losers, ..plan.after(before, now) })
         }
     })

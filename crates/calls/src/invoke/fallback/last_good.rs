@@ -96,7 +96,7 @@ fn key(call: &Invocation<'_>) -> String {
     let selecting = [crate::marks::SUBJECT, crate::marks::GATEWAY, crate::marks::VERSION];
     let is_ignored = |name: &str| {
         IGNORED_HEADERS.contains(&name)
-            || name.starts_with("outrigger-") && selecting.iter().all(|it| it != name)
+            || name.starts_with("outrigger-") && selecting.iter().all(|selector| selector != name)
     };
     let mut headers: Vec<_> =
         call.headers.iter().filter(|(name, _)| !is_ignored(name.as_str())).collect();

@@ -76,11 +76,16 @@ pub struct ReplacedFailure(pub String);
 
 impl ReplacedFailure {
     fn of(result: &Result<Response<Body>, CallError>) -> Self {
-        Self(match result.as_ref().map(|it| (it.headers().get("grpc-status"), it.status())) {
-            Ok((Some(code), _)) => format!("gRPC status {}", code.to_str().unwrap_or_default()),
-            Ok((None, status)) => status.to_string(),
-            Err(error) => error.to_string(),
-        })
+        Self(
+            match result
+                .as_ref()
+                .map(|response| (response.headers().get("grpc-status"), response.status()))
+            {
+                Ok((Some(code), _)) => format!("gRPC status {}", code.to_str().unwrap_or_default()),
+                Ok((None, status)) => status.to_string(),
+                Err(error) => error.to_string(),
+            },
+        )
     }
 }
 

@@ -149,7 +149,9 @@ impl OutboundClient {
         let mut addresses = instances.channels().iter().filter_map(|channel| channel.home()?.1);
         if is_local_host(service.host()) {
             Reach::Anywhere
-        } else if self.proxy_route(service).is_some() || addresses.any(|it| is_public(it.ip())) {
+        } else if self.proxy_route(service).is_some()
+            || addresses.any(|address| is_public(address.ip()))
+        {
             Reach::Public
         } else {
             Reach::NotLocal
@@ -235,7 +237,8 @@ fn is_harmless(name: &HeaderName) -> bool {
     const NAMES: [&str; 6] =
         ["accept", "cache-control", "idempotency-key", "range", "traceparent", "user-agent"];
     const PREFIXES: [&str; 3] = ["accept-", "content-", "if-"];
-    NAMES.contains(&name.as_str()) || PREFIXES.iter().any(|it| name.as_str().starts_with(it))
+    NAMES.contains(&name.as_str())
+        || PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ impl Issuance {
     pub(super) fn waits_until(&self, account: &str, now: Wall) -> Option<Wall> {
         // A longer wait was set before the store's clock was repaired.
         let ahead = |ms, longest: Duration| {
-            Some(Wall(ms)).filter(|it| *it > now && it.since(now) <= longest + LEASE)
+            Some(Wall(ms)).filter(|until| *until > now && until.since(now) <= longest + LEASE)
         };
         let retry = ahead(self.next_order_ms, RETRY_MAX);
         if self.paused_account != account {

@@ -64,7 +64,7 @@ impl HttpClient for Client {
                 is_refusal: response.status().is_client_error(),
                 retry_after: retry_after(response.headers(), world.host_wall()),
             }));
-            Ok::<_, BoxError>(response.map(|it| Limited::new(it, RESPONSE_BYTES_MAX)).into())
+            Ok::<_, BoxError>(response.map(|body| Limited::new(body, RESPONSE_BYTES_MAX)).into())
         };
         Box::pin(async { sending.await.map_err(instant_acme::Error::Other) })
     }
@@ -74,7 +74,7 @@ impl HttpClient for Client {
 fn retry_after_is_a_number_of_seconds_or_a_date() {
     let read = |text| {
         let headers = [(header::RETRY_AFTER, http::HeaderValue::from_static(text))];
-        retry_after(&HeaderMap::from_iter(headers), Wall(0)).map(|it| it.as_secs())
+        retry_after(&HeaderMap::from_iter(headers), Wall(0)).map(|wait| wait.as_secs())
     };
     let pauses = ["122400", "Thu, 01 Jan 1970 01:00:00 GMT", "soon"].map(read);
     assert_eq!(pauses, [Some(122_400), Some(3_600), None]);
