@@ -127,6 +127,27 @@ pub(crate) fn mark(response: &mut Response<Body>, how: &str) {
     response.headers_mut().insert(DEGRADED, how);
 }
 
+/// The parameter of `outrigger-degraded` that names a feature flag.
+const FLAG_PARAMETER: &str = "; flag=";
+
+/// Adds to the mark of a degraded response that `flag` has switched the call off.
+pub(crate) fn mark_switched_off(response: &mut Response<Body>, flag: &str) {
+    if let Some(how) = response.headers().get(DEGRADED) {
+        let how = format!("{}{FLAG_PARAMETER}\"{flag}\"", how.to_str().unwrap_or_default());
+        mark(response, &how);
+    }
+}
+
+/// Whether a response is a substitute that a feature flag has asked for. The mark may be that of another hop, so only its header
+/// can tell.
+#[must_use]
+pub fn is_switched_off(response: &HeaderMap) -> bool {
+    let parameter = FLAG_PARAMETER.as_bytes();
+    response
+        .get(DEGRADED)
+        .is_some_and(|how| how.as_bytes().windows(parameter.len()).any(|part| part == parameter))
+}
+
 impl CallFallback {
     /// The fallback of the policy `name`.
     #[must_use]

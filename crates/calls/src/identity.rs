@@ -114,11 +114,11 @@ pub(crate) fn mark_as_retry(headers: &mut HeaderMap) {
 pub(crate) struct RecentKeys(OnceLock<Box<[AtomicU64]>>);
 
 impl RecentKeys {
-    /// Marks a call of `path` at `app` as a retry if its key has been seen.
-    pub(crate) fn recognise(&self, app: &str, path: &str, headers: &mut HeaderMap) {
+    /// Marks a call of `path` at the app `app_id` as a retry if its key has been seen.
+    pub(crate) fn recognise(&self, app_id: &str, path: &str, headers: &mut HeaderMap) {
         let identity = RequestIdentity::of(headers);
         let Some(key) = identity.key() else { return };
-        let hash = sticky_key(&[app.as_bytes(), path.as_bytes(), key].join(&0));
+        let hash = sticky_key(&[app_id.as_bytes(), path.as_bytes(), key].join(&0));
         let slots =
             self.0.get_or_init(|| (0..REMEMBERED_KEYS).map(|_| AtomicU64::new(0)).collect());
         let before = slots[hash as usize % REMEMBERED_KEYS].swap(hash, Ordering::Relaxed);

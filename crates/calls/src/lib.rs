@@ -95,7 +95,7 @@ pub use directory::{
     Registration, RuntimeService, ServiceLocation, Target, app_namespace, split_invocation,
 };
 pub use error::{CallError, Phase};
-pub use fallback::{CallFallback, FallbackSettings, GrpcFallback, StaticAnswer};
+pub use fallback::{CallFallback, FallbackSettings, GrpcFallback, StaticAnswer, is_switched_off};
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
     AddressScope, BadTls, BodyError, ClientTls, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer,

@@ -70,11 +70,12 @@ impl Watched {
     pub(crate) fn end(mut self: Box<Self>, result: &mut Result<Response<Body>, CallError>) {
         self.took = Some(self.world.mono().since(self.began));
         // A body without a length may be a stream.
-        self.open.take_if(|_| {
-            !result
-                .as_ref()
-                .is_ok_and(|response| response.headers().contains_key(http::header::CONTENT_LENGTH))
-        });
+        let has_length = result
+            .as_ref()
+            .is_ok_and(|response| response.headers().contains_key(http::header::CONTENT_LENGTH));
+        if !has_length {
+            self.open = None;
+        }
         match result {
             Err(error) if error.nothing_sent() || matches!(error, CallError::RequestBody(_)) => {
                 self.watch = None
@@ -90,11 +91,14 @@ impl Watched {
             Ok(response) => {
                 let body = std::mem::take(response.body_mut());
                 *response.body_mut() = observed(body, move |frame, is_last| {
-                    self.open.take_if(|_| is_last);
-                    self.has_failed |= frame.as_ref().is_some_and(|it| {
-                        it.as_ref()
-                            .map_or(true, |frame| frame.trailers_ref().is_some_and(is_failure))
-                    });
+                    if is_last {
+                        self.open = None;
+                    }
+                    self.has_failed |= match frame {
+                        Some(Ok(frame)) => frame.trailers_ref().is_some_and(is_failure),
+                        Some(Err(_)) => true,
+                        None => false,
+                    };
                 });
             }
         }

@@ -35,12 +35,13 @@ impl Directory {
     /// [`CallError::NoTenant`] or [`CallError::BadTarget`] if the headers lead to no cell.
     pub fn in_cell(&self, address: &str, headers: &HeaderMap) -> Result<Option<String>, CallError> {
         let lookup = self.lookup.load();
-        let Some(all) = lookup.as_ref().map(|lookup| lookup.cells()).filter(|all| !all.is_empty())
+        let Some(by_app_id) =
+            lookup.as_ref().map(|lookup| lookup.cells()).filter(|by_app_id| !by_app_id.is_empty())
         else {
             return Ok(None);
         };
         let app = percent_encoding::percent_decode_str(address).decode_utf8_lossy();
-        let Some(cells) = all.get(&*app) else { return Ok(None) };
+        let Some(cells) = by_app_id.get(&*app) else { return Ok(None) };
         let refused = |reason| CallError::BadTarget { target: address.to_owned(), reason };
         let mut values = headers.get_all(&cells.header).iter();
         let tenant = values.next().and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
@@ -59,8 +60,9 @@ impl Directory {
     /// Whether `address` is one cell of an app, and these headers name a tenant of another.
     #[must_use]
     pub fn is_other_cell(&self, address: &str, headers: &HeaderMap) -> bool {
-        let own = address.split_once('.').and_then(|(app, _)| self.in_cell(app, headers).ok()?);
-        own.is_some_and(|own| own != address)
+        let tenants_cell =
+            address.split_once('.').and_then(|(app, _)| self.in_cell(app, headers).ok()?);
+        tenants_cell.is_some_and(|cell| cell != address)
     }
 }
 

@@ -65,16 +65,18 @@ impl Directory {
         );
         // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
         let is_near = |other: &str| !self.is_across_border(namespace, AppName::new(other, address));
-        let looks_elsewhere = is_unknown && !self.has_strict_ids.load(Relaxed);
-        let elsewhere =
-            looks_elsewhere.then(|| self.table.load().of_any_namespace(address, is_near).cloned());
-        match (elsewhere.flatten(), found) {
-            (Some(app), _) => Ok(Target::App(app)),
-            (_, Err(CallError::NotFound { app, namespace })) if self.lacks_peers.load(Relaxed) => {
+        if is_unknown
+            && !self.has_strict_ids.load(Relaxed)
+            && let Some(app) = self.table.load().of_any_namespace(address, is_near)
+        {
+            return Ok(Target::App(Arc::clone(app)));
+        }
+        match found {
+            Err(CallError::NotFound { app, namespace }) if self.lacks_peers.load(Relaxed) => {
                 let reason = "this runtime has not reached its store yet".to_owned();
                 Err(CallError::Unresolved { app, namespace, reason })
             }
-            (_, found) => found,
+            found => found,
         }
     }
 
@@ -97,22 +99,22 @@ impl Directory {
         namespace: &str,
         deadline: Deadline,
     ) -> Result<Target, CallError> {
-        let known = self.resolve(address, namespace);
-        let (app, own_namespace) = match &known {
-            Ok(Target::App(app)) if app.lookup.is_some() => {
-                app.lookup.iter().for_each(|app| app.used());
-                return known;
+        let target = self.resolve(address, namespace);
+        let (app, own_namespace) = match &target {
+            Ok(Target::App(app)) if let Some(resolved) = &app.lookup => {
+                resolved.used();
+                return target;
             }
             Ok(Target::App(app)) => (app.app_id(), app.namespace()),
             Err(CallError::NotFound { app, namespace }) => (&**app, &**namespace),
-            _ => return known,
+            _ => return target,
         };
-        let Some(lookup) = self.lookup.load_full() else { return known };
+        let Some(lookup) = self.lookup.load_full() else { return target };
         let key = key(app, own_namespace);
         let own_namespace = namespace_or_default(own_namespace);
-        let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return known };
-        if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
-            return known;
+        let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return target };
+        if matches!(&target, Ok(Target::App(app)) if !app.channels().is_empty()) {
+            return target;
         }
         let settled = resolved.settled(deadline).await;
         match (self.resolve(address, namespace), settled) {
@@ -137,11 +139,11 @@ impl Directory {
 impl Table {
     /// An app by `id.namespace`. One that recently lost its last instance is still found, without instances.
     fn app(&self, key: &str) -> Option<&Arc<Instances>> {
-        let known = self.apps.get(key);
-        if known.is_some_and(|app| !app.channels().is_empty()) {
-            return known;
+        let listed = self.apps.get(key);
+        if listed.is_some_and(|app| !app.channels().is_empty()) {
+            return listed;
         }
-        self.absent.get(key).filter(|app| app.may_return()).or(known)
+        self.absent.get(key).filter(|app| app.may_return()).or(listed)
     }
 
     /// An app of this machine in any namespace: the default namespace first, then alphabetically.
@@ -160,9 +162,9 @@ impl Table {
     }
 }
 
-pub(super) fn not_found(app: &str, namespace: &str) -> CallError {
+pub(super) fn not_found(app_id: &str, namespace: &str) -> CallError {
     CallError::NotFound {
-        app: app.to_owned(),
+        app: app_id.to_owned(),
         namespace: namespace_or_default(namespace).to_owned(),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     ProxyRoute,
-    host::Host,
+    host::{Host, Opened},
     stream::{CountedStream, Socket, Transport},
     tls::Security,
 };
@@ -136,10 +136,8 @@ impl Connector {
     pub(crate) async fn connect(&self, world: &Arc<dyn World>) -> Result<Connected, CallError> {
         let deadline = Deadline::after(&**world, self.timeout);
         let connected = within(&**world, deadline, async {
-            let connected = self.transport(world).await.map_err(|source| self.refused(source))?;
-            let (socket, is_other_address) = connected;
-            let (io, http2) = self.handshake(socket).await?;
-            Ok(Connected { io, http2, is_other_address })
+            let opened = self.transport(world).await.map_err(|source| self.refused(source))?;
+            self.handshake(opened).await
         });
         connected.await.unwrap_or_else(|_| {
             Err(CallError::Timeout { target: self.name.clone(), waiting_for: Phase::Connection })
@@ -170,43 +168,43 @@ impl Connector {
     }
 
     /// Like [`Self::socket`], and through the proxy if there is one.
-    pub(super) async fn transport(&self, world: &Arc<dyn World>) -> io::Result<(Transport, bool)> {
+    pub(super) async fn transport(&self, world: &Arc<dyn World>) -> io::Result<Opened<Transport>> {
         let Address::External { proxy: Some(route), .. } = &self.address else {
-            let (socket, is_other_address) = self.socket(world).await?;
-            return Ok((Either::Left(socket), is_other_address));
+            let Opened { socket, is_other_address } = self.socket(world).await?;
+            return Ok(Opened { socket: Either::Left(socket), is_other_address });
         };
         // Without a usable proxy, nothing is connected to.
         route.proxy()?;
-        let (socket, is_other_address) = self.socket(world).await?;
+        let Opened { socket, is_other_address } = self.socket(world).await?;
         let mut transport = Box::pin(route.open(socket)).await?;
         if self.forwarding_proxy().is_none() {
             route.tunnel(&mut transport).await?;
         }
-        Ok((transport, is_other_address))
+        Ok(Opened { socket: transport, is_other_address })
     }
 
-    /// Opens the socket. Also returns whether it went to another address than the home address.
-    async fn socket(&self, world: &Arc<dyn World>) -> io::Result<(Socket, bool)> {
+    /// Opens the socket.
+    async fn socket(&self, world: &Arc<dyn World>) -> io::Result<Opened<Socket>> {
+        let local = |socket| Opened { socket: Either::Right(socket), is_other_address: false };
         let (host, home) = match &self.address {
             Address::Socket(path) => {
-                return UnixStream::connect(path)
-                    .await
-                    .map(|socket| (Either::Right(socket), false));
+                return Ok(local(UnixStream::connect(path).await?));
             }
-            Address::Tunnel(path) => return Ok((Either::Right(tunnel(path).await?), false)),
+            Address::Tunnel(path) => return Ok(local(tunnel(path).await?)),
             Address::Host(host) => (host, None),
             Address::External { host, .. } => (host, Some(&self.home)),
         };
-        let (socket, is_other_address) = host.connect(home, self.timeout, world).await?;
-        Ok((Either::Left(socket), is_other_address))
+        let Opened { socket, is_other_address } = host.connect(home, self.timeout, world).await?;
+        Ok(Opened { socket: Either::Left(socket), is_other_address })
     }
 
-    /// Performs the TLS handshake, if TLS is used. Also returns whether the connection uses HTTP/2.
-    async fn handshake(&self, socket: Transport) -> Result<(CountedStream, bool), CallError> {
+    /// Performs the TLS handshake, if TLS is used.
+    async fn handshake(&self, opened: Opened<Transport>) -> Result<Connected, CallError> {
+        let Opened { socket, is_other_address } = opened;
         let failed = |reason: String| CallError::Tls { target: self.name.clone(), reason };
-        let known = self.protocol == Protocol::Http2;
         let Some(config) = self.tls_config().map_err(|error| failed(error.to_string()))? else {
-            return Ok((CountedStream::plain(socket), known));
+            let http2 = self.protocol == Protocol::Http2;
+            return Ok(Connected { io: CountedStream::plain(socket), http2, is_other_address });
         };
         let host = match &self.address {
             Address::Host(host) => host.name(),
@@ -243,7 +241,11 @@ impl Connector {
             Protocol::Http2 => true,
             Protocol::Negotiated => negotiated_http2,
         };
-        Ok((CountedStream::tls(stream, self.security.clone()), http2))
+        Ok(Connected {
+            io: CountedStream::tls(stream, self.security.clone()),
+            http2,
+            is_other_address,
+        })
     }
 
     fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, super::tls_setup::BadTls> {

@@ -31,8 +31,8 @@ impl tower_service::Service<Uri> for Dialer {
         let Self { connector, world } = self.clone();
         Box::pin(async move {
             let opened = connector.transport(&world).await;
-            let (transport, _) = opened.map_err(|source| connector.refused(source))?;
-            Ok(TokioIo::new(transport))
+            let opened = opened.map_err(|source| connector.refused(source))?;
+            Ok(TokioIo::new(opened.socket))
         })
     }
 }

@@ -121,10 +121,9 @@ impl Pool {
                 ));
             }
             Ok(Ok((response, mut connection))) => {
-                connection
-                    .iter_mut()
-                    .filter(|_| !reused)
-                    .for_each(|connection| connection.note_keep_alive(response.headers()));
+                if !reused && let Some(connection) = &mut connection {
+                    connection.note_keep_alive(response.headers());
+                }
                 let done = upload.is_none_or(|upload| upload.ended());
                 let (mut head, incoming) = response.into_parts();
                 head.version = Version::HTTP_11;
@@ -247,7 +246,7 @@ impl Pool {
         // The version belongs to the connection, not the response, and would confuse a proxy that forwards it.
         head.version = Version::HTTP_11;
         let timeouts = timeouts_for(&head.headers, timeouts);
-        let length = head.headers.get(CONTENT_LENGTH).filter(|_| !bodiless);
+        let length = if bodiless { None } else { head.headers.get(CONTENT_LENGTH) };
         let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
         let permit = permit.take();
         let body = exchange.body(recv, length, timeouts, self.shared_name(), self.world(), permit);

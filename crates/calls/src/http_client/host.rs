@@ -8,7 +8,7 @@ use crate::discovery::{
     Discovery, DiscoverySettings, DnsClient, DnsSource, Endpoint, EndpointAddress, EndpointSet,
 };
 use outrigger_kernel::{Deadline, World};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     fmt, io,
@@ -53,6 +53,13 @@ pub(crate) struct Host {
     choices: AtomicU64,
 }
 
+/// A socket that has just connected.
+pub(super) struct Opened<S> {
+    pub(super) socket: S,
+    /// Whether it went to another address of the host than the home address.
+    pub(super) is_other_address: bool,
+}
+
 impl Host {
     pub(crate) fn new(
         name: &str,
@@ -84,14 +91,14 @@ impl Host {
         &self.name
     }
 
-    /// Connects to the `home` address or, if that does not answer quickly, to another address of the host. Also returns
-    /// whether it was another one. The first connection sets `home` if it is empty.
+    /// Connects to the `home` address or, if that does not answer quickly, to another address of the host. The first
+    /// connection sets `home` if it is empty.
     pub(super) async fn connect(
         &self,
         home: Option<&OnceLock<SocketAddr>>,
         timeout: Duration,
         world: &Arc<dyn World>,
-    ) -> io::Result<(TcpStream, bool)> {
+    ) -> io::Result<Opened<TcpStream>> {
         let mut addresses = self.resolve(timeout, world).await?;
         let exists = !addresses.is_empty();
         addresses.retain(|address| self.is_in_scope(*address));
@@ -103,24 +110,26 @@ impl Host {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
         let own = home.and_then(OnceLock::get).copied();
-        let candidates = self.order().sort(addresses.clone(), own, world.mono());
+        let candidates = self.order.lock().sort(addresses.clone(), own, world.mono());
         let tried = Mutex::new(Vec::new());
         let connect = |address| {
-            lock(&tried).push(address);
+            tried.lock().push(address);
             async move { prepare(TcpStream::connect(address).await?) }
         };
         match connect_first(&**world, candidates, connect).await {
             Ok((winner, socket)) => {
                 let is_other_address =
                     home.is_some_and(|home| *home.get_or_init(|| winner) != winner);
-                if self.order().won(winner, &lock(&tried), &addresses, world.mono()) {
+                if self.order.lock().won(winner, &tried.lock(), &addresses, world.mono()) {
                     self.choices.fetch_add(1, Ordering::Release);
                 }
-                Ok((socket, is_other_address))
+                Ok(Opened { socket, is_other_address })
             }
             Err(error) => {
                 // The host's addresses may have changed.
-                self.known.get().into_iter().for_each(Discovery::refresh);
+                if let Some(discovery) = self.known.get() {
+                    discovery.refresh();
+                }
                 Err(error)
             }
         }
@@ -131,7 +140,7 @@ impl Host {
     pub(crate) fn spread(&self) -> Vec<SocketAddr> {
         let Some(known) = self.known.get() else { return Vec::new() };
         let addresses = addresses(&known.present());
-        let order = self.order();
+        let order = self.order.lock();
         let answers =
             |address: &SocketAddr| self.is_in_scope(*address) && order.is_chosen(*address);
         addresses.into_iter().filter(answers).collect()
@@ -148,8 +157,9 @@ impl Host {
         timeout: Duration,
         world: &Arc<dyn World>,
     ) -> io::Result<Vec<SocketAddr>> {
-        let Some(dns) = self.dns.as_ref().filter(|_| self.name.parse::<IpAddr>().is_err()) else {
-            return super::resolve(&self.name, self.port, &**world).await;
+        let dns = match &self.dns {
+            Some(dns) if self.name.parse::<IpAddr>().is_err() => dns,
+            _ => return super::resolve(&self.name, self.port, &**world).await,
         };
         let known = self.known.get_or_init(|| {
             let source = Arc::new(DnsSource::hosts(dns.clone(), &self.name, self.port));
@@ -171,10 +181,6 @@ impl Host {
             Reach::Public => is_public(address.ip()),
         }
     }
-
-    fn order(&self) -> MutexGuard<'_, AddressOrder> {
-        lock(&self.order)
-    }
 }
 
 fn addresses(set: &EndpointSet) -> Vec<SocketAddr> {
@@ -183,10 +189,6 @@ fn addresses(set: &EndpointSet) -> Vec<SocketAddr> {
         EndpointAddress::Host(..) => None,
     };
     set.endpoints.iter().filter_map(address).collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 impl fmt::Display for Host {

@@ -264,7 +264,8 @@ impl Exchange {
     /// Takes back a streamed request body if none of it was sent yet, so that it can be sent elsewhere.
     pub(super) fn take_back_untouched(&mut self) -> Option<Upload> {
         let untouched = self.traffic.written() == 0;
-        self.pump.take().filter(|_| untouched).map(|pump| pump.upload)
+        let pump = self.pump.take()?;
+        if untouched { Some(pump.upload) } else { None }
     }
 
     /// Converts the exchange into the response body; the rest of the upload continues in the background.

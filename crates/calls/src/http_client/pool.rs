@@ -15,7 +15,7 @@ use crate::{CallError, Phase, Timeouts};
 use http::HeaderValue;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_resilience::LoopBackoff;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
     fmt, io,
@@ -305,12 +305,12 @@ impl Pool {
             return None;
         }
         loop {
-            let connection = lock(&self.idle_http1).pop_back()?;
+            let connection = self.idle_http1.lock().pop_back()?;
             let now = self.world.mono();
             let unused = now.since(connection.used);
             if unused >= self.settings.idle_for || critical && unused >= CRITICAL_IDLE_MAX {
                 // The most recently used connection is too old, so all are.
-                lock(&self.idle_http1).clear();
+                self.idle_http1.lock().clear();
                 return None;
             }
             if connection.is_spent(now) || unused >= connection.idle_max {
@@ -328,21 +328,20 @@ impl Pool {
         if self.is_http1.load(Ordering::Relaxed) {
             return None;
         }
-        let mut connections = lock(&self.http2);
+        let mut connections = self.http2.lock();
         let now = self.settings.age_max.map_or(Mono(0), |_| self.world.mono());
         // Streams on a removed connection continue.
         connections.retain(|connection| !connection.is_gone() && !connection.is_spent(now));
         let streams_max = self.settings.streams_max;
         let with_room = connections.iter().find(|connection| connection.has_room(streams_max));
-        let least_busy = || {
-            let full = connections.len() >= self.http2_max();
-            connections.iter().min_by_key(|connection| connection.streams()).filter(|_| full)
-        };
-        with_room.or_else(least_busy).cloned()
+        if with_room.is_none() && connections.len() >= self.http2_max() {
+            return connections.iter().min_by_key(|connection| connection.streams()).cloned();
+        }
+        with_room.cloned()
     }
 
     fn is_full(&self) -> bool {
-        lock(&self.http2).len() >= self.http2_max()
+        self.http2.lock().len() >= self.http2_max()
     }
 
     fn http2_max(&self) -> usize {
@@ -383,7 +382,8 @@ impl Pool {
             let lifetime = self.lifetime(connected.is_other_address);
             let keep_alive = self.settings.keep_alive;
             let is_free = |windows: &Windows| {
-                lock(&self.http2)
+                self.http2
+                    .lock()
                     .iter()
                     .all(|connection| connection.windows() != *windows || connection.is_gone())
             };
@@ -392,7 +392,7 @@ impl Pool {
                 Http2Connection::open(connected.io, lifetime, windows, keep_alive, &self.world)
                     .await;
             let connection = connection.map_err(|error| broken(error.into()))?;
-            let mut connections = lock(&self.http2);
+            let mut connections = self.http2.lock();
             // The widest is tried first.
             let place = connections.partition_point(|other| other.windows() >= windows);
             connections.insert(place, connection.clone());
@@ -415,7 +415,7 @@ impl Pool {
             return;
         }
         let permit = connection.permit.take();
-        let mut connections = lock(&self.idle_http1);
+        let mut connections = self.idle_http1.lock();
         if connections.len() < IDLE_HTTP1_MAX {
             connections.push_back(connection);
         }
@@ -449,8 +449,8 @@ impl Pool {
     fn sweep(&self) -> bool {
         let now = self.world.mono();
         let stale = |used: Mono| now.since(used) >= self.settings.idle_for;
-        let mut http1 = lock(&self.idle_http1);
-        let mut http2 = lock(&self.http2);
+        let mut http1 = self.idle_http1.lock();
+        let mut http2 = self.http2.lock();
         http1.retain(|connection| !stale(connection.used));
         http2.retain(|s| !s.is_gone() && (s.streams() > 0 || !stale(s.used())));
         let empty = http1.is_empty() && http2.is_empty();
@@ -463,10 +463,6 @@ impl Pool {
     pub(super) fn timeout_error(&self, waiting_for: Phase) -> CallError {
         CallError::Timeout { target: self.name.to_string(), waiting_for }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 impl fmt::Debug for Pool {

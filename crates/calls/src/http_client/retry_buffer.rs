@@ -8,7 +8,7 @@ use crate::{Body, BoxError, body};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     pin::Pin,
     sync::Arc,
@@ -131,7 +131,7 @@ impl Recording {
 
     /// Takes the body back from the connection, and returns it from its beginning.
     fn rewind(self) -> Option<Upload> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         let sent = shared.sent.take()?;
         let rest = shared.rest.take()?;
         shared.sender.wake_by_ref();
@@ -147,7 +147,7 @@ impl Recording {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        lock(&self.0).sent = None;
+        self.0.lock().sent = None;
     }
 }
 
@@ -162,7 +162,7 @@ impl http_body::Body for Recorded {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let Shared { rest, sent, sender } = &mut *lock(&self.0);
+        let Shared { rest, sent, sender } = &mut *self.0.lock();
         let Some(rest) = rest else {
             return Poll::Ready(Some(Err("the body goes to another instance".into())));
         };
@@ -173,16 +173,12 @@ impl http_body::Body for Recorded {
     }
 
     fn is_end_stream(&self) -> bool {
-        lock(&self.0).rest.as_ref().is_some_and(Body::is_end_stream)
+        self.0.lock().rest.as_ref().is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        lock(&self.0).rest.as_ref().map_or_else(SizeHint::new, Body::size_hint)
+        self.0.lock().rest.as_ref().map_or_else(SizeHint::new, Body::size_hint)
     }
-}
-
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock()
 }
 
 #[cfg(test)]

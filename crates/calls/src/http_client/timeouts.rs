@@ -108,7 +108,7 @@ impl Timeouts {
 
     /// The time that the callee is told for an attempt, besides the deadline of the call.
     pub(crate) fn announced_wait(&self) -> Option<Duration> {
-        self.response.filter(|_| self.is_response_announced)
+        if self.is_response_announced { self.response } else { None }
     }
 
     /// Sets a deadline for the response headers, in place of the idle timeout of that phase.

@@ -44,7 +44,8 @@ impl ClientTls {
         let config = match (certificate, private_key) {
             (None, None) => return Ok(anonymous),
             (Some(certificate), Some(key)) => {
-                let chain = certificates(certificate).map_err(BadTls::Certificate)?;
+                let chain = certificates(certificate)
+                    .map_err(|error| BadTls::Certificate(error.to_string()))?;
                 let key = PrivateKeyDer::from_pem_slice(key);
                 let key = key.map_err(|error| BadTls::PrivateKey(error.to_string()))?;
                 let config = config.with_client_auth_cert(chain, key);

@@ -43,8 +43,16 @@ pub(super) fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::Wa
         .map_err(|error| BadTls::NoRoots(error.to_string()))
 }
 
-pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let read = read.map_err(|error| error.to_string())?;
-    if read.is_empty() { Err("the PEM data contains no certificate".to_owned()) } else { Ok(read) }
+/// Why PEM data gives no certificates.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadPem {
+    #[error(transparent)]
+    Syntax(#[from] rustls::pki_types::pem::Error),
+    #[error("the PEM data contains no certificate")]
+    NoCertificate,
+}
+
+pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, BadPem> {
+    let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>()?;
+    if certificates.is_empty() { Err(BadPem::NoCertificate) } else { Ok(certificates) }
 }

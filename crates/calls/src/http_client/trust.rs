@@ -41,7 +41,7 @@ impl Trust {
     /// # Errors
     /// [`BadTls::RootCa`] if it has none, or one that cannot be read.
     pub fn from_pem(pem: &[u8]) -> Result<Arc<Self>, BadTls> {
-        let authorities = certificates(pem).map_err(BadTls::RootCa)?;
+        let authorities = certificates(pem).map_err(|error| BadTls::RootCa(error.to_string()))?;
         for authority in &authorities {
             let added = RootCertStore::empty().add(authority.clone());
             added.map_err(|error| BadTls::RootCa(error.to_string()))?;

@@ -245,6 +245,10 @@ async fn the_target_is_not_called_while_the_flag_is_on() {
     assert_eq!((text.as_str(), how.as_str()), ("own", "last-good; age=0; flag=\"shop-down\""));
     let (_, text, how) = outcome_of(&stage, &policy, &[("x-other", "1")]).await;
     assert_eq!((text.as_str(), how.as_str()), ("sorry", "static; flag=\"shop-down\""));
+    let mut substitute = stage.call(&policy, Method::GET, &[]).await.unwrap();
+    assert!(crate::is_switched_off(substitute.headers()));
+    crate::fallback::mark(&mut substitute, "static");
+    assert!(!crate::is_switched_off(substitute.headers()));
     assert_eq!(stage.requests(), 1);
     // If no step has a response, the error says why. The fallback does not apply to writes.
     let refused = stage.call(&flagged(vec![last_good]), Method::GET, &[]).await.unwrap_err();

@@ -24,9 +24,8 @@ mod replayable;
 use super::{HeaderEdits, Invocation, Invoker, check_access, policy::CallPolicy};
 use crate::{
     Body, CallError, NEVER, Target, body,
-    fallback::{CallFallback, StaticAnswer, mark},
+    fallback::{CallFallback, StaticAnswer, mark, mark_switched_off},
     http_client::timeout_headers::{named_deadline, rewrite_timeout_headers},
-    marks::DEGRADED,
     outcome::CallKind,
 };
 use http::{HeaderMap, HeaderValue, Method, Response, header};
@@ -165,9 +164,8 @@ impl Invoker {
         let failed = FailedCall { result, deadline, key, retry };
         let mut response = self.run_steps(policy, fallback, kind, failed).await?;
         response.extensions_mut().insert(cause);
-        if let Some((flag, how)) = flag.zip(response.headers().get(DEGRADED)) {
-            let how = format!("{}; flag=\"{flag}\"", how.to_str().unwrap_or_default());
-            mark(&mut response, &how);
+        if let Some(flag) = flag {
+            mark_switched_off(&mut response, flag);
         }
         Ok(response)
     }
