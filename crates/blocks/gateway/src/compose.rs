@@ -40,7 +40,7 @@ fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Ref
     let params: BTreeMap<_, _> = found
         .params
         .iter()
-        .map(|(name, it)| (name, percent_decode_str(it).decode_utf8_lossy()))
+        .map(|(name, value)| (name, percent_decode_str(value).decode_utf8_lossy()))
         .collect();
     let mut query = BTreeMap::<_, String>::new();
     for (name, value) in Query(forward.head.uri.query().unwrap_or_default()).pairs() {
@@ -50,7 +50,7 @@ fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Ref
         .head
         .headers
         .iter()
-        .map(|(name, it)| (name.as_str(), String::from_utf8_lossy(it.as_bytes())))
+        .map(|(name, value)| (name.as_str(), String::from_utf8_lossy(value.as_bytes())))
         .collect();
     let claims = forward.identity.map(|identity| &identity.claims);
     Ok(json!({"params": params, "query": query, "headers": headers, "claims": claims}).into())
@@ -92,6 +92,9 @@ pub(crate) async fn answer(
             waiting.extract_if(.., |part| part.after.iter().all(|name| parts.contains_key(name)))
         {
             let target = part.get.path(&scope(&parts));
+            let target = target
+                .inspect_err(|why| tracing::debug!(part = part.name, %why, "a part has no path"))
+                .ok();
             running.push(async move { (part, get(forward, part, target, deadline).await) });
         }
         let Some((part, result)) = running.next().await else { break };
@@ -132,7 +135,7 @@ pub(crate) async fn answer(
 async fn get(
     forward: &Forward<'_>,
     part: &spec::Part,
-    target: Result<String, String>,
+    target: Option<String>,
     deadline: Deadline,
 ) -> Result<Json, Refusal> {
     let host = forward.host;
@@ -143,9 +146,7 @@ async fn get(
             format!("the request lacks a value that the part {} needs", part.name),
         )
     };
-    let target = target
-        .inspect_err(|why| tracing::debug!(part = part.name, why, "a part has no path"))
-        .map_err(|_| if part.after.is_empty() { lacking() } else { bad() })?;
+    let target = target.ok_or_else(|| if part.after.is_empty() { lacking() } else { bad() })?;
     let (path, query) =
         target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
     let path = &canonical(path).map_err(|_| bad())?;

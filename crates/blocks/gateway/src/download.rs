@@ -8,7 +8,7 @@ use outrigger_calls::{Body, BoxError, REPLAY_BYTES_MAX};
 use outrigger_kernel::{Mono, World};
 use outrigger_server::Host;
 use outrigger_work::{Tracked, Tracker};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     pin::Pin,
@@ -41,11 +41,7 @@ struct Watched {
     _listed: Tracked<Arc<Download>>,
 }
 
-impl Download {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-}
+impl Download {}
 
 fn downloads(host: &Host) -> &Tracker<Arc<Download>> {
     host.part().get_or_init(Tracker::default)
@@ -75,7 +71,7 @@ pub(crate) fn end_stalled(host: &Host) {
         by_backend
             .entry(&download.backend)
             .or_default()
-            .extend(download.state().unread_since.map(|since| (since, download)));
+            .extend(download.state.lock().unread_since.map(|since| (since, download)));
     }
     for (backend, mut unread) in by_backend {
         let is_endpoint =
@@ -95,7 +91,7 @@ pub(crate) fn end_stalled(host: &Host) {
             );
         }
         for (_, download) in unread {
-            *download.state() = State { body: None, unread_since: None };
+            *download.state.lock() = State { body: None, unread_since: None };
         }
     }
 }
@@ -108,7 +104,7 @@ impl http_body::Body for Watched {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let mut state = self.download.state();
+        let mut state = self.download.state.lock();
         let Some(body) = &mut state.body else {
             return Poll::Ready(Some(Err("the client reads too slowly".into())));
         };
@@ -118,10 +114,10 @@ impl http_body::Body for Watched {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.download.state().body.as_ref().is_some_and(Body::is_end_stream)
+        self.download.state.lock().body.as_ref().is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.download.state().body.as_ref().map(Body::size_hint).unwrap_or_default()
+        self.download.state.lock().body.as_ref().map(Body::size_hint).unwrap_or_default()
     }
 }

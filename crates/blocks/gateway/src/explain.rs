@@ -1,7 +1,7 @@
 //! What `outrigger route` shows: the rules in the order of their precedence, and which of them a request gets.
 
 use crate::{
-    matching::{Asked, Entry, Mismatch, patterns},
+    matching::{Entry, Mismatch, RequestView, patterns},
     path,
     refusal::Refusal,
     routing,
@@ -60,8 +60,8 @@ fn listed(
         PathMatch::Prefix => format!("{}/...", spec.path),
         PathMatch::Regex => format!("~{}", spec.path),
     };
-    let shown = |start: &str, it: &ValueMatch| {
-        format!("{start}{}{}{}", it.name, if it.is_regex { "~" } else { "=" }, it.value)
+    let shown = |start: &str, wanted: &ValueMatch| {
+        format!("{start}{}{}{}", wanted.name, if wanted.is_regex { "~" } else { "=" }, wanted.value)
     };
     let values = spec
         .headers
@@ -164,7 +164,7 @@ fn outcome(
     ];
     let lines = headers
         .iter()
-        .map(|(name, it)| format!("{name}: {}", String::from_utf8_lossy(it.as_bytes())));
+        .map(|(name, value)| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes())));
     let backends = rule
         .backends
         .iter()
@@ -242,7 +242,7 @@ impl Table {
         let is_grpc = headers
             .get(http::header::CONTENT_TYPE)
             .is_some_and(|media_type| media_type.as_bytes().starts_with(b"application/grpc"));
-        let asked = Asked {
+        let asked = RequestView {
             method,
             host: &host,
             path: path.as_str(),

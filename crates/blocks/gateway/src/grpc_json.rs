@@ -99,13 +99,13 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
         value.to_str().is_ok_and(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).is_ok())
     };
     if let Some((name, _)) =
-        headers.iter().find(|(name, it)| name.as_str().ends_with("-bin") && !is_base64(it))
+        headers.iter().find(|(name, value)| name.as_str().ends_with("-bin") && !is_base64(value))
     {
         return Err(Status::new(INVALID_ARGUMENT, format!("the metadata {name} is not in Base64")));
     }
     headers.extend(
         [(header::CONTENT_TYPE, "application/grpc"), (header::TE, "trailers")]
-            .map(|(name, it)| (name, HeaderValue::from_static(it))),
+            .map(|(name, value)| (name, HeaderValue::from_static(value))),
     );
     Ok(headers)
 }

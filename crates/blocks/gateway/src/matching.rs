@@ -17,7 +17,7 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState
 
 /// What rules look at.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct RequestView<'a> {
     pub(crate) method: &'a Method,
     /// In lower case, without a port.
     pub(crate) host: &'a str,
@@ -89,12 +89,12 @@ impl Entry {
     pub(crate) fn new(rule: &Arc<Rule>, mut spec: Match) -> Result<Self, MatchError> {
         let path = (spec.kind == PathMatch::Regex).then(|| whole(&spec.path)).transpose()?;
         if path.is_none() {
-            let given = canonical(&spec.path)
+            let canonical_path = canonical(&spec.path)
                 .map_err(|error| MatchError::Path { path: spec.path.clone(), error })?;
             spec.path = if spec.kind == PathMatch::Prefix {
-                given.as_str().trim_end_matches('/')
+                canonical_path.as_str().trim_end_matches('/')
             } else {
-                given.as_str()
+                canonical_path.as_str()
             }
             .to_owned();
         }
@@ -124,7 +124,7 @@ impl Entry {
     }
 
     /// The first condition that does not hold.
-    pub(crate) fn mismatch(&self, asked: &Asked<'_>) -> Option<Mismatch<'_>> {
+    pub(crate) fn mismatch(&self, asked: &RequestView<'_>) -> Option<Mismatch<'_>> {
         let Match { kind, path, method, .. } = &self.spec;
         let has_path = match &self.path {
             Some(expression) => expression.is_match(asked.path),
@@ -134,9 +134,11 @@ impl Entry {
         };
         if !has_path {
             return Some(Mismatch::Path);
-        } else if self.rule.is_grpc && !asked.is_grpc {
+        }
+        if self.rule.is_grpc && !asked.is_grpc {
             return Some(Mismatch::Protocol);
-        } else if method.is_some_and(|method| method != asked.method) {
+        }
+        if method.is_some_and(|method| method != asked.method) {
             return Some(Mismatch::Method);
         }
         for (wanted, (name, expression)) in self.spec.headers.iter().zip(&self.headers) {
@@ -151,7 +153,7 @@ impl Entry {
             }
         }
         let value = |name: &str| {
-            Query(asked.query).pairs().find(|(it, _)| it == name).map(|(_, value)| value)
+            Query(asked.query).pairs().find(|(key, _)| key == name).map(|(_, value)| value)
         };
         let mut query = self.spec.query.iter().zip(&self.query);
         let wrong = query.find(|(wanted, expression)| {
@@ -226,7 +228,7 @@ impl Hosts {
     /// The entries that a request may match once it has the headers that its preflight announces. A preflight has only their names.
     pub(crate) fn by_announced_headers<'a>(
         &'a self,
-        preflight: Asked<'_>,
+        preflight: RequestView<'_>,
     ) -> impl Iterator<Item = &'a Arc<Entry>> {
         let is_announced = move |name: &str| {
             let lines = preflight.headers.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS);
@@ -245,7 +247,7 @@ impl Hosts {
     /// The entry that wins. `looked_at` gets the headers on which that has depended.
     pub(crate) fn find(
         &self,
-        asked: &Asked<'_>,
+        asked: &RequestView<'_>,
         looked_at: &mut Vec<HeaderName>,
     ) -> Option<&Arc<Entry>> {
         patterns(asked.host)

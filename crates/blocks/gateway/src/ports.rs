@@ -150,12 +150,13 @@ impl Gateway {
             let scheme = if self.tls.config(address).is_some() { "https" } else { "http" };
             tracing::info!(target: "outrigger::notice", "the gateway listens at {scheme}://{address}");
             let requests = Arc::new(Served { host: Arc::clone(host), address: *address });
-            let own = port.stop.clone();
-            let all = stop.clone();
-            let mut served = serve_clients(host, requests, Listener::Tcp(listener), own.clone());
+            let stop_port = port.stop.clone();
+            let stop_gateway = stop.clone();
+            let mut served =
+                serve_clients(host, requests, Listener::Tcp(listener), stop_port.clone());
             let until_stopped = async move {
-                if all.run_until_cancelled(&mut served).await.is_none() {
-                    own.cancel();
+                if stop_gateway.run_until_cancelled(&mut served).await.is_none() {
+                    stop_port.cancel();
                     served.await;
                 }
             };

@@ -9,6 +9,7 @@ use crate::{
 };
 use outrigger_calls::HttpEndpoint;
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::StorageName;
 use outrigger_resources::{
     Origin,
     gateway::{GatewayResource, Listener, ListenerOptions, Route, Spec},
@@ -63,7 +64,7 @@ fn refused(origin: &Origin, why: impl Display) -> Failure {
 }
 
 /// A listener as it is written.
-struct Declared<'a> {
+struct DeclaredListener<'a> {
     /// `None` for the default listener.
     gateway: Option<&'a GatewayResource>,
     listener: Listener,
@@ -71,7 +72,7 @@ struct Declared<'a> {
 }
 
 /// A route with its entries.
-struct Compiled<'a> {
+struct CompiledRoute<'a> {
     resource: &'a GatewayResource,
     route: &'a Route,
     entries: Vec<Arc<Entry>>,
@@ -83,14 +84,14 @@ fn is_secure(listener: &Listener, options: &ListenerOptions) -> bool {
 
 /// A route that names no listener belongs to all. If only some of those ask for client certificates, the others are a way around that.
 fn refuse_ways_around_certificates(
-    listeners: &[Declared<'_>],
-    routes: &[Compiled<'_>],
+    listeners: &[DeclaredListener<'_>],
+    routes: &[CompiledRoute<'_>],
 ) -> Result<(), Failure> {
     let with_backends = routes
         .iter()
         .filter(|route| route.route.rules.iter().any(|rule| !rule.backends.is_empty()));
-    for Compiled { resource, route, .. } in with_backends {
-        let is_implied = |declared: &&Declared<'_>| {
+    for CompiledRoute { resource, route, .. } in with_backends {
+        let is_implied = |declared: &&DeclaredListener<'_>| {
             let mut whole_gateways = route
                 .parents
                 .iter()
@@ -167,13 +168,13 @@ impl Table {
         for (resource, spec) in specs() {
             if let Spec::Route(route) = spec {
                 let entries = table.entries(resource, route, context, previous)?;
-                routes.push(Compiled { resource, route, entries });
+                routes.push(CompiledRoute { resource, route, entries });
             }
         }
         refuse_ways_around_certificates(&listeners, &routes)?;
         let mut unused: BTreeSet<_> =
             routes.iter().map(|route| &route.resource.head.name).collect();
-        for Declared { gateway, listener, options } in listeners {
+        for DeclaredListener { gateway, listener, options } in listeners {
             let site = Arc::new(Site::new(
                 gateway.map(|gateway| &*gateway.head.name),
                 listener,
@@ -198,10 +199,10 @@ impl Table {
         &mut self,
         resources: &[&'a GatewayResource],
         fallback: SocketAddr,
-    ) -> Result<Vec<Declared<'a>>, Failure> {
+    ) -> Result<Vec<DeclaredListener<'a>>, Failure> {
         let mut listeners = Vec::new();
         for &resource in resources {
-            let Ok(Spec::Gateway(all)) = &resource.spec else { continue };
+            let Ok(Spec::Gateway(written)) = &resource.spec else { continue };
             let name = &resource.head.name;
             let mut options = resource.gateway_options();
             self.notices.extend(
@@ -209,11 +210,9 @@ impl Table {
             );
             self.named.has_client_certificates |=
                 options.listeners.iter().any(|listener| listener.client_validation.is_some());
-            options.listeners.resize_with(all.len(), ListenerOptions::default);
-            listeners.extend(all.iter().zip(options.listeners).map(|(it, options)| Declared {
-                gateway: Some(resource),
-                listener: it.clone(),
-                options,
+            options.listeners.resize_with(written.len(), ListenerOptions::default);
+            listeners.extend(written.iter().zip(options.listeners).map(|(listener, options)| {
+                DeclaredListener { gateway: Some(resource), listener: listener.clone(), options }
             }));
         }
         if listeners.is_empty() {
@@ -224,7 +223,7 @@ impl Table {
                 hostname: String::new(),
                 certificates: Vec::new(),
             };
-            listeners.push(Declared {
+            listeners.push(DeclaredListener {
                 gateway: None,
                 listener,
                 options: ListenerOptions::default(),
@@ -261,9 +260,9 @@ impl Table {
             let rule = Rule::new(order, route.is_grpc, spec, options, &resolved, &self.named)
                 .map_err(|why| refused(&spec.origin, why))?;
             let rule = Arc::new(rule);
-            for one in &spec.matches {
-                let entry =
-                    Entry::new(&rule, one.clone()).map_err(|why| refused(&spec.origin, why))?;
+            for condition in &spec.matches {
+                let entry = Entry::new(&rule, condition.clone())
+                    .map_err(|why| refused(&spec.origin, why))?;
                 entries.push(Arc::new(entry));
             }
         }
@@ -309,7 +308,7 @@ impl Table {
     }
 
     /// What its policies have noticed, as problems of `app`.
-    pub(crate) fn policy_problems(&self, app: &str) -> Vec<ListedProblem> {
+    pub(crate) fn policy_problems(&self, app: &StorageName) -> Vec<ListedProblem> {
         self.named.policies.values().flat_map(|policy| policy.problems(app)).collect()
     }
 
@@ -336,15 +335,15 @@ impl Site {
         gateway: Option<&str>,
         listener: Listener,
         options: ListenerOptions,
-        routes: &[Compiled<'a>],
+        routes: &[CompiledRoute<'a>],
         unused: &mut BTreeSet<&'a String>,
     ) -> Self {
         let mut hosts = Hosts::default();
-        let own = pattern(&listener.hostname);
+        let listener_pattern = pattern(&listener.hostname);
         let covers = |wide: &str, narrow: &str| {
             wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
         };
-        for Compiled { resource, route, entries } in routes {
+        for CompiledRoute { resource, route, entries } in routes {
             if !options.route_kinds.is_empty()
                 && !options.route_kinds.iter().any(|kind| kind == resource.kind)
             {
@@ -369,8 +368,9 @@ impl Site {
                 .iter()
                 .map(|hostname| pattern(hostname))
                 .chain(route.hostnames.is_empty().then_some(""));
-            let served: BTreeSet<_> =
-                names.filter(|name| covers(name, own) || covers(own, name)).collect();
+            let served: BTreeSet<_> = names
+                .filter(|name| covers(name, listener_pattern) || covers(listener_pattern, name))
+                .collect();
             for name in served {
                 hosts.0.entry(name.to_owned()).or_default().all.extend(entries.iter().cloned());
                 unused.remove(&resource.head.name);

@@ -7,13 +7,14 @@
 //! | `0x1002` | the gateway's storage name, ACME directory, host name | [`Issuance`] |
 //! | `0x1003` | the gateway's storage name, ACME directory, email | [`StoredAccount`] |
 
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Space, Table};
 use outrigger_server::Host;
 
 pub(crate) const KEYS: Table<(String, String), StoredKey> = Table::new(0x1000);
-pub(crate) const USAGE: Table<(String, String, String), Usage> = Table::new(0x1001);
-pub(crate) const ISSUANCES: Table<(String, String, String), Issuance> = Table::new(0x1002);
-pub(crate) const ACCOUNTS: Table<(String, String, String), StoredAccount> = Table::new(0x1003);
+pub(crate) const USAGE: Table<(StorageName, String, String), Usage> = Table::new(0x1001);
+pub(crate) const ISSUANCES: Table<(StorageName, String, String), Issuance> = Table::new(0x1002);
+pub(crate) const ACCOUNTS: Table<(StorageName, String, String), StoredAccount> = Table::new(0x1003);
 
 /// The key space of a host, once it is open.
 pub(crate) struct Store(pub(crate) Space);

@@ -121,10 +121,10 @@ pub(crate) fn discard(world: &Arc<dyn World>, body: Body) {
         return;
     }
     let mut body = Limited::new(body, DISCARDED_MAX);
-    let own = Arc::clone(world);
+    let clock = Arc::clone(world);
     let reading = async move {
-        let all = async { while let Some(Ok(_)) = body.frame().await {} };
-        within(&*own, Deadline::after(&*own, IDLE_TIMEOUT), all).await.unwrap_or_default();
+        let draining = async { while let Some(Ok(_)) = body.frame().await {} };
+        within(&*clock, Deadline::after(&*clock, IDLE_TIMEOUT), draining).await.unwrap_or_default();
     };
     drop(world.spawn("unwanted body", Box::pin(reading)));
 }

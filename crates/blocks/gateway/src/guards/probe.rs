@@ -2,7 +2,7 @@
 
 use super::written::{Written, backends, is_part_of_its_prefix};
 use crate::{
-    matching::{Asked, Entry, pattern},
+    matching::{Entry, RequestView, pattern},
     path::canonical,
     table::Site,
 };
@@ -141,7 +141,7 @@ impl<'a> Probe<'a> {
         } else {
             host.to_owned()
         };
-        let asked = Asked {
+        let asked = RequestView {
             method: &self.method,
             host: &host,
             path: path.as_str(),

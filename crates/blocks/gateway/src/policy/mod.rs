@@ -23,6 +23,7 @@ use external_auth::ExternalAuth;
 use http::{HeaderName, StatusCode, header, request::Parts};
 use outrigger_calls::{Body, CanonicalPath, body};
 use outrigger_contracts::{Contract, Violation};
+use outrigger_kernel::StorageName;
 use outrigger_resources::gateway::{GatewayResource, Jwt, PolicyOptions, RoutePolicy};
 use outrigger_server::{
     Host,
@@ -120,10 +121,10 @@ impl Policy {
             )?,
             (None, _) => None,
         };
-        let limiter = old.filter(|policy| policy.spec.rate_limit == spec.rate_limit).map_or_else(
-            || spec.rate_limit.map(|limit| Limiter::new(name, limit, context.world.random())),
-            |old| old.limiter.clone(),
-        );
+        let limiter = match old {
+            Some(old) if old.spec.rate_limit == spec.rate_limit => old.limiter.clone(),
+            _ => spec.rate_limit.map(|limit| Limiter::new(name, limit, context.world.random())),
+        };
         // In a cluster, the author of a policy has no right to the files of the gateway's pod.
         let is_confined = is_resolved(document);
         let load_contract = if is_confined { Contract::load_confined } else { Contract::load };
@@ -168,7 +169,7 @@ impl Policy {
     }
 
     /// What it has noticed, as problems of `app`.
-    pub(crate) fn problems(&self, app: &str) -> Vec<ListedProblem> {
+    pub(crate) fn problems(&self, app: &StorageName) -> Vec<ListedProblem> {
         let name = &self.name;
         let mut problems = Vec::new();
         if let Some(jwt) = &self.jwt {
@@ -256,18 +257,18 @@ impl Policy {
         host: &Host,
         head: &mut Parts,
     ) -> Result<Option<Arc<Identity>>, Refusal> {
-        let given = self
+        let header_value = self
             .key_header
             .as_ref()
             .and_then(|name| Some((name, head.headers.get(name)?.as_bytes())));
-        if let Some((name, given)) = given {
-            let key = given.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
-            let found = Keys::of(host).map_or(KeyCheck::Unknown, |keys| keys.check(key));
+        if let Some((name, header_value)) = header_value {
+            let key = header_value.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+            let checked_key = Keys::of(host).map_or(KeyCheck::Unknown, |keys| keys.check(key));
             // A token in the same header is passed on.
-            if name != header::AUTHORIZATION || matches!(found, KeyCheck::Valid(_)) {
+            if name != header::AUTHORIZATION || matches!(checked_key, KeyCheck::Valid(_)) {
                 head.headers.remove(name);
             }
-            match found {
+            match checked_key {
                 KeyCheck::Valid(identity) => return Ok(Some(identity)),
                 // The request may have a token instead.
                 _ if self.options.token_cookie.is_some()

@@ -16,7 +16,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::try_join_all;
 use http::header;
-use outrigger_kernel::{Deadline, Wall, whole_nanos, within};
+use outrigger_kernel::{Deadline, StorageName, Wall, whole_nanos, within};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
 use outrigger_resilience::{Algorithm, KeyedRateLimiter, Quota};
 use outrigger_resources::gateway::RateLimit;
@@ -43,14 +43,14 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 pub(super) struct Limiter {
     policy: String,
     limit: RateLimit,
-    own: KeyedRateLimiter,
+    local: KeyedRateLimiter,
     /// The queue of the task that asks the store, which the first request starts.
-    queue: OnceLock<mpsc::Sender<Waiting>>,
+    queue: OnceLock<mpsc::Sender<PendingRequest>>,
     pub(super) outage: Arc<Outage>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRequest {
     client: String,
     /// Gets the time until a retry if the request is refused, and is dropped otherwise, also if the store fails.
     refusal: oneshot::Sender<Duration>,
@@ -64,11 +64,11 @@ fn too_many(retry_after: Duration) -> Refusal {
 impl Limiter {
     pub(super) fn new(policy: &str, limit: RateLimit, seed: u64) -> Arc<Self> {
         let quota = Quota::new(limit.calls, limit.period).with_burst(limit.calls);
-        let own = KeyedRateLimiter::new(Algorithm::Gcra, quota, COUNTED_MAX, seed);
+        let local = KeyedRateLimiter::new(Algorithm::Gcra, quota, COUNTED_MAX, seed);
         Arc::new(Self {
             policy: policy.to_owned(),
             limit,
-            own,
+            local,
             queue: OnceLock::new(),
             outage: Arc::default(),
         })
@@ -85,12 +85,12 @@ impl Limiter {
             if self.limit.is_by_subject { identity.and_then(Identity::subject) } else { None };
         let address = if subject.is_some() { String::new() } else { sender.limit_key() };
         let client = [subject.unwrap_or_default(), &address];
-        let decision = self.own.decide(&client, 1, host.world.mono());
+        let decision = self.local.decide(&client, 1, host.world.mono());
         if !decision.allowed {
             return Err(too_many(decision.retry_after.unwrap_or_default()));
         }
         if is_shared && let Some(retry_after) = self.shared_refusal(host, client).await {
-            self.own.refund(&client, 1, host.world.mono());
+            self.local.refund(&client, 1, host.world.mono());
             return Err(too_many(retry_after));
         }
         Ok(())
@@ -102,7 +102,7 @@ impl Limiter {
             let (queue, waiting) = mpsc::channel(WAITING_MAX);
             let ledger = Ledger {
                 space: space.clone(),
-                gateway: host.storage_name(),
+                gateway: host.typed_storage_name(),
                 policy: self.policy.clone(),
                 limit: self.limit,
             };
@@ -117,7 +117,7 @@ impl Limiter {
             format!("{} {} {subject} {address}", self.limit.calls, self.limit.period.as_nanos());
         let client = URL_SAFE_NO_PAD.encode(digest(&SHA256, client.as_bytes()));
         let (refusal, refused) = oneshot::channel();
-        queue.send(Waiting { client, refusal }).await.ok()?;
+        queue.send(PendingRequest { client, refusal }).await.ok()?;
         refused.await.ok()
     }
 }
@@ -125,13 +125,13 @@ impl Limiter {
 /// The rows of one shared limit.
 struct Ledger {
     space: Space,
-    gateway: String,
+    gateway: StorageName,
     policy: String,
     limit: RateLimit,
 }
 
 impl Ledger {
-    async fn serve(self, mut queue: mpsc::Receiver<Waiting>, outage: Arc<Outage>) {
+    async fn serve(self, mut queue: mpsc::Receiver<PendingRequest>, outage: Arc<Outage>) {
         let world = &**self.space.world();
         let mut paused_until = world.mono();
         let mut batch = Vec::new();
@@ -141,13 +141,8 @@ impl Ledger {
                 continue;
             }
             let deadline = Deadline::after(world, STORE_TIMEOUT);
-            let decided = match within(
-                world,
-                deadline,
-                self.space.transact(deadline, |tx| self.decide(tx, &batch)),
-            )
-            .await
-            {
+            let deciding = self.space.transact(deadline, |tx| self.decide(tx, &batch));
+            let decided = match within(world, deadline, deciding).await {
                 Ok(ended) => ended.map(|(refusals, _)| refusals).map_err(TransactError::into_error),
                 Err(_) => Err(StoreFault::Elapsed),
             };
@@ -167,7 +162,7 @@ impl Ledger {
     async fn decide(
         &self,
         tx: Tx,
-        batch: &[Waiting],
+        batch: &[PendingRequest],
     ) -> Result<Vec<Option<Duration>>, TransactError<StoreFault>> {
         let mut by_client = BTreeMap::<_, Vec<usize>>::new();
         for (index, waiting) in batch.iter().enumerate() {
@@ -215,7 +210,7 @@ impl Usage {
         if used > limit.period {
             return Err(used - limit.period);
         }
-        self.restored_at_ns = whole_nanos((now + used));
+        self.restored_at_ns = whole_nanos(now + used);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps native gRPC calls from the methods that a `grpcJson` rule guards by their JSON paths.
 
 use crate::{
-    matching::{Asked, Entry, patterns},
+    matching::{Entry, RequestView, patterns},
     path::canonical,
     rule::{Backend, filters},
     table::Site,
@@ -11,7 +11,7 @@ use outrigger_resources::gateway::PathMatch;
 use outrigger_server::FoldedPath;
 
 /// Whether a gRPC call through the HTTP rule of `entry` would reach a method that another rule guards.
-pub(super) fn is_avoided(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool {
+pub(super) fn is_avoided(site: &Site, asked: &RequestView<'_>, entry: &Entry) -> bool {
     let rule = &entry.rule;
     if rule.is_grpc {
         return false;

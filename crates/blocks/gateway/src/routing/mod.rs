@@ -5,7 +5,7 @@
 mod json_guard;
 
 use crate::{
-    matching::{Asked, Entry},
+    matching::{Entry, RequestView},
     path::readings,
     refusal::Refusal,
     rule::Rule,
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// The match for a request. `varies` gets the headers on which that has depended.
 pub(crate) fn choose<'a>(
     site: &'a Site,
-    asked: &Asked<'_>,
+    asked: &RequestView<'_>,
     varies: &mut Vec<HeaderName>,
     has_policies: bool,
 ) -> Result<&'a Entry, Refusal> {
@@ -38,7 +38,7 @@ pub(crate) fn choose<'a>(
 
 /// Whether the folded path has a narrower rule than `entry`, with a further guard. Many servers ignore case, parameters and a final
 /// slash, so such a spelling must not get past the policy of the plain one.
-fn is_spelling_of_guarded(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool {
+fn is_spelling_of_guarded(site: &Site, asked: &RequestView<'_>, entry: &Entry) -> bool {
     let is_plain = !asked.path.ends_with('/')
         && !asked.path.bytes().any(|byte| byte.is_ascii_uppercase() || b";%".contains(&byte));
     if is_plain && site.folded_guards.0.is_empty() {
@@ -46,7 +46,7 @@ fn is_spelling_of_guarded(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool
     }
     for folding in FoldedPath::all(asked.path) {
         let path = &format!("/{}", folding.as_str());
-        let folded = Asked { path, ..*asked };
+        let folded = RequestView { path, ..*asked };
         let others =
             [&site.hosts, &site.folded_guards].map(|hosts| hosts.find(&folded, &mut Vec::new()));
         if let Some(other) = others.into_iter().flatten().min_by_key(|other| other.precedence())
@@ -62,7 +62,7 @@ fn is_spelling_of_guarded(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool
 /// Refuses a request for `path`, which has matched `entry`, if a backend could take it for one that the routes keep from it.
 pub(crate) fn refuse_bypass(
     site: &Site,
-    asked: &Asked<'_>,
+    asked: &RequestView<'_>,
     path: &CanonicalPath,
     entry: &Entry,
 ) -> Result<(), Refusal> {
@@ -76,7 +76,7 @@ pub(crate) fn refuse_bypass(
         return Err(refusal());
     }
     for reading in readings(path).map_err(Refusal::malformed)? {
-        let other = choose(site, &Asked { path: &reading, ..*asked }, &mut Vec::new(), true);
+        let other = choose(site, &RequestView { path: &reading, ..*asked }, &mut Vec::new(), true);
         if !other.is_ok_and(|other| allows_as_much(&other.rule, &entry.rule)) {
             return Err(refusal());
         }
@@ -84,13 +84,12 @@ pub(crate) fn refuse_bypass(
     Ok(())
 }
 
-/// Whether `other` sends a request wherever `own` does, and has no further policy.
-fn allows_as_much(other: &Rule, own: &Rule) -> bool {
+/// Whether `other` sends a request wherever `rule` does, and has no further policy.
+fn allows_as_much(other: &Rule, rule: &Rule) -> bool {
     let has_backend =
         |name| other.backends.iter().any(|backend| backend.weight > 0 && backend.name == name);
-    let has_policy =
-        |policy| own.policies.iter().any(|other_policy| Arc::ptr_eq(other_policy, policy));
-    own.backends.iter().all(|backend| backend.weight == 0 || has_backend(backend.name.as_str()))
+    let has_policy = |policy| rule.policies.iter().any(|applied| Arc::ptr_eq(applied, policy));
+    rule.backends.iter().all(|backend| backend.weight == 0 || has_backend(backend.name.as_str()))
         && other.policies.iter().all(has_policy)
-        && other.spec.filters.path == own.spec.filters.path
+        && other.spec.filters.path == rule.spec.filters.path
 }

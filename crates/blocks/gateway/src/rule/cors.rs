@@ -18,11 +18,11 @@ pub(crate) struct Cors {
 
 impl Cors {
     pub(crate) fn new(spec: &spec::Cors) -> Result<Self, HeaderError> {
-        let list = |all: &[String]| {
-            header_value(&if all.iter().any(|item| item == "*") {
+        let list = |items: &[String]| {
+            header_value(&if items.iter().any(|item| item == "*") {
                 "*".to_owned()
             } else {
-                all.join(", ")
+                items.join(", ")
             })
         };
         let origin = |origin: &String| {
@@ -84,12 +84,12 @@ impl Cors {
 
     /// Replaces what the backend has allowed.
     pub(crate) fn apply(&self, origin: Option<HeaderValue>, response: &mut HeaderMap) {
-        let own = [
+        let replaced = [
             header::ACCESS_CONTROL_ALLOW_ORIGIN,
             header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
         ];
-        remove_headers(response, |name| own.contains(name));
+        remove_headers(response, |name| replaced.contains(name));
         let Some(origin) = origin.filter(|origin| self.allows(origin)) else { return };
         let exposed = if self.exposed == "*" && self.allows_credentials {
             // With credentials, a browser does not take `*` for all.

@@ -25,14 +25,15 @@ impl HeaderChanges {
             }
             name => Ok(name),
         };
-        let all = |all: &[(String, String)]| {
-            all.iter()
-                .map(|(it, value)| Ok((name(it)?, header_value(value)?)))
+        let parse = |pairs: &[(String, String)]| {
+            pairs
+                .iter()
+                .map(|(text, value)| Ok((name(text)?, header_value(value)?)))
                 .collect::<Result<_, HeaderError>>()
         };
         Ok(Self {
-            set: all(&spec.set)?,
-            add: all(&spec.add)?,
+            set: parse(&spec.set)?,
+            add: parse(&spec.add)?,
             remove: spec.remove.iter().map(name).collect::<Result<_, _>>()?,
         })
     }

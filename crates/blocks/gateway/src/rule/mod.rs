@@ -72,13 +72,17 @@ pub(crate) enum RuleError {
 }
 
 fn find<T>(
-    all: &BTreeMap<String, Arc<T>>,
+    by_name: &BTreeMap<String, Arc<T>>,
     kind: &'static str,
     name: &str,
 ) -> Result<Arc<T>, RuleError> {
-    all.get(name).cloned().ok_or_else(|| match nearest(name, all.keys().map(String::as_str)) {
-        Some(near) => RuleError::Misspelt { kind, name: name.to_owned(), near: near.to_owned() },
-        None => RuleError::Unknown { kind, name: name.to_owned() },
+    by_name.get(name).cloned().ok_or_else(|| {
+        match nearest(name, by_name.keys().map(String::as_str)) {
+            Some(near) => {
+                RuleError::Misspelt { kind, name: name.to_owned(), near: near.to_owned() }
+            }
+            None => RuleError::Unknown { kind, name: name.to_owned() },
+        }
     })
 }
 
@@ -145,7 +149,7 @@ impl Rule {
         };
         let (route, _) = &order;
         let name = match &spec.name {
-            Some(own) => format!("{route}/{own}"),
+            Some(rule) => format!("{route}/{rule}"),
             None => route.clone(),
         };
         Ok(Self {
@@ -175,7 +179,7 @@ impl Rule {
     /// Whether `other` has a policy that keeps somebody out, and that this rule does not have.
     pub(crate) fn lacks_guard_of(&self, other: &Self) -> bool {
         let mut guards = other.policies.iter().filter(|policy| policy.is_restricted);
-        guards.any(|guard| !self.policies.iter().any(|own| Arc::ptr_eq(own, guard)))
+        guards.any(|guard| !self.policies.iter().any(|policy| Arc::ptr_eq(policy, guard)))
     }
 
     /// The largest body of a request.

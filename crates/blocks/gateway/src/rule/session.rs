@@ -60,13 +60,13 @@ impl Session {
     /// The session of a request, which is new if it has none.
     pub(crate) fn of(&self, request: &HeaderMap, is_secure: bool, world: &dyn World) -> Visit<'_> {
         let spec::Session { name, is_header, lifetime, .. } = &self.spec;
-        let given = if *is_header {
+        let sent = if *is_header {
             request.get(&self.issued_in).and_then(|value| value.to_str().ok())
         } else {
             outrigger_server::middleware::cookie_values(request, name).next()
         };
         let mut parts =
-            given.filter(|text| text.len() <= VALUE_BYTES_MAX).unwrap_or_default().split('~');
+            sent.filter(|text| text.len() <= VALUE_BYTES_MAX).unwrap_or_default().split('~');
         let id = parts.next().unwrap_or_default();
         let is_current =
             |lifetime| issued_at(id).is_some_and(|at| world.wall().since(at) < lifetime);
@@ -111,15 +111,14 @@ impl Visit<'_> {
     ) -> Option<&'a Backend> {
         let hash = |backend: &Backend| sticky_key(backend.name.as_bytes());
         let drawn = backend::by_weight(backends, sticky_key(self.id.as_bytes()));
-        let own = || self.pins.iter().filter(|pin| pin.rule == self.session.rule);
-        let kept = drawn
-            .into_iter()
-            .chain(backends)
-            .find(|backend| backend.weight > 0 && own().any(|pin| pin.backend == hash(backend)));
+        let rule_pins = || self.pins.iter().filter(|pin| pin.rule == self.session.rule);
+        let kept = drawn.into_iter().chain(backends).find(|backend| {
+            backend.weight > 0 && rule_pins().any(|pin| pin.backend == hash(backend))
+        });
         let backend = kept.or(drawn)?;
         // Rules with the same backend share its instance.
-        let known = self.pins.iter().find(|pin| pin.backend == hash(backend));
-        let instance = known.map_or(0, |pin| pin.instance);
+        let shared_pin = self.pins.iter().find(|pin| pin.backend == hash(backend));
+        let instance = shared_pin.map_or(0, |pin| pin.instance);
         self.pin = Some(Pin { rule: self.session.rule, backend: hash(backend), instance });
         let value = HeaderValue::try_from(format!("{}~{instance:x}", self.id));
         headers.extend(value.map(|value| (marks::SESSION, value)));

@@ -11,7 +11,7 @@ use crate::{
     backend::Forward,
     client::{self, Sender},
     compose, download, grpc_json,
-    matching::{Asked, Entry},
+    matching::{Entry, RequestView},
     metrics, mirror, path,
     refusal::Refusal,
     routing,
@@ -129,7 +129,7 @@ impl<'a> Exchange<'a> {
         let site = ingress.site(&name, client)?;
         let query = head.uri.query().unwrap_or_default();
         let has_policies = !ingress.table.named.policies.is_empty();
-        let asked = Asked {
+        let asked = RequestView {
             method: &head.method,
             host: &name,
             path: path.as_str(),
@@ -180,9 +180,10 @@ impl<'a> Exchange<'a> {
             .and_then(|hostname| HeaderValue::try_from(hostname).ok())
             .unwrap_or(named);
         let backend = self.backend(&entry.rule, &mut head.headers, self.admission.visitor.sender);
-        let backend = backend
-            .filter(|backend| !entry.rule.resolved.missing.contains(&backend.name))
-            .ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
+        let backend = match backend {
+            Some(backend) if !entry.rule.resolved.missing.contains(&backend.name) => backend,
+            _ => return Err(Refusal::new(&codes::NO_BACKEND, "the route has no backend")),
+        };
         let variant = self.variant(backend, &head.headers);
         entry.rule.request.apply(&mut head.headers);
         let mark = |headers: &mut HeaderMap| {
@@ -233,15 +234,15 @@ impl<'a> Exchange<'a> {
     }
 
     /// The answer, if this is a preflight of a request that a rule with CORS would get.
-    fn preflight(&mut self, site: &'a Site, asked: &Asked<'_>) -> Option<Reply> {
+    fn preflight(&mut self, site: &'a Site, asked: &RequestView<'_>) -> Option<Reply> {
         if asked.method != Method::OPTIONS || !asked.headers.contains_key(header::ORIGIN) {
             return None;
         }
         let method = asked.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = &Method::from_bytes(method.as_bytes()).ok()?;
-        let found = [Asked { method, ..*asked }, *asked]
+        let found = [RequestView { method, ..*asked }, *asked]
             .map(|request| site.hosts.find(&request, &mut Vec::new()));
-        let announced = site.hosts.by_announced_headers(Asked { method, ..*asked });
+        let announced = site.hosts.by_announced_headers(RequestView { method, ..*asked });
         let mut candidates = found.into_iter().flatten().chain(announced);
         let (entry, cors) =
             candidates.find_map(|entry| Some((entry, entry.rule.cors.as_ref()?)))?;

@@ -20,7 +20,7 @@ use instant_acme::{
     OrderStatus, RetryPolicy,
 };
 use outrigger_calls::{BadTls, ClientTls};
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Table, TransactError, Tx};
 use outrigger_server::{Host, clock::rfc3339};
 use outrigger_work::until_done;
@@ -40,7 +40,7 @@ const LOOK_MAX: Duration = Duration::from_secs(60);
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNKNOWN_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
-type RowKey = (String, String, String);
+type RowKey = (StorageName, String, String);
 
 /// Held while an account is created. Let's Encrypt gives an address ten in three hours, so each host name must not make its own.
 #[derive(Default)]
@@ -93,7 +93,7 @@ pub(super) async fn answer_challenge(
     let renewals = certificates.iter().filter_map(|certificate| Renewal::of(host, certificate));
     for renewal in renewals.filter(|renewal| renewal.issuer.hostname == hostname) {
         let response = renewal.read(&ISSUANCES, hostname).await.ok()?.key_authorization;
-        if response.split_once('.').is_some_and(|(own, _)| own == token) {
+        if response.split_once('.').is_some_and(|(issued, _)| issued == token) {
             return Some(response);
         }
     }
@@ -129,20 +129,20 @@ impl<'a> Renewal<'a> {
     /// Presents the stored certificate, and orders the next if that is due. Returns the time until it is.
     async fn look(&self, certificate: &Certificate) -> Result<Duration, OrderError> {
         let hostname = &self.issuer.hostname;
-        let seen = self.read(&ISSUANCES, hostname).await?;
+        let issuance = self.read(&ISSUANCES, hostname).await?;
         let now = self.space.now();
-        let waits_until = seen.waits_until(self.issuer.account(), now);
-        let failure = match (&seen.last_failure, waits_until) {
+        let waits_until = issuance.waits_until(self.issuer.account(), now);
+        let failure = match (&issuance.last_failure, waits_until) {
             (Some(cause), Some(time)) => {
                 Some(format!("{cause}; the next order is at {}", rfc3339(time)))
             }
-            (None, _) if seen.pem.is_empty() => {
+            (None, _) if issuance.pem.is_empty() => {
                 Some("the first order has not ended yet".to_owned())
             }
             (cause, _) => cause.clone(),
         };
         certificate.failure.store(failure.map(Arc::new));
-        let stored = Issued::from_pem(seen.pem.as_bytes(), seen.pem.as_bytes()).ok();
+        let stored = Issued::from_pem(issuance.pem.as_bytes(), issuance.pem.as_bytes()).ok();
         let due_in =
             stored.as_ref().map_or(Duration::ZERO, |certificate| certificate.until_renewal(now));
         let expiry = stored.as_ref().map(|certificate| certificate.ends);
@@ -153,10 +153,10 @@ impl<'a> Renewal<'a> {
             return Ok(due_in);
         }
         self.space.while_held().await;
-        let lease = |row: Issuance| (row == seen).then(|| row.leased(self.space.now()));
+        let lease = |row: Issuance| (row == issuance).then(|| row.leased(self.space.now()));
         if self.change(&ISSUANCES, hostname, lease).await? {
             let attempt = Attempt { account: self.issuer.account(), expiry };
-            self.order_and_store(attempt, seen.paused_until_ms).await;
+            self.order_and_store(attempt, issuance.paused_until_ms).await;
         }
         Ok(Duration::ZERO)
     }
@@ -278,7 +278,7 @@ impl<'a> Renewal<'a> {
     }
 
     fn key(&self, name: &str) -> RowKey {
-        (self.host.storage_name(), self.issuer.settings.directory.clone(), name.to_owned())
+        (self.host.typed_storage_name(), self.issuer.settings.directory.clone(), name.to_owned())
     }
 
     async fn read<V: Record + Default>(

@@ -5,7 +5,7 @@ use super::{
     issuer::Issuer,
 };
 use arc_swap::ArcSwapOption;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_server::{
     clock::rfc3339,
     problems::{ListedProblem, Severity},
@@ -137,7 +137,7 @@ impl Certificate {
         }
     }
 
-    pub(super) fn problems(&self, app: &str, now: Wall) -> Vec<ListedProblem> {
+    pub(super) fn problems(&self, app: &StorageName, now: Wall) -> Vec<ListedProblem> {
         let name = &self.name;
         let current = self.current.load_full();
         let severity = if current.as_ref().is_some_and(|current| current.ends > now) {
@@ -179,7 +179,7 @@ impl Certificate {
     }
 }
 
-pub(super) fn not_reloaded(app: &str, what: &str, cause: &str) -> ListedProblem {
+pub(super) fn not_reloaded(app: &StorageName, what: &str, cause: &str) -> ListedProblem {
     ListedProblem::new(
         Severity::Warning,
         "certificate-not-reloaded",

@@ -69,8 +69,8 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Option<Identity> {
         .iter()
         .flat_map(|extension| &extension.value.general_names)
         .filter_map(|name| match name {
-            GeneralName::DNSName(it) | GeneralName::URI(it) | GeneralName::RFC822Name(it) => {
-                Some(*it)
+            GeneralName::DNSName(text) | GeneralName::URI(text) | GeneralName::RFC822Name(text) => {
+                Some(*text)
             }
             _ => None,
         })

@@ -19,10 +19,10 @@ use clients::Authorities;
 use files::TlsError;
 use issuer::Issuer;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{Wall, World};
+use outrigger_kernel::{StorageName, Wall, World};
 use outrigger_resources::{gateway::ClientValidation, json::without_bom};
 use outrigger_server::{Host, problems::ListedProblem};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
     crypto::aws_lc_rs::default_provider,
@@ -131,8 +131,8 @@ impl Tls {
             let find = |tls: &Self| {
                 tls.certificates.iter().find(|certificate| certificate.source == source).cloned()
             };
-            if let Some(known) = find(self) {
-                return Ok(known);
+            if let Some(existing) = find(self) {
+                return Ok(existing);
             }
             let opened =
                 previous.and_then(find).map_or_else(|| Certificate::open(name, source), Ok);
@@ -165,9 +165,9 @@ impl Tls {
         let Some(port) = self.ports.get(port) else { return true };
         match chain.split_first() {
             None => port.validation.as_ref().is_none_or(|validation| validation.is_optional),
-            Some((own, intermediates)) => {
+            Some((leaf, intermediates)) => {
                 port.validation.is_some()
-                    && port.current.load().verifies(own, intermediates, world.host_wall())
+                    && port.current.load().verifies(leaf, intermediates, world.host_wall())
             }
         }
     }
@@ -205,11 +205,11 @@ impl Tls {
                 tracing::warn!(%error, "the new files of an authority for clients cannot be used");
             }
             port.failure.store(reloaded.err().map(|error| Arc::new(error.to_string())));
-            port.current.load().verified().clear();
+            port.current.load().verified.lock().clear();
         }
     }
 
-    pub(crate) fn problems(&self, app: &str, now: Wall) -> Vec<ListedProblem> {
+    pub(crate) fn problems(&self, app: &StorageName, now: Wall) -> Vec<ListedProblem> {
         let of_ports = self.ports.iter().filter_map(|(address, port)| {
             Some(certificate::not_reloaded(
                 app,
@@ -245,23 +245,19 @@ impl Configured {
         }))
     }
 
-    fn verified(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
-        self.verified.lock()
-    }
-
     fn verifies(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: Wall,
     ) -> bool {
-        if self.verified().contains(&**own) {
+        if self.verified.lock().contains(&**leaf) {
             return true;
         }
         let now = UnixTime::since_unix_epoch(now.since(Wall(0)));
-        let is_valid = self.verifier.verify_client_cert(own, intermediates, now).is_ok();
+        let is_valid = self.verifier.verify_client_cert(leaf, intermediates, now).is_ok();
         if is_valid {
-            self.verified().insert(own.to_vec());
+            self.verified.lock().insert(leaf.to_vec());
         }
         is_valid
     }
@@ -274,7 +270,7 @@ struct Resolver(BTreeMap<String, Vec<Arc<Certificate>>>);
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
-        let all = patterns(name)
+        let keys = patterns(name)
             .find_map(|pattern| self.0.get(pattern))?
             .iter()
             .filter_map(|certificate| Some(Arc::clone(&certificate.current.load_full()?.key)));
@@ -282,7 +278,7 @@ impl ResolvesServerCert for Resolver {
             let parsed = ParsedCertificate::try_from(key.cert.first()?).ok()?;
             rustls::client::verify_server_name(&parsed, &ServerName::try_from(name).ok()?).ok()
         };
-        all.min_by_key(|key| {
+        keys.min_by_key(|key| {
             (key.key.choose_scheme(hello.signature_schemes()).is_none(), has_name(key).is_none())
         })
     }

@@ -81,8 +81,8 @@ impl Issuance {
         self.last_failure = Some(cause);
         self.next_order_ms = now.plus(RETRIES.after(self.failures)).0;
         if let Some(pause) = retry_after {
-            let own = self.waits_until(attempt.account, now).unwrap_or(now);
-            self.paused_until_ms = own.max(now.plus(pause.min(PAUSE_MAX))).0;
+            let planned = self.waits_until(attempt.account, now).unwrap_or(now);
+            self.paused_until_ms = planned.max(now.plus(pause.min(PAUSE_MAX))).0;
             attempt.account.clone_into(&mut self.paused_account);
         }
         self
