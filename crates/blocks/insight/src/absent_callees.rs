@@ -7,7 +7,7 @@ use crate::{
     history::{HOURS, Increments},
     tables::{COUNTS, Edge},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::EdgeKind;
 use std::time::Duration;
@@ -41,9 +41,9 @@ fn is_unresolved(edge: &Edge) -> bool {
 }
 
 /// The calls of `app` in each hour up to `time_ms`, the newest first.
-async fn earlier_calls(space: &Space, app: &str, time_ms: u64) -> Option<Vec<Vec<Edge>>> {
+async fn earlier_calls(space: &Space, app: &StorageName, time_ms: u64) -> Option<Vec<Vec<Edge>>> {
     let hours = (0..HOURS_MAX).filter_map(|back| time_ms.checked_sub(back * HOURS.step_ms()));
-    let key = |ms| COUNTS.key(&(HOURS.seconds, HOURS.start_of(ms), app.to_owned()));
+    let key = |ms| COUNTS.key(&(HOURS.seconds, HOURS.start_of(ms), app.clone()));
     let keys: Vec<_> = hours.map(key).collect();
     let rows = space.snapshot(Level::Local).await.ok()?.get_many(&keys).await.ok()?;
     let rows = rows.into_iter().flatten().filter_map(|row| COUNTS.decode(row.bytes).ok());

@@ -5,14 +5,14 @@ use crate::{
     busy,
     command::Command,
     failing,
-    insight::Insight,
+    insight::{Insight, Served},
     messages::slos::SloStatus,
     metrics,
     recorder::Recorder,
     slo::{known_apps::KnownApps, status::Slos},
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Blocks, Description, FromStore, Host,
@@ -43,8 +43,8 @@ pub struct HistorySize(pub u64);
 /// The status of the SLOs of `apps`.
 async fn statuses(host: &Arc<Host>, apps: &Apps) -> Result<Vec<SloStatus>, StoreFault> {
     let Ok(insight) = Insight::of(host) else { return Ok(Vec::new()) };
-    let all = Box::pin(insight.slos.evaluate(Some(host))).await?.into_iter();
-    Ok(all.map(|one| one.status).filter(|status| apps.contains(&status.app)).collect())
+    let evaluated = Box::pin(insight.slos.evaluate(Some(host))).await?.into_iter();
+    Ok(evaluated.map(|slo| slo.status).filter(|status| apps.contains(&status.app)).collect())
 }
 
 fn problems(slo: SloStatus) -> Vec<ListedProblem> {
@@ -102,14 +102,14 @@ impl Lifecycle for InsightBlock {
             Arc::new(Insight { recorder, slos, served: Mutex::default() })
         });
         if bytes > 0 {
-            host.metrics.observe_with(insight.recorder.observer(host.storage_name()));
+            host.metrics.observe_with(insight.recorder.observer(host.typed_storage_name()));
         }
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         if let Ok(insight) = Insight::of(host) {
-            let (hosts, running) = &mut *insight.served();
-            if !hosts.iter().any(|known| known.as_ptr() == Arc::as_ptr(host)) {
+            let Served { hosts, running } = &mut *insight.served.lock();
+            if !hosts.iter().any(|served| served.as_ptr() == Arc::as_ptr(host)) {
                 hosts.push(Arc::downgrade(host));
             }
             running.get_or_insert_with(|| {
@@ -133,9 +133,11 @@ impl Lifecycle for InsightBlock {
                 let deadline = Deadline::after(&*host.world, FLUSH_TIMEOUT);
                 let _ = within(&*host.world, deadline, insight.recorder.flush()).await;
             }
-            let (hosts, running) = &mut *insight.served();
-            hosts.retain(|known| !std::ptr::eq(known.as_ptr(), host));
-            running.take_if(|_| hosts.is_empty());
+            let Served { hosts, running } = &mut *insight.served.lock();
+            hosts.retain(|served| !std::ptr::eq(served.as_ptr(), host));
+            if hosts.is_empty() {
+                *running = None;
+            }
         })
     }
 }
@@ -172,13 +174,15 @@ impl Diagnostics for InsightBlock {
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(async move {
             let Ok(insight) = Insight::of(host) else { return Ok(Vec::new()) };
-            let mut found = failing::problems(&insight.recorder.space, apps).await?;
+            let mut listed = failing::problems(&insight.recorder.space, apps).await?;
             let slos = statuses(host, apps).await?;
-            let known = KnownApps::gather(host, &insight.slos).await;
-            found.extend(most_urgent(slos.iter().filter_map(|slo| known.problem(slo)).collect()));
+            let known_apps = KnownApps::gather(host, &insight.slos).await;
+            listed.extend(most_urgent(
+                slos.iter().filter_map(|slo| known_apps.problem(slo)).collect(),
+            ));
             let alerts = slos.into_iter().flat_map(problems);
-            found.extend(most_urgent(alerts.collect()));
-            Ok(found)
+            listed.extend(most_urgent(alerts.collect()));
+            Ok(listed)
         })
     }
 
@@ -200,7 +204,7 @@ impl Scaling for InsightBlock {
     fn is_busy<'a>(&self, host: &'a Host, app: &'a str) -> BoxFuture<'a, Result<bool, StoreFault>> {
         Box::pin(async move {
             let Ok(insight) = Insight::of(host) else { return Ok(false) };
-            busy::is_busy(&insight.recorder.space, app).await
+            busy::is_busy(&insight.recorder.space, &StorageName::from_text(app)).await
         })
     }
 }

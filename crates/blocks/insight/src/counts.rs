@@ -1,9 +1,7 @@
 //! The counts of an edge: latency histograms, merging, and the names of operations.
 
 use crate::tables::{Counts, Edge, Example};
-use outrigger_kernel::whole_micros;
 use outrigger_server::observation::EdgeKind;
-use std::time::Duration;
 
 /// The upper bounds of the buckets in microseconds: 1, 2, 3 and 5 times each power of ten, from 0.1 ms to 5,000 s. One more
 /// bucket holds the rest. Stored histograms depend on them.
@@ -19,10 +17,6 @@ pub(crate) const BOUNDS_US: [u64; 32] = {
 /// The longest name of an operation or target.
 pub(crate) const NAME_BYTES_MAX: usize = 200;
 
-pub(crate) fn micros(time: Duration) -> u64 {
-    whole_micros(time)
-}
-
 /// Adds `count` operations with this latency to a histogram.
 pub(crate) fn add_latency(histogram: &mut Vec<u64>, latency_us: u64, count: u64) {
     let bucket = BOUNDS_US.partition_point(|bound| *bound < latency_us);
@@ -37,11 +31,12 @@ fn add_histogram(sum: &mut Vec<u64>, more: &[u64]) {
     sum.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
 }
 
-/// Replaces `known` if `other` is later.
-pub(crate) fn keep_later(known: &mut Option<Example>, other: Option<&Example>) {
-    if other.is_some_and(|other| known.as_ref().is_none_or(|known| known.time_ms <= other.time_ms))
+/// Replaces `latest` if `other` is later.
+pub(crate) fn keep_later(latest: &mut Option<Example>, other: Option<&Example>) {
+    if other
+        .is_some_and(|other| latest.as_ref().is_none_or(|latest| latest.time_ms <= other.time_ms))
     {
-        *known = other.cloned();
+        *latest = other.cloned();
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
     tables::{Counts, Edge, Example},
     traces::title,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     observation::EdgeKind,
@@ -24,7 +24,7 @@ const ONE_IN: u64 = 4;
 const RECENT_MS: u64 = 30_000;
 
 /// App, kind, target and operation.
-type Name = (String, EdgeKind, String, String);
+type Name = (StorageName, EdgeKind, String, String);
 type Sums = BTreeMap<Name, Counts>;
 
 pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
@@ -45,7 +45,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
         }
     }
     let degraded: Vec<_> = recent.iter().filter_map(|edge| degraded(edge, now_ms)).collect();
-    let found = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
+    let failing = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
         let recent = recent.remove(key).unwrap_or_default();
         let last = long.last_failure.as_ref()?;
         let failed = recent.failed.iter().sum::<u64>();
@@ -74,7 +74,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
             .cause(format!("{figures} have failed; the last: {}", last.cause));
         Some(problem.next(trace_command(last)).about("target", target))
     });
-    Ok(most_urgent(found.chain(degraded).collect()))
+    Ok(most_urgent(failing.chain(degraded).collect()))
 }
 
 /// By callee: the sum of the paths that have too few failures to be listed, as when each has the name of a user. All other
@@ -97,8 +97,8 @@ fn scattered(recent: &Sums, totals: &BTreeMap<Name, u64>) -> Sums {
     sums
 }
 
-fn whole(app: &str, kind: EdgeKind, target: &str) -> Name {
-    (app.to_owned(), kind, target.to_owned(), "on many paths".to_owned())
+fn whole(app: &StorageName, kind: EdgeKind, target: &str) -> Name {
+    (app.clone(), kind, target.to_owned(), "on many paths".to_owned())
 }
 
 /// The problem of an edge whose calls often get a substitute.
@@ -118,8 +118,11 @@ fn degraded((name, recent): (&Name, &Counts), now_ms: u64) -> Option<ListedProbl
     })
 }
 
-fn trace_command(of: &Example) -> String {
-    format!("outrigger trace {}", if of.trace_id.is_empty() { "--failed" } else { &of.trace_id })
+fn trace_command(example: &Example) -> String {
+    format!(
+        "outrigger trace {}",
+        if example.trace_id.is_empty() { "--failed" } else { &example.trace_id }
+    )
 }
 
 /// The counts since `from_ms`. Those of an edge begin with its first interval that has a failure. Also the number of
@@ -132,12 +135,12 @@ async fn sums(
 ) -> Result<(Sums, BTreeMap<Name, u64>), StoreFault> {
     let mut sums = Sums::new();
     let mut totals = BTreeMap::new();
-    let add = |_, app: &str, edge: &Edge| {
+    let add = |_, app: &StorageName, edge: &Edge| {
         // Jobs and input bindings report their failures themselves.
         if apps.contains(app) && !matches!(edge.kind(), EdgeKind::Job | EdgeKind::Trigger) {
             *totals.entry(whole(app, edge.kind(), &edge.target)).or_default() +=
                 edge.counts.total();
-            let key = (app.to_owned(), edge.kind(), edge.target.clone(), edge.operation.clone());
+            let key = (app.clone(), edge.kind(), edge.target.clone(), edge.operation.clone());
             if edge.counts.has_trouble() || sums.contains_key(&key) {
                 sums.entry(key).or_default().merge(&edge.counts);
             }

@@ -6,7 +6,7 @@ use crate::{
     quotes,
     tables::{COUNTS, ERASURE, Edge, Edges, SIZES},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Space, StoreFault, TransactError, Write};
 use outrigger_work::Scan;
 use prost::Message;
@@ -32,12 +32,12 @@ pub(crate) const HOURS: Resolution =
 const RESOLUTIONS: [Resolution; 3] = [FINEST, MINUTES, HOURS];
 
 /// New counts, by the start of their interval of [`FINEST`] and their app.
-pub(crate) type Increments = BTreeMap<(u64, String), Vec<Edge>>;
+pub(crate) type Increments = BTreeMap<(u64, StorageName), Vec<Edge>>;
 
 impl Resolution {
     /// The finest one that reaches back `age_ms`.
     pub(crate) fn reaching(age_ms: u64) -> Self {
-        RESOLUTIONS.into_iter().find(|one| age_ms <= one.kept_ms()).unwrap_or(HOURS)
+        RESOLUTIONS.into_iter().find(|resolution| age_ms <= resolution.kept_ms()).unwrap_or(HOURS)
     }
 
     pub(crate) fn step_ms(self) -> u64 {
@@ -67,7 +67,7 @@ fn rows_of(
     increments: &Increments,
     erased_ms: Option<u64>,
     objectives: &[Objective],
-) -> BTreeMap<(u64, u64, String), Vec<Edge>> {
+) -> BTreeMap<(u64, u64, StorageName), Vec<Edge>> {
     let mut rows = BTreeMap::<_, Vec<Edge>>::new();
     for ((time_ms, app), edges) in increments {
         let erased = erased_ms
@@ -92,17 +92,18 @@ pub(crate) async fn add(
     }
     let adding = space.transact(Deadline::after(&**space.world(), TIMEOUT), |tx| async move {
         let erasure = tx.get(&ERASURE, &()).await?;
-        let rows = rows_of(increments, erasure.map(|(it, _)| it.time_ms), objectives);
+        let rows = rows_of(increments, erasure.map(|(erasure, _)| erasure.time_ms), objectives);
         let stored =
             futures_util::future::try_join_all(rows.keys().map(|key| tx.get(&COUNTS, key))).await?;
         for ((key, more), stored) in rows.iter().zip(stored) {
+            let (seconds, start_ms, app) = key;
             let key_bytes = if stored.is_none() { COUNTS.key(key).len() } else { 0 };
             let mut row: Edges = stored.map(|(row, _)| row).unwrap_or_default();
             let before = row.encoded_len();
-            merge_edges(&mut row.edges, more, Naming { app: &key.2, objectives });
+            merge_edges(&mut row.edges, more, Naming { app, objectives });
             // The sum is written even if it stays the same, since its revision tells readers that the interval has changed.
             let delta = (row.encoded_len() + key_bytes).cast_signed() - before.cast_signed();
-            tx.write(Write::Add { key: SIZES.key(&(key.0, key.1)), delta: delta as i64 });
+            tx.write(Write::Add { key: SIZES.key(&(*seconds, *start_ms)), delta: delta as i64 });
             tx.put(&COUNTS, key, &row, None);
         }
         tx.relaxed();
@@ -140,7 +141,7 @@ pub(crate) async fn read(
     snapshot: &dyn Snapshot,
     step: Resolution,
     (from_ms, to_ms): (u64, u64),
-    mut visit: impl FnMut(u64, &str, &Edge) + Send,
+    mut visit: impl FnMut(u64, &StorageName, &Edge) + Send,
 ) -> Result<(), StoreFault> {
     if from_ms >= to_ms {
         return Ok(());
@@ -162,11 +163,11 @@ pub(crate) async fn trim(space: &Space, bytes_max: u64) -> Result<(), StoreFault
         let mut writes = Vec::new();
         for step in RESOLUTIONS {
             let oldest_ms = step.start_of(space.now().0.saturating_sub(step.kept_ms()));
-            let all = intervals(&*snapshot, step).await?;
+            let stored = intervals(&*snapshot, step).await?;
             let mut bytes = 0;
-            let last_removed = all.iter().rev().enumerate().find(|(index, one)| {
-                bytes += one.bytes;
-                one.start_ms < oldest_ms || *index > 0 && bytes > bytes_max / 8 * step.eighths
+            let last_removed = stored.iter().rev().enumerate().find(|(index, interval)| {
+                bytes += interval.bytes;
+                interval.start_ms < oldest_ms || *index > 0 && bytes > bytes_max / 8 * step.eighths
             });
             if let Some((_, Interval { start_ms, .. })) = last_removed {
                 let sizes = KeyRange::new(

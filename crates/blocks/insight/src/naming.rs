@@ -1,6 +1,7 @@
 //! Which edges of an app keep their names, so that their number stays bounded.
 
 use crate::{objective::Objective, tables::Edge};
+use outrigger_kernel::StorageName;
 use outrigger_server::observation::EdgeKind;
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub(crate) const OTHER: &str = "other";
 /// Decides which edges of one app keep their names: the first up to a limit, and beyond it those that an SLO needs.
 #[derive(Clone, Copy)]
 pub(crate) struct Naming<'a> {
-    pub(crate) app: &'a str,
+    pub(crate) app: &'a StorageName,
     pub(crate) objectives: &'a [Objective],
 }
 
@@ -45,46 +46,62 @@ impl Naming<'_> {
     }
 }
 
+/// What tells the edges of one app apart.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct EdgeName {
+    kind: i32,
+    target: String,
+    operation: String,
+}
+
+impl EdgeName {
+    fn of(edge: &Edge) -> Self {
+        Self { kind: edge.kind, target: edge.target.clone(), operation: edge.operation.clone() }
+    }
+}
+
 /// Adds `more` to the edges of one app, within the limits on their number.
 pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'_>) {
-    let key = |edge: &Edge| (edge.kind, edge.target.clone(), edge.operation.clone());
-    let mut places: BTreeMap<_, _> = edges.iter().map(key).zip(0..).collect();
+    let mut places: BTreeMap<_, _> = edges.iter().map(EdgeName::of).zip(0..).collect();
     let mut unnamed = Vec::new();
     for edge in more {
-        let mut name = key(edge);
+        let mut name = EdgeName::of(edge);
         if edges.len() >= OPERATIONS_MAX && !places.contains_key(&name) {
-            name.2 = naming.template(edge).unwrap_or(name.2);
+            name.operation = naming.template(edge).unwrap_or(name.operation);
         }
-        let fits = |name: &(i32, String, String), limit| {
+        let fits = |name: &EdgeName, limit| {
             places.contains_key(name)
                 || edges.len() < limit
-                || naming.keeps(edges.len(), edge.kind(), &name.1, &name.2)
+                || naming.keeps(edges.len(), edge.kind(), &name.target, &name.operation)
         };
         if !fits(&name, if edge.counts.has_trouble() { FAILING_EDGES_MAX } else { OPERATIONS_MAX })
         {
-            name.2 = OTHER.to_owned();
+            name.operation = OTHER.to_owned();
             if !fits(&name, TARGETS_MAX) {
-                name.1 = OTHER.to_owned();
+                name.target = OTHER.to_owned();
             }
         }
-        let is_partial = name.2 != OTHER && (edge.is_partial || !fits(&name, OPERATIONS_MAX));
-        let place = *places.entry(name).or_insert_with_key(|(kind, target, operation)| {
-            edges.push(Edge {
-                kind: *kind,
-                target: target.clone(),
-                operation: operation.clone(),
-                ..Edge::default()
+        let is_partial =
+            name.operation != OTHER && (edge.is_partial || !fits(&name, OPERATIONS_MAX));
+        let place =
+            *places.entry(name).or_insert_with_key(|EdgeName { kind, target, operation }| {
+                edges.push(Edge {
+                    kind: *kind,
+                    target: target.clone(),
+                    operation: operation.clone(),
+                    ..Edge::default()
+                });
+                edges.len() - 1
             });
-            edges.len() - 1
-        });
-        let known = &mut edges[place];
+        let merged = &mut edges[place];
         // For an SLO that is new, the edge begins again: from here on it has every operation.
-        if known.is_partial && naming.keeps(0, known.kind(), &known.target, &known.operation) {
-            unnamed.push(Edge { operation: OTHER.to_owned(), ..known.clone() });
-            (known.counts, known.is_partial) = Default::default();
+        if merged.is_partial && naming.keeps(0, merged.kind(), &merged.target, &merged.operation) {
+            unnamed.push(Edge { operation: OTHER.to_owned(), ..merged.clone() });
+            merged.counts = Default::default();
+            merged.is_partial = false;
         }
-        known.is_partial |= is_partial;
-        known.merge(edge);
+        merged.is_partial |= is_partial;
+        merged.merge(edge);
     }
     if !unnamed.is_empty() {
         merge_edges(edges, &unnamed, naming);

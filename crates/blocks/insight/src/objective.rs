@@ -6,9 +6,10 @@ use crate::{
     tables::{Edge, SLOS},
 };
 use outrigger_calls::{BoxError, ServiceUrl};
+use outrigger_kernel::{StorageName, whole_micros};
 use outrigger_keyspace::{Snapshot, StoreFault};
 use outrigger_resources::spellings::{self, Misspelt};
-use outrigger_server::{names, observation::EdgeKind, storage_name};
+use outrigger_server::{names, observation::EdgeKind};
 use outrigger_work::Scan;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
@@ -22,7 +23,7 @@ pub(crate) struct Objective {
     pub(crate) percent: f64,
     pub(crate) kind: EdgeKind,
     /// The app whose edges count; for calls, all apps unless one is named.
-    pub(crate) app: Option<String>,
+    pub(crate) app: Option<StorageName>,
     /// The callee, the workflow, or the topic with or without its broker.
     pub(crate) target: Option<String>,
     pub(crate) operation: Option<String>,
@@ -69,20 +70,23 @@ impl Objective {
             return Err(SloError::Name(name.to_owned()));
         }
         let (kind, app, target, operation) = match (&spec.calls, &spec.events, &spec.workflow) {
-            (Some(it), None, None) => {
-                let from = it.from.as_deref().map(app_name).transpose()?;
+            (Some(calls), None, None) => {
+                let from = calls.from.as_deref().map(app_name).transpose()?;
                 (
                     EdgeKind::Call,
                     from,
-                    Some(app_name(&it.app)?),
-                    it.operation.as_deref().map(call_name),
+                    Some(String::from(app_name(&calls.app)?)),
+                    calls.operation.as_deref().map(call_name),
                 )
             }
-            (None, Some(it), None) => {
-                (EdgeKind::Delivery, Some(app_name(&it.app)?), it.topic.clone(), it.r#type.clone())
-            }
-            (None, None, Some(it)) => {
-                (EdgeKind::Workflow, Some(app_name(&it.app)?), it.name.clone(), None)
+            (None, Some(events), None) => (
+                EdgeKind::Delivery,
+                Some(app_name(&events.app)?),
+                events.topic.clone(),
+                events.r#type.clone(),
+            ),
+            (None, None, Some(workflow)) => {
+                (EdgeKind::Workflow, Some(app_name(&workflow.app)?), workflow.name.clone(), None)
             }
             _ => return Err(SloError::Subject),
         };
@@ -112,35 +116,42 @@ impl Objective {
 
     /// The app that it watches.
     pub(crate) fn watched_app(&self) -> &str {
-        let named = if self.kind == EdgeKind::Call { &self.target } else { &self.app };
-        named.as_deref().unwrap_or_default()
+        let named =
+            if self.kind == EdgeKind::Call { self.target.as_deref() } else { self.app.as_deref() };
+        named.unwrap_or_default()
     }
 
     /// The path of the calls that it watches, if it names one.
     pub(crate) fn path(&self) -> Option<&str> {
-        let named = self.operation.as_deref().filter(|_| self.kind == EdgeKind::Call)?;
+        if self.kind != EdgeKind::Call {
+            return None;
+        }
+        let named = self.operation.as_deref()?;
         Some(&named[named.find('/')?..])
     }
 
     pub(crate) fn has_target(&self, target: &str) -> bool {
-        let topic = target
-            .split_once('/')
-            .filter(|_| self.kind == EdgeKind::Delivery)
-            .map(|(_, topic)| topic);
-        self.target.as_deref().is_none_or(|own| own == target || Some(own) == topic)
+        let topic = match target.split_once('/') {
+            Some((_, topic)) if self.kind == EdgeKind::Delivery => Some(topic),
+            _ => None,
+        };
+        self.target.as_deref().is_none_or(|watched| watched == target || Some(watched) == topic)
     }
 
     /// Whether the SLO is about this edge of `app`.
     pub(crate) fn watches(&self, app: &str, kind: EdgeKind, target: &str, operation: &str) -> bool {
         kind == self.kind
-            && self.app.as_deref().is_none_or(|own| own == app)
+            && self.app.as_deref().is_none_or(|watched| watched == app)
             && self.has_target(target)
-            && self.operation.as_deref().is_none_or(|own| is_operation(kind, own, operation))
+            && self
+                .operation
+                .as_deref()
+                .is_none_or(|watched| is_operation(kind, watched, operation))
     }
 
     /// The good and bad operations of an edge of `app`; `None` if the SLO is not about it, or would get its failures without
     /// its successes.
-    pub(crate) fn tally(&self, app: &str, edge: &Edge) -> Option<Tally> {
+    pub(crate) fn tally(&self, app: &StorageName, edge: &Edge) -> Option<Tally> {
         let is_watched = self.watches(app, edge.kind(), &edge.target, &edge.operation)
             && !(edge.is_partial && self.operation.is_some());
         let buckets = self.latency_bucket.map_or(usize::MAX, |last| last + 1);
@@ -184,23 +195,25 @@ fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
 }
 
 /// The storage name of an app that is given as `id`, `namespace/id` or, as in calls, `id.namespace`.
-fn app_name(given: &str) -> Result<String, SloError> {
-    let given = given.trim();
-    let dotted = given
-        .split_once('.')
-        .filter(|_| !given.contains('/'))
-        .map(|(id, namespace)| (namespace, id));
-    match dotted.or(given.split_once('/').filter(|_| !given.contains(':'))).unwrap_or(("", given)) {
-        (_, "") => Err(SloError::NoApp),
-        (namespace, id) => Ok(storage_name(namespace, id)),
+fn app_name(written: &str) -> Result<StorageName, SloError> {
+    let written = written.trim();
+    let (namespace, id) = match (written.split_once('/'), written.split_once('.')) {
+        (None, Some((id, namespace))) => (namespace, id),
+        // With a colon it is a URL.
+        (Some((namespace, id)), _) if !written.contains(':') => (namespace, id),
+        _ => ("", written),
+    };
+    if id.is_empty() {
+        return Err(SloError::NoApp);
     }
+    Ok(StorageName::new(namespace, id))
 }
 
 /// An operation as calls are counted: `POST /checkout`, or a path alone. `*`, `**`, `:name`, `<name>` and `[name]` become variables.
-fn call_name(given: &str) -> String {
+fn call_name(written: &str) -> String {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
-    let path = |given: &str| {
-        let (path, _query) = given.split_once('?').unwrap_or((given, ""));
+    let path = |written: &str| {
+        let (path, _query) = written.split_once('?').unwrap_or((written, ""));
         let segment = |segment: &str| match (segment, segment.strip_prefix(':')) {
             ("**", _) => "/{rest...}".to_owned(),
             _ if segment.starts_with(['<', '[']) && segment.ends_with(['>', ']']) => {
@@ -211,9 +224,9 @@ fn call_name(given: &str) -> String {
         };
         path.trim().trim_start_matches('/').split('/').map(segment).collect::<String>()
     };
-    match given.trim().split_once(' ').filter(|(method, _)| !method.contains('/')) {
+    match written.trim().split_once(' ').filter(|(method, _)| !method.contains('/')) {
         Some((method, rest)) => format!("{} {}", method.to_ascii_uppercase(), path(rest)),
-        None => path(given),
+        None => path(written),
     }
 }
 
@@ -221,8 +234,8 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned)
 }
 
-fn percent(given: &Value) -> Result<f64, SloError> {
-    let text = text(given);
+fn percent(written: &Value) -> Result<f64, SloError> {
+    let text = text(written);
     match spellings::percent(&text) {
         Ok(share) if share <= 1.0 && !text.contains('%') => Err(SloError::TargetAsShare(text)),
         Ok(share) if share > 0.0 && share < 100.0 => Ok(share),
@@ -230,13 +243,13 @@ fn percent(given: &Value) -> Result<f64, SloError> {
     }
 }
 
-fn latency_bucket(given: &Value) -> Result<usize, SloError> {
-    let text = text(given);
+fn latency_bucket(written: &Value) -> Result<usize, SloError> {
+    let text = text(written);
     if text.trim().parse::<f64>().is_ok() {
         return Err(SloError::LatencyWithoutUnit(text));
     }
     let latency = spellings::duration(&text).map_err(SloError::Latency)?;
-    BOUNDS_US.binary_search(&crate::counts::micros(latency)).map_err(|above| {
+    BOUNDS_US.binary_search(&whole_micros(latency)).map_err(|above| {
         let nearest = BOUNDS_US[above.saturating_sub(1)..BOUNDS_US.len().min(above + 1)].iter();
         let nearest: Vec<_> =
             nearest.map(|us| format!("{:?}", std::time::Duration::from_micros(*us))).collect();

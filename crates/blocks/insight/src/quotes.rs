@@ -7,6 +7,7 @@ use crate::{
     objective::{Objective, objectives},
     tables::{COUNTS, ERASURE, Edge, Edges, Erasure, SIZES},
 };
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Write};
 use outrigger_server::{
     observation::EdgeKind,
@@ -23,10 +24,10 @@ pub(crate) async fn erase(space: &Space) -> Result<(), StoreFault> {
     space
         .write_making_room(vec![Write::Put { key: ERASURE.key(&()), value, expires_at: None }])
         .await?;
-    let erase = |(_, _, app): &(u64, u64, String), row: &mut Edges| {
+    let erase = |(_, _, app): &(u64, u64, StorageName), row: &mut Edges| {
         row.edges = erased(&row.edges, u64::MAX, app, &objectives);
     };
-    let resize = |(step, start_ms, _): &(u64, u64, String), delta| {
+    let resize = |(step, start_ms, _): &(u64, u64, StorageName), delta| {
         Some(Write::Add { key: SIZES.key(&(*step, *start_ms)), delta })
     };
     quotes::erase_in(space, &COUNTS, COUNTS.range(&()), erase, resize).await
@@ -36,7 +37,7 @@ pub(crate) async fn erase(space: &Space) -> Result<(), StoreFault> {
 pub(crate) fn erased(
     edges: &[Edge],
     until_ms: u64,
-    app: &str,
+    app: &StorageName,
     objectives: &[Objective],
 ) -> Vec<Edge> {
     let mut merged = Vec::<Edge>::new();
@@ -44,15 +45,15 @@ pub(crate) fn erased(
         if edge.counts.first_ms <= until_ms {
             erase_edge(&mut edge, app, objectives);
         }
-        let is_same = |known: &&mut Edge| {
-            known.kind == edge.kind
-                && known.target == edge.target
-                && known.operation == edge.operation
+        let is_same = |existing: &&mut Edge| {
+            existing.kind == edge.kind
+                && existing.target == edge.target
+                && existing.operation == edge.operation
         };
         match merged.iter_mut().find(is_same) {
-            Some(known) => {
-                known.is_partial |= edge.is_partial;
-                known.merge(&edge);
+            Some(existing) => {
+                existing.is_partial |= edge.is_partial;
+                existing.merge(&edge);
             }
             None => merged.push(edge),
         }
@@ -60,7 +61,7 @@ pub(crate) fn erased(
     merged
 }
 
-fn erase_edge(edge: &mut Edge, app: &str, objectives: &[Objective]) {
+fn erase_edge(edge: &mut Edge, app: &StorageName, objectives: &[Objective]) {
     let counts = &mut edge.counts;
     let examples = [&mut counts.last_failure, &mut counts.last_degraded, &mut counts.last_resent];
     for example in examples.into_iter().flatten().filter(|example| !example.cause.is_empty()) {
@@ -79,16 +80,16 @@ fn erase_edge(edge: &mut Edge, app: &str, objectives: &[Objective]) {
 }
 
 /// The name that an SLO gives to the operation of `edge`. Of several, the one under which most of its SLOs still find it.
-fn name_for_slos(edge: &Edge, app: &str, objectives: &[Objective]) -> Option<String> {
+fn name_for_slos(edge: &Edge, app: &StorageName, objectives: &[Objective]) -> Option<String> {
     let watches = |slo: &Objective, operation: &str| {
         slo.operation.is_some() && slo.watches(app, edge.kind(), &edge.target, operation)
     };
-    let own = Vec::from_iter(objectives.iter().filter(|slo| watches(slo, &edge.operation)));
+    let watching = Vec::from_iter(objectives.iter().filter(|slo| watches(slo, &edge.operation)));
     let name_of = |slo: &&Objective| match (slo.path(), edge.operation.split_once('/')) {
         // An SLO may leave out the method.
         (Some(path), Some((method, _))) => Some(format!("{method}{path}")),
         _ => slo.operation.clone(),
     };
-    let names = own.iter().filter_map(name_of);
-    names.max_by_key(|name| own.iter().filter(|slo| watches(slo, name)).count())
+    let names = watching.iter().filter_map(name_of);
+    names.max_by_key(|name| watching.iter().filter(|slo| watches(slo, name)).count())
 }

@@ -4,7 +4,7 @@
 
 use crate::{
     absent_callees,
-    counts::{add_latency, micros, push_name, push_without_ids},
+    counts::{add_latency, push_name, push_without_ids},
     history::{self, FINEST, Increments},
     messages::{Span, SpanOutcome},
     naming::{FAILING_EDGES_MAX, Naming, OPERATIONS_MAX, OTHER, TARGETS_MAX, merge_edges},
@@ -13,16 +13,16 @@ use crate::{
     tables::{Edge, Example},
 };
 use foldhash::fast::RandomState;
-use outrigger_kernel::{Deadline, Mono, Wall, World, within};
+use outrigger_kernel::{Deadline, Mono, StorageName, Wall, World, whole_micros, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -67,17 +67,23 @@ pub(crate) struct Recorder {
 /// The counts of one app since they were last collected.
 #[derive(Debug, Default)]
 struct Counter {
-    is_gateway: std::sync::atomic::AtomicBool,
-    app: String,
-    /// The edges by a key made of kind, target and operation, and a buffer in which to build such keys.
-    edges: Mutex<(HashMap<String, Edge, RandomState>, String)>,
+    is_gateway: AtomicBool,
+    app: StorageName,
+    edges: Mutex<CountedEdges>,
+}
+
+#[derive(Debug, Default)]
+struct CountedEdges {
+    /// By a key made of kind, target and operation.
+    by_key: HashMap<String, Edge, RandomState>,
+    /// Where such keys are built, so that a look-up allocates nothing.
+    key_buffer: String,
 }
 
 #[derive(Debug)]
-struct AppObserver(Arc<Recorder>, Arc<Counter>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
+struct AppObserver {
+    recorder: Arc<Recorder>,
+    counter: Arc<Counter>,
 }
 
 impl Recorder {
@@ -97,11 +103,11 @@ impl Recorder {
         })
     }
 
-    /// The observer for the app with this storage name.
-    pub(crate) fn observer(self: &Arc<Self>, app: String) -> Arc<dyn Observer> {
+    /// The observer for `app`.
+    pub(crate) fn observer(self: &Arc<Self>, app: StorageName) -> Arc<dyn Observer> {
         let counter = Arc::new(Counter { app, ..Counter::default() });
-        lock(&self.apps).push(Arc::clone(&counter));
-        Arc::new(AppObserver(Arc::clone(self), counter))
+        self.apps.lock().push(Arc::clone(&counter));
+        Arc::new(AppObserver { recorder: Arc::clone(self), counter })
     }
 
     fn world(&self) -> &dyn World {
@@ -125,7 +131,7 @@ impl Recorder {
             let is_idle = !self.collect(self.space.now().0.saturating_sub(TICK_MS / 2));
             self.spans.note_thinning(self.now_us());
             self.spans.tick(is_idle);
-            if lock(&self.unwritten).is_empty() {
+            if self.unwritten.lock().is_empty() {
                 self.observed.notified().await;
             } else if world.mono() >= next_write {
                 // Instances of one app write the same rows.
@@ -150,12 +156,12 @@ impl Recorder {
         };
         let deadline = Deadline::after(self.world(), OBJECTIVES_TIMEOUT);
         if let Ok(Some(objectives)) = within(self.world(), deadline, Box::pin(reading)).await {
-            *lock(&self.objectives) = objectives.into();
+            *self.objectives.lock() = objectives.into();
         }
     }
 
     fn objectives(&self) -> Arc<[Objective]> {
-        Arc::clone(&lock(&self.objectives))
+        Arc::clone(&self.objectives.lock())
     }
 
     /// Writes what has been counted so far.
@@ -166,10 +172,10 @@ impl Recorder {
 
     /// Moves the counts of the apps to the interval of `time_ms`. Returns whether there were any.
     fn collect(&self, time_ms: u64) -> bool {
-        let mut unwritten = lock(&self.unwritten);
-        let mut any = false;
-        for counter in lock(&self.apps).iter() {
-            let taken = std::mem::take(&mut lock(&counter.edges).0);
+        let mut unwritten = self.unwritten.lock();
+        let mut has_counts = false;
+        for counter in self.apps.lock().iter() {
+            let taken = std::mem::take(&mut counter.edges.lock().by_key);
             if !taken.is_empty() {
                 let mut edges: Vec<Edge> = taken.into_values().collect();
                 edges.sort_by(|a, b| {
@@ -180,19 +186,19 @@ impl Recorder {
                     &edges,
                     Naming { app: &counter.app, objectives: &self.objectives() },
                 );
-                any = true;
+                has_counts = true;
             }
         }
         while unwritten.values().map(Vec::len).sum::<usize>() > UNWRITTEN_EDGES_MAX {
             self.count_dropped(unwritten.pop_first().iter().map(|(_, edges)| edges));
         }
-        any
+        has_counts
     }
 
     /// Commits the collected counts. After a failure they wait for the next time, unless they may have been written.
     async fn write(&self) -> bool {
         let _writing = self.writing.lock().await;
-        let mut increments = std::mem::take(&mut *lock(&self.unwritten));
+        let mut increments = std::mem::take(&mut *self.unwritten.lock());
         absent_callees::attribute(&self.space, &mut increments).await;
         let objectives = &self.objectives();
         let Err(error) = history::add(&self.space, &increments, objectives).await else {
@@ -202,9 +208,10 @@ impl Recorder {
         if error.is_uncertain() {
             self.count_dropped(increments.values());
         } else {
-            let mut unwritten = lock(&self.unwritten);
+            let mut unwritten = self.unwritten.lock();
             for (key, edges) in increments {
-                let naming = Naming { app: &key.1, objectives };
+                let (_, app) = &key;
+                let naming = Naming { app, objectives };
                 merge_edges(unwritten.entry(key.clone()).or_default(), &edges, naming);
             }
         }
@@ -217,12 +224,13 @@ impl Recorder {
 
     /// The time in microseconds since 1970.
     pub(crate) fn now_us(&self) -> u64 {
-        let now = (self.world().wall(), self.world().mono());
-        let mut anchor = lock(&self.anchor);
-        let from = |(wall, mono): (Wall, Mono)| wall.0 * 1_000 + micros(now.1.since(mono));
+        let wall_now = self.world().wall();
+        let mono_now = self.world().mono();
+        let mut anchor = self.anchor.lock();
+        let from = |(wall, mono): (Wall, Mono)| wall.0 * 1_000 + whole_micros(mono_now.since(mono));
         // The wall clock may have been set.
-        if from(*anchor).abs_diff(now.0.0 * 1_000) > 5_000 {
-            *anchor = now;
+        if from(*anchor).abs_diff(wall_now.0 * 1_000) > 5_000 {
+            *anchor = (wall_now, mono_now);
         }
         from(*anchor)
     }
@@ -230,47 +238,54 @@ impl Recorder {
 
 impl AppObserver {
     /// A call with its own path, if the pattern that stands for it would hide it from an SLO.
-    fn with_watched_path<'a>(&self, seen: &Observation<'a>) -> Option<Observation<'a>> {
-        let operation =
-            seen.path.filter(|path| path.trim_matches('/') != seen.operation.trim_matches('/'))?;
-        let own = Observation { operation, path: None, ..*seen };
-        let objectives = self.0.objectives();
+    fn with_watched_path<'a>(&self, observed: &Observation<'a>) -> Option<Observation<'a>> {
+        let operation = observed
+            .path
+            .filter(|path| path.trim_matches('/') != observed.operation.trim_matches('/'))?;
+        let with_path = Observation { operation, path: None, ..*observed };
+        let objectives = self.recorder.objectives();
         let [mut target, mut path, mut pattern] = Default::default();
-        push_target(&mut target, seen);
-        push_operation(&mut path, &own);
-        push_operation(&mut pattern, seen);
+        push_target(&mut target, observed);
+        push_operation(&mut path, &with_path);
+        push_operation(&mut pattern, observed);
         let misses = |slo: &Objective| {
-            let watches = |operation| slo.watches(&self.1.app, seen.kind, &target, operation);
+            let watches =
+                |operation| slo.watches(&self.counter.app, observed.kind, &target, operation);
             watches(&path) && !watches(&pattern)
         };
-        objectives.iter().any(misses).then_some(own)
+        objectives.iter().any(misses).then_some(with_path)
     }
 }
 
 impl Observer for AppObserver {
     fn note_gateway(&self) {
-        self.1.is_gateway.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.counter.is_gateway.store(true, Relaxed);
     }
 
-    fn observe(&self, seen: &Observation<'_>) {
-        let Self(recorder, counter) = self;
-        let unmatched = self.with_watched_path(seen);
-        let seen = unmatched.as_ref().unwrap_or(seen);
-        let is_slow = seen.took >= SLOW && seen.kind != EdgeKind::Workflow;
-        let is_notable =
-            is_slow || seen.call.was_resent_unsafely || !matches!(seen.outcome, Outcome::Ok);
-        let ring = seen.trace.and_then(|trace| recorder.spans.admit(trace.trace_id, is_notable));
+    fn observe(&self, observed: &Observation<'_>) {
+        let Self { recorder, counter } = self;
+        let unmatched = self.with_watched_path(observed);
+        let observed = unmatched.as_ref().unwrap_or(observed);
+        let is_slow = observed.took >= SLOW && observed.kind != EdgeKind::Workflow;
+        let is_notable = is_slow
+            || observed.call.was_resent_unsafely
+            || !matches!(observed.outcome, Outcome::Ok);
+        let ring =
+            observed.trace.and_then(|trace| recorder.spans.admit(trace.trace_id, is_notable));
         if let Some(ring) = ring {
-            recorder.spans.push(ring, span(&counter.app, seen, recorder.now_us()));
+            recorder.spans.push(ring, span(&counter.app, observed, recorder.now_us()));
         }
-        let (edges, key) = &mut *lock(&counter.edges);
+        let CountedEdges { by_key: edges, key_buffer: key } = &mut *counter.edges.lock();
         if edges.is_empty() {
             recorder.observed.notify_one();
         }
         // Beyond the limits, first the operation and then the target lose their names.
-        let mut names = *seen;
-        let named_max =
-            if matches!(seen.outcome, Outcome::Ok) { OPERATIONS_MAX } else { FAILING_EDGES_MAX };
+        let mut names = *observed;
+        let named_max = if matches!(observed.outcome, Outcome::Ok) {
+            OPERATIONS_MAX
+        } else {
+            FAILING_EDGES_MAX
+        };
         for limit in [named_max, TARGETS_MAX, usize::MAX] {
             key.clear();
             key.push(char::from(b'0' + names.kind as u8));
@@ -279,35 +294,35 @@ impl Observer for AppObserver {
             key.push('\n');
             push_operation(key, &names);
             if let Some(edge) = edges.get_mut(key.as_str()) {
-                return count(edge, seen, ring.is_some(), &recorder.space);
+                return count(edge, observed, ring.is_some(), &recorder.space);
             }
             let target = &key[1..split];
             let operation = &key[split + 1..];
             let is_watched = || {
                 let naming = Naming { app: &counter.app, objectives: &recorder.objectives() };
-                naming.keeps(edges.len(), seen.kind, target, operation)
+                naming.keeps(edges.len(), observed.kind, target, operation)
             };
             if edges.len() < limit || is_watched() {
                 let is_partial =
                     edges.len() >= OPERATIONS_MAX && operation != OTHER && !is_watched();
                 let target = target.to_owned();
                 let operation = operation.to_owned();
-                let shared_prefix = seen.shared_prefix.map(ToOwned::to_owned);
+                let shared_prefix = observed.shared_prefix.map(ToOwned::to_owned);
                 let mut edge = Edge {
-                    kind: seen.kind.into(),
+                    kind: observed.kind.into(),
                     target,
                     operation,
                     shared_prefix,
                     is_partial,
-                    is_of_gateway: seen.kind == EdgeKind::Call
-                        && counter.is_gateway.load(std::sync::atomic::Ordering::Relaxed),
-                    location: seen.location.map(ToOwned::to_owned),
+                    is_of_gateway: observed.kind == EdgeKind::Call
+                        && counter.is_gateway.load(Relaxed),
+                    location: observed.location.map(ToOwned::to_owned),
                     ..Edge::default()
                 };
                 edge.counts.first_ms = recorder.space.now().0;
                 return count(
                     edges.entry(key.clone()).or_insert(edge),
-                    seen,
+                    observed,
                     ring.is_some(),
                     &recorder.space,
                 );
@@ -318,54 +333,56 @@ impl Observer for AppObserver {
     }
 }
 
-fn push_target(out: &mut String, seen: &Observation<'_>) {
-    if !seen.target.0.is_empty() {
-        push_name(out, seen.target.0);
+fn push_target(out: &mut String, observed: &Observation<'_>) {
+    let (prefix, name) = observed.target;
+    if !prefix.is_empty() {
+        push_name(out, prefix);
         out.push('/');
     }
-    push_name(out, seen.target.1);
+    push_name(out, name);
 }
 
-fn push_operation(out: &mut String, seen: &Observation<'_>) {
-    if !seen.method.is_empty() {
-        push_name(out, seen.method);
-        out.push_str(if seen.operation.starts_with('/') { " " } else { " /" });
+fn push_operation(out: &mut String, observed: &Observation<'_>) {
+    if !observed.method.is_empty() {
+        push_name(out, observed.method);
+        out.push_str(if observed.operation.starts_with('/') { " " } else { " /" });
     }
-    match seen.kind {
+    match observed.kind {
         // The name of a gRPC method has no ids, and neither has a pattern.
-        EdgeKind::Call if seen.method.is_empty() || seen.path.is_some() => {
-            push_name(out, seen.operation)
+        EdgeKind::Call if observed.method.is_empty() || observed.path.is_some() => {
+            push_name(out, observed.operation)
         }
         EdgeKind::Call | EdgeKind::Job => {
-            push_without_ids(out, seen.operation, seen.kind == EdgeKind::Call)
+            push_without_ids(out, observed.operation, observed.kind == EdgeKind::Call)
         }
-        _ => push_name(out, seen.operation),
+        _ => push_name(out, observed.operation),
     }
 }
 
-fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space) {
+fn count(edge: &mut Edge, observed: &Observation<'_>, has_span: bool, space: &Space) {
     let counts = &mut edge.counts;
-    let count = u64::from(seen.count);
+    let count = u64::from(observed.count);
     if count == 0 {
         return;
     }
     let example =
-        || Example { time_ms: space.now().0, cause: cause(seen), trace_id: trace_id(seen) };
-    let has_failed = matches!(seen.outcome, Outcome::Failed(_));
+        || Example { time_ms: space.now().0, cause: cause(observed), trace_id: trace_id(observed) };
+    let has_failed = matches!(observed.outcome, Outcome::Failed(_));
     if has_failed && counts.failed_in_a_row == 0 {
         counts.failing_since_ms = space.now().0;
     }
     counts.failed_in_a_row = if has_failed { counts.failed_in_a_row + count } else { 0 };
     // An event is handled when it is acknowledged, so its latency includes its wait.
-    let is_ok = matches!(seen.outcome, Outcome::Ok);
-    let latency = if is_ok { seen.took.saturating_add(seen.waited) } else { seen.took };
-    counts.note_shortest(micros(latency));
-    let histogram = match seen.outcome {
+    let is_ok = matches!(observed.outcome, Outcome::Ok);
+    let latency = if is_ok { observed.took.saturating_add(observed.waited) } else { observed.took };
+    counts.note_shortest(whole_micros(latency));
+    let histogram = match observed.outcome {
         Outcome::Ok => &mut counts.ok,
         Outcome::Degraded(_) => {
             if has_span || counts.last_degraded.is_none() {
+                // A substitute that a feature flag asks for is no sign of trouble.
                 counts.last_degraded =
-                    Some(example()).filter(|example| !example.cause.contains("; flag="));
+                    if observed.call.is_switched_off { None } else { Some(example()) };
             }
             &mut counts.degraded
         }
@@ -377,59 +394,59 @@ fn count(edge: &mut Edge, seen: &Observation<'_>, has_span: bool, space: &Space)
             &mut counts.failed
         }
     };
-    add_latency(histogram, micros(latency), count);
-    counts.longest_us = counts.longest_us.max(micros(latency));
-    if !seen.continues_trace {
+    add_latency(histogram, whole_micros(latency), count);
+    counts.longest_us = counts.longest_us.max(whole_micros(latency));
+    if !observed.continues_trace {
         counts.untraced += count;
     }
-    if seen.kind == EdgeKind::Call {
-        counts.retries += u64::from(seen.attempts.saturating_sub(1));
-        counts.untimed += u64::from(seen.call.has_no_timeout);
-        counts.unresolved += u64::from(seen.call.is_namespace_guessed);
+    if observed.kind == EdgeKind::Call {
+        counts.retries += u64::from(observed.attempts.saturating_sub(1));
+        counts.untimed += u64::from(observed.call.has_no_timeout);
+        counts.unresolved += u64::from(observed.call.is_namespace_guessed);
     }
-    if seen.call.was_resent_unsafely {
+    if observed.call.was_resent_unsafely {
         counts.resent += 1;
         counts.last_resent = Some(example());
     }
 }
 
-fn cause(seen: &Observation<'_>) -> String {
-    let (Outcome::Failed(cause) | Outcome::Degraded(cause)) = seen.outcome else {
+fn cause(observed: &Observation<'_>) -> String {
+    let (Outcome::Failed(cause) | Outcome::Degraded(cause)) = observed.outcome else {
         return String::new();
     };
     let cause = cause.to_string();
     cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned()
 }
 
-fn trace_id(seen: &Observation<'_>) -> String {
-    seen.trace.map(|trace| format!("{:032x}", trace.trace_id)).unwrap_or_default()
+fn trace_id(observed: &Observation<'_>) -> String {
+    observed.trace.map(|trace| format!("{:032x}", trace.trace_id)).unwrap_or_default()
 }
 
-fn span(app: &str, seen: &Observation<'_>, now_us: u64) -> Span {
+fn span(app: &StorageName, observed: &Observation<'_>, now_us: u64) -> Span {
     let (mut target, mut operation, mut subject, mut parent_instance) = Default::default();
-    push_target(&mut target, seen);
-    push_operation(&mut operation, seen);
-    push_name(&mut subject, seen.subject);
-    push_name(&mut parent_instance, seen.parent_instance);
+    push_target(&mut target, observed);
+    push_operation(&mut operation, observed);
+    push_name(&mut subject, observed.subject);
+    push_name(&mut parent_instance, observed.parent_instance);
     Span {
-        trace_id: trace_id(seen),
-        app: app.to_owned(),
-        kind: seen.kind,
+        trace_id: trace_id(observed),
+        app: app.to_string(),
+        kind: observed.kind,
         target,
         operation,
         subject,
         parent_instance,
-        start_us: now_us.saturating_sub(micros(seen.took)),
-        duration_us: micros(seen.took),
-        outcome: match seen.outcome {
+        start_us: now_us.saturating_sub(whole_micros(observed.took)),
+        duration_us: whole_micros(observed.took),
+        outcome: match observed.outcome {
             Outcome::Ok => SpanOutcome::Ok,
             Outcome::Degraded(_) => SpanOutcome::Degraded,
             Outcome::Failed(_) => SpanOutcome::Failed,
         },
-        cause: cause(seen),
-        attempts: seen.attempts,
-        decision: seen.call.decision.unwrap_or_default().to_owned(),
-        unchecked_attempts: seen.call.unchecked_attempts,
+        cause: cause(observed),
+        attempts: observed.attempts,
+        decision: observed.call.decision.unwrap_or_default().to_owned(),
+        unchecked_attempts: observed.call.unchecked_attempts,
         depth: 0,
         is_parent_guessed: false,
     }

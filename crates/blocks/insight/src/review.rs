@@ -5,6 +5,7 @@ use crate::{
     tables::Edge,
     traces::serving_app,
 };
+use outrigger_kernel::StorageName;
 use outrigger_server::observation::EdgeKind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +53,7 @@ pub(crate) const CHATTY_FROM: usize = 10;
 struct Findings(BTreeMap<(usize, String, String), Finding>);
 
 impl Findings {
-    fn add(&mut self, rule: &str, (app, subject): (&str, &str), evidence: String, trace_id: &str) {
+    fn add(&mut self, rule: &str, app: &str, subject: &str, evidence: String, trace_id: &str) {
         let Some((order, (rule, remedy))) =
             RULES.iter().enumerate().find(|(_, (name, _))| *name == rule)
         else {
@@ -69,7 +70,7 @@ impl Findings {
 }
 
 /// Reviews `edges`, each of which comes with its app, and `traces`.
-pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<Finding> {
+pub(crate) fn of(edges: &[(StorageName, Edge)], traces: &[Trace]) -> Vec<Finding> {
     let mut findings = Findings::default();
     for trace in traces {
         chains(trace, &mut findings);
@@ -81,13 +82,13 @@ pub(crate) fn of(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<Finding> {
 }
 
 /// The apps whose calls were counted but are in none of `traces`, each with what that means.
-pub(crate) fn without_traces(edges: &[(String, Edge)], traces: &[Trace]) -> Vec<String> {
+pub(crate) fn without_traces(edges: &[(StorageName, Edge)], traces: &[Trace]) -> Vec<String> {
     let calls = edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Call);
-    let mut apps: BTreeSet<_> = calls.map(|(app, _)| app).collect();
+    let mut apps: BTreeSet<_> = calls.map(|(app, _)| app.as_str()).collect();
     for span in
         traces.iter().flat_map(|trace| &trace.spans).filter(|span| span.kind == EdgeKind::Call)
     {
-        apps.remove(&span.app);
+        apps.remove(span.app.as_str());
     }
     let rules = "deep-chain, chatty and stacked-retries";
     let explained = |app| format!("{app}: no runtime has them now, so {rules} were not checked");
@@ -112,7 +113,7 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             .collect();
         // Which of several requests a call belongs to matters only if these came from different apps.
         let is_ambiguous = |span: &Span| {
-            span.is_parent_guessed && callers.get(&*span.app).is_some_and(|all| all.len() > 1)
+            span.is_parent_guessed && callers.get(&*span.app).is_some_and(|apps| apps.len() > 1)
         };
         chain.truncate(chain.iter().position(is_ambiguous).map_or(usize::MAX, |at| at + 1));
         let returned = chain.windows(2).position(|pair| !waits_for(&pair[1], &pair[0]));
@@ -122,7 +123,9 @@ fn chains(trace: &Trace, findings: &mut Findings) {
         chain.reverse();
         // Only the whole chain is reported, not its beginnings.
         chains.pop_if(|last| chain.starts_with(last));
-        chains.extend((chain.len() > 1).then_some(chain));
+        if chain.len() > 1 {
+            chains.push(chain);
+        }
     });
     for chain in chains {
         let apps: Vec<&str> =
@@ -132,14 +135,16 @@ fn chains(trace: &Trace, findings: &mut Findings) {
         if apps.iter().collect::<BTreeSet<_>>().len() < apps.len() {
             findings.add(
                 "deep-chain",
-                (first, &route),
+                first,
+                &route,
                 format!("calls wait for each other in a cycle: {route}"),
                 &trace.id,
             );
         } else if chain.len() > CHAIN_MAX {
             findings.add(
                 "deep-chain",
-                (first, &route),
+                first,
+                &route,
                 format!("{} calls wait for each other: {route}", chain.len()),
                 &trace.id,
             );
@@ -151,14 +156,16 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             .collect();
         if attempts.len() > 1 {
             let factors = attempts.iter().map(u32::to_string).collect::<Vec<_>>().join(" x ");
-            let product = attempts.iter().try_fold(1_u32, |all, one| all.checked_mul(*one));
+            let product =
+                attempts.iter().try_fold(1_u32, |product, factor| product.checked_mul(*factor));
             let load = product.map_or_else(
                 || "without limit".to_owned(),
-                |all| format!("to {factors} = {all} attempts"),
+                |product| format!("to {factors} = {product} attempts"),
             );
             findings.add(
                 "stacked-retries",
-                (first, &route),
+                first,
+                &route,
                 format!("the retries of {route} multiply {load}"),
                 &trace.id,
             );
@@ -176,8 +183,9 @@ fn waits_for(outer: &Span, inner: &Span) -> bool {
 fn chatty(trace: &Trace, findings: &mut Findings) {
     let mut counts = BTreeMap::<_, usize>::new();
     trace.for_each_path(|path| {
-        if let Some((call, ancestors)) =
-            path.split_last().filter(|(it, _)| it.kind == EdgeKind::Call && !it.is_parent_guessed)
+        if let Some((call, ancestors)) = path.split_last()
+            && call.kind == EdgeKind::Call
+            && !call.is_parent_guessed
         {
             let request = ancestors.last().map(|parent| (parent.start_us, parent.title()));
             *counts
@@ -188,20 +196,21 @@ fn chatty(trace: &Trace, findings: &mut Findings) {
     for ((_, app, callee), count) in counts.into_iter().filter(|(_, count)| *count >= CHATTY_FROM) {
         findings.add(
             "chatty",
-            (&app, &callee),
+            &app,
+            &callee,
             format!("for one request, {app} calls {callee} {count} times"),
             &trace.id,
         );
     }
 }
 
-fn shared_stores(edges: &[(String, Edge)], findings: &mut Findings) {
+fn shared_stores(edges: &[(StorageName, Edge)], findings: &mut Findings) {
     let mut users = BTreeMap::<_, BTreeMap<&str, bool>>::new();
     for (app, edge) in edges {
         if let Some(prefix) = &edge.shared_prefix {
             let writes = !matches!(&*edge.operation, "get" | "bulk_get");
             let store = edge.location.as_ref().unwrap_or(&edge.target);
-            *users.entry((store, prefix)).or_default().entry(app).or_default() |= writes;
+            *users.entry((store, prefix)).or_default().entry(app.as_str()).or_default() |= writes;
         }
     }
     for ((store, prefix), apps) in users.into_iter().filter(|(_, apps)| apps.len() > 1) {
@@ -215,13 +224,13 @@ fn shared_stores(edges: &[(String, Edge)], findings: &mut Findings) {
                 apps.keys().filter(|app| *app != writer).copied().collect::<Vec<_>>().join(", ");
             let evidence =
                 format!("{writer} writes to {store} {keys}, and so shares its keys with {others}");
-            findings.add("shared-store", (writer, store), evidence, "");
+            findings.add("shared-store", writer, store, evidence, "");
         }
     }
 }
 
 /// The rules about single calls.
-fn calls(edges: &[(String, Edge)], findings: &mut Findings) {
+fn calls(edges: &[(StorageName, Edge)], findings: &mut Findings) {
     let is_request = |edge: &Edge| matches!(edge.kind(), EdgeKind::Call | EdgeKind::Delivery);
     let mut served: BTreeSet<_> = edges
         .iter()
@@ -235,7 +244,7 @@ fn calls(edges: &[(String, Edge)], findings: &mut Findings) {
     let mut untimed = BTreeMap::<_, u64>::new();
     let mut traced = BTreeMap::<_, (u64, u64)>::new();
     for (app, Edge { target, operation, counts, .. }) in
-        edges.iter().filter(|(_, it)| it.kind() == EdgeKind::Call)
+        edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Call)
     {
         if let Some(last) = &counts.last_resent {
             let callee = format!("{target} {operation}");
@@ -243,16 +252,18 @@ fn calls(edges: &[(String, Edge)], findings: &mut Findings) {
                 "{app} has resent {} of its calls of {callee} without an idempotency key",
                 counts.resent
             );
-            findings.add("unsafe-retry", (app, &callee), evidence, &last.trace_id);
+            findings.add("unsafe-retry", app, &callee, evidence, &last.trace_id);
         }
         *untimed.entry((app, target)).or_default() += counts.untimed;
         let (total, untraced) = traced.entry(app).or_default();
-        (*total, *untraced) = (*total + counts.total(), *untraced + counts.untraced);
+        *total += counts.total();
+        *untraced += counts.untraced;
     }
     for ((app, target), count) in untimed.into_iter().filter(|(_, count)| *count > 0) {
         findings.add(
             "no-timeout",
-            (app, target),
+            app,
+            target,
             format!("{app} has made {count} calls of {target} that could have waited for ever"),
             "",
         );
@@ -263,7 +274,8 @@ fn calls(edges: &[(String, Edge)], findings: &mut Findings) {
     {
         findings.add(
             "no-trace-context",
-            (app, ""),
+            app,
+            "",
             format!("{app} serves requests, but none of its {total} calls continues a trace"),
             "",
         );

@@ -3,7 +3,7 @@
 //! Under load only a share of the traces is kept. The choice depends on the trace's id alone, so all processes keep the same ones.
 
 use crate::messages::Span;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
     sync::atomic::{AtomicU32, Ordering::Relaxed},
@@ -12,7 +12,8 @@ use std::{
 /// The sizes of the two rings.
 const RING_BYTES: [usize; 2] = [3 << 20, 1 << 20];
 /// How many spans each ring takes between two calls of [`Spans::tick`].
-const PER_TICK_MAX: [u32; 2] = [400, 100];
+const RECENT_PER_TICK_MAX: u32 = 400;
+const NOTABLE_PER_TICK_MAX: u32 = 100;
 
 /// Which ring a span goes to.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +37,7 @@ impl Spans {
     /// The ring that takes a span of this trace, if any does.
     pub(crate) fn admit(&self, trace_id: u128, is_notable: bool) -> Option<Ring> {
         let [recent, notable] = &self.taken;
-        if is_notable && notable.load(Relaxed) < PER_TICK_MAX[1] {
+        if is_notable && notable.load(Relaxed) < NOTABLE_PER_TICK_MAX {
             notable.fetch_add(1, Relaxed);
             return Some(Ring::Notable);
         }
@@ -44,8 +45,8 @@ impl Spans {
         if rank(trace_id) < thinning {
             return None;
         }
-        if recent.fetch_add(1, Relaxed) >= PER_TICK_MAX[0] {
-            recent.store(PER_TICK_MAX[0] / 2, Relaxed);
+        if recent.fetch_add(1, Relaxed) >= RECENT_PER_TICK_MAX {
+            recent.store(RECENT_PER_TICK_MAX / 2, Relaxed);
             self.thinning.store(thinning + 1, Relaxed);
         }
         Some(Ring::Recent)
@@ -54,14 +55,14 @@ impl Spans {
     /// Begins the next interval, with more traces if the last had room. After an idle one, all are kept again.
     pub(crate) fn tick(&self, was_idle: bool) {
         let [recent, _] = self.taken.each_ref().map(|taken| taken.swap(0, Relaxed));
-        let room = (PER_TICK_MAX[0] / recent.max(1)).checked_ilog2().unwrap_or_default();
+        let room = (RECENT_PER_TICK_MAX / recent.max(1)).checked_ilog2().unwrap_or_default();
         let thinning = if was_idle { 0 } else { self.thinning.load(Relaxed).saturating_sub(room) };
         self.thinning.store(thinning, Relaxed);
     }
 
     /// Remembers which traces are not kept at `now_us`.
     pub(crate) fn note_thinning(&self, now_us: u64) {
-        let mut until_us = self.thinned();
+        let mut until_us = self.thinned_until_us.lock();
         let thinning = self.thinning.load(Relaxed) as usize;
         let length = until_us.len().max(thinning);
         until_us.resize(length, 0);
@@ -70,15 +71,11 @@ impl Spans {
 
     /// Until when spans of this trace were last not kept; 0 if that was never so.
     pub(crate) fn thinned_until_us(&self, trace_id: u128) -> u64 {
-        self.thinned().get(rank(trace_id) as usize).copied().unwrap_or_default()
-    }
-
-    fn thinned(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.thinned_until_us.lock()
+        self.thinned_until_us.lock().get(rank(trace_id) as usize).copied().unwrap_or_default()
     }
 
     pub(crate) fn push(&self, ring: Ring, span: Span) {
-        let (spans, bytes) = &mut self.rings()[ring as usize];
+        let (spans, bytes) = &mut self.rings.lock()[ring as usize];
         *bytes += size(&span);
         spans.push_back(span);
         while *bytes > RING_BYTES[ring as usize] {
@@ -87,18 +84,14 @@ impl Spans {
     }
 
     pub(crate) fn clear(&self) {
-        *self.rings() = Default::default();
+        *self.rings.lock() = Default::default();
     }
 
     /// Copies the spans that `is_wanted` selects. It sees the failed and slow ones first, and each ring from its newest span on.
     pub(crate) fn select(&self, mut is_wanted: impl FnMut(&Span) -> bool) -> Vec<Span> {
-        let rings = self.rings();
-        let all = rings.iter().rev().flat_map(|(spans, _)| spans.iter().rev());
-        all.filter(|span| is_wanted(span)).cloned().collect()
-    }
-
-    fn rings(&self) -> MutexGuard<'_, [(VecDeque<Span>, usize); 2]> {
-        self.rings.lock()
+        let rings = self.rings.lock();
+        let spans = rings.iter().rev().flat_map(|(spans, _)| spans.iter().rev());
+        spans.filter(|span| is_wanted(span)).cloned().collect()
     }
 }
 

@@ -12,10 +12,11 @@
 //! Times are milliseconds since 1970.
 
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Corrupt, Record, Table};
 use outrigger_server::observation::EdgeKind;
 
-pub(crate) const COUNTS: Table<(u64, u64, String), Edges> = Table::new(0x0900);
+pub(crate) const COUNTS: Table<(u64, u64, StorageName), Edges> = Table::new(0x0900);
 pub(crate) const SIZES: Table<(u64, u64), Size> = Table::new(0x0901);
 pub(crate) const SLOS: Table<(String,), StoredSlo> = Table::new(0x0902);
 pub(crate) const ALERTS: Table<(String,), AlertState> = Table::new(0x0903);

@@ -33,7 +33,7 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
         let parent = fits.next().map(|(_, at)| at);
         // A request that waits for the parent is no rival.
         let mut rivals =
-            fits.take_while(|((outlasts, apart_us, _), _)| !outlasts && *apart_us == 0);
+            fits.take_while(|(distance, _)| !distance.outlasts && distance.outside_us == 0);
         guessed[index] = parent.is_some_and(|parent| rivals.any(|(_, at)| !is_below(parent, at)));
         parents[index] = parent;
     }
@@ -50,8 +50,18 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
     Trace { id, spans: ordered, is_cut }
 }
 
+/// How badly one span fits as the parent of another. The smallest is the best, and the fields count in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Distance {
+    /// Whether the child takes longer than a parent that would have to wait for it.
+    outlasts: bool,
+    /// How long before or after the parent's time the child begins.
+    outside_us: u64,
+    between_starts_us: u64,
+}
+
 /// How badly `parent` fits as the parent of `span`; `None` if it cannot be that.
-fn distance(parent: &Span, span: &Span) -> Option<(bool, u64, u64)> {
+fn distance(parent: &Span, span: &Span) -> Option<Distance> {
     let is_cause = match (span.kind, parent.kind) {
         (EdgeKind::Delivery, EdgeKind::Publish) => parent.target == span.target,
         // An app that subscribes to its own topic: this may be the publish of that very event.
@@ -83,11 +93,11 @@ fn distance(parent: &Span, span: &Span) -> Option<(bool, u64, u64)> {
     let outlasts = span.duration_us > parent.duration_us
         && !matches!(span.kind, EdgeKind::Workflow | EdgeKind::Delivery);
     let is_possible = if outlasts { early == 0 } else { early <= SKEW_US };
-    (is_cause && is_possible).then_some((
+    (is_cause && is_possible).then_some(Distance {
         outlasts,
-        early + late,
-        span.start_us.abs_diff(parent.start_us),
-    ))
+        outside_us: early + late,
+        between_starts_us: span.start_us.abs_diff(parent.start_us),
+    })
 }
 
 /// The app whose code runs for an operation of `app` on `target`, if any does.

@@ -7,7 +7,7 @@ use crate::{
     recorder::Recorder,
     tables::{Counts, Edge, Example},
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::clock::rfc3339;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ async fn read(
     space: &Space,
     range: Range,
     selection: Selection<'_>,
-    mut visit: impl FnMut(u64, &str, &Edge) + Send,
+    mut visit: impl FnMut(u64, &StorageName, &Edge) + Send,
 ) -> Result<Option<u64>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let mut first_ms = None::<u64>;
-    let selected = |start_ms, app: &str, edge: &Edge| {
+    let selected = |start_ms, app: &StorageName, edge: &Edge| {
         first_ms = Some(first_ms.unwrap_or(u64::MAX).min(edge.counts.first_ms));
         if edge.counts.total() > 0 && selection.has_edge(app, edge) {
             visit(start_ms, app, edge);
@@ -39,11 +39,11 @@ async fn read(
 
 /// Sums of edges, by app, kind, target and operation.
 #[derive(Default)]
-struct Sums(BTreeMap<(String, i32, String, String), Edge>);
+struct Sums(BTreeMap<(StorageName, i32, String, String), Edge>);
 
 impl Sums {
-    fn add(&mut self, app: &str, edge: &Edge, operation: &str) {
-        let key = (app.to_owned(), edge.kind, edge.target.clone(), operation.to_owned());
+    fn add(&mut self, app: &StorageName, edge: &Edge, operation: &str) {
+        let key = (app.clone(), edge.kind, edge.target.clone(), operation.to_owned());
         let new =
             || Edge { operation: operation.to_owned(), counts: Counts::default(), ..edge.clone() };
         let sum = self.0.entry(key).or_insert_with(new);
@@ -55,7 +55,7 @@ impl Sums {
 pub(super) async fn operations(
     space: &Space,
     range: Range,
-) -> Result<Vec<(String, Edge)>, StoreFault> {
+) -> Result<Vec<(StorageName, Edge)>, StoreFault> {
     let mut sums = Sums::default();
     read(space, range, Selection::default(), |_, app, edge| sums.add(app, edge, &edge.operation))
         .await?;
@@ -63,9 +63,10 @@ pub(super) async fn operations(
 }
 
 /// The apps that serve an edge of `app`. A gateway serves what it passes on, and no app serves a call of an outside service.
-fn servers<'a>(app: &'a str, edge: &'a Edge) -> impl Iterator<Item = &'a str> {
-    let own = if edge.is_outside() { None } else { server(app, edge.kind(), &edge.target) };
-    own.into_iter().chain(edge.is_of_gateway.then_some(app))
+fn servers<'a>(app: &'a StorageName, edge: &'a Edge) -> impl Iterator<Item = &'a str> {
+    let callee = if edge.is_outside() { None } else { server(app, edge.kind(), &edge.target) };
+    let gateway = edge.is_of_gateway.then_some(app.as_str());
+    callee.into_iter().chain(gateway)
 }
 
 pub(super) async fn list(
@@ -76,7 +77,7 @@ pub(super) async fn list(
 ) -> Result<EdgeList, StoreFault> {
     let mut sums = Sums::default();
     let mut served = BTreeMap::<String, (Counts, BTreeMap<u64, u64>)>::new();
-    let add = |start_ms, app: &str, edge: &Edge| {
+    let add = |start_ms, app: &StorageName, edge: &Edge| {
         sums.add(app, edge, if by_operation { &edge.operation } else { "" });
         for server in servers(app, edge) {
             let (counts, totals) = served.entry(server.to_owned()).or_default();
@@ -109,7 +110,7 @@ pub(super) async fn list(
         AppTraffic { app, figures: figures(&counts, length_ms), rates: parts.map(rate).collect() }
     });
     let edges = sums.0.into_iter().map(|((app, ..), edge)| ShownEdge {
-        app,
+        app: app.into(),
         kind: edge.kind(),
         figures: figures(&edge.counts, length_ms),
         last_failure: edge.counts.last_failure.map(LastFailure::from),

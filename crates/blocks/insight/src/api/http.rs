@@ -16,9 +16,9 @@ use crate::{
     recorder::Recorder,
     review,
     tables::Edge,
-    traces::{self, nested},
+    traces::nested,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_server::{
     Host,
     clock::rfc3339,
@@ -108,9 +108,9 @@ async fn list_traces(
     x: &Exchange<'_>,
     request: Request<'_, ListTraces>,
 ) -> Result<Json<TraceList>, Fault> {
-    let (found, missing) =
+    let (traces, missing) =
         find_traces(x.host, &Insight::of(x.host)?.recorder, &request.query()).await?;
-    Ok(Json(TraceList { traces: found.into_iter().map(summary).collect(), missing }))
+    Ok(Json(TraceList { traces: traces.into_iter().map(summary).collect(), missing }))
 }
 
 fn summary(Trace { id, spans, .. }: Trace) -> TraceSummary {
@@ -121,9 +121,7 @@ fn summary(Trace { id, spans, .. }: Trace) -> TraceSummary {
         .iter()
         .filter(|span| span.outcome == SpanOutcome::Failed)
         .max_by_key(|span| span.depth);
-    let apps = spans.iter().flat_map(|span| {
-        [Some(&*span.app), traces::serving_app(&span.app, span.kind, &span.target)]
-    });
+    let apps = spans.iter().flat_map(|span| [Some(&*span.app), span.serving_app()]);
     TraceSummary {
         id,
         title: spans.first().map(|span| span.title()).unwrap_or_default(),
@@ -139,16 +137,16 @@ async fn get_trace(
     x: &Exchange<'_>,
     request: Request<'_, GetTrace>,
 ) -> Result<Json<ShownTrace>, Fault> {
-    let [given] = request.path()?;
+    let [text] = request.path()?;
     let is_id = |part: &&str| part.len() == 32 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let id = given.trim().split('-').find(is_id).map(str::to_ascii_lowercase);
+    let id = text.trim().split('-').find(is_id).map(str::to_ascii_lowercase);
     let id = id.ok_or_else(|| {
-        malformed(&format!("{given:?} is not the id of a trace, which has 32 hexadecimal digits"))
+        malformed(&format!("{text:?} is not the id of a trace, which has 32 hexadecimal digits"))
     })?;
     let query = SpanQuery { traces: vec![id.clone()], ..SpanQuery::default() };
-    let (mut found, missing) = find_traces(x.host, &Insight::of(x.host)?.recorder, &query).await?;
-    let unheard: String = missing.iter().map(|one| format!("; not heard: {one}")).collect();
-    let trace = found.pop().ok_or_else(|| {
+    let (mut traces, missing) = find_traces(x.host, &Insight::of(x.host)?.recorder, &query).await?;
+    let unheard: String = missing.iter().map(|process| format!("; not heard: {process}")).collect();
+    let trace = traces.pop().ok_or_else(|| {
         Fault::new(&codes::TRACE_NOT_FOUND, format!("no runtime remembers the trace {id}{unheard}"))
     })?;
     Ok(Json(ShownTrace { trace, missing }))
@@ -165,19 +163,19 @@ async fn list_own_spans(
 async fn observed(
     x: &Exchange<'_>,
     query: RangeQuery,
-) -> Result<(Vec<(String, Edge)>, Vec<Trace>, Vec<String>), Fault> {
+) -> Result<(Vec<(StorageName, Edge)>, Vec<Trace>, Vec<String>), Fault> {
     let recorder = &Insight::of(x.host)?.recorder;
     let range = Range::parse(x.host, &query.since, &query.until)?;
     let operations = with_store(x, edges::operations(&recorder.space, range)).await?;
     let sample = SpanQuery { sample: Some(true).into(), ..SpanQuery::default() };
-    let (mut found, missing) = find_traces(x.host, recorder, &sample).await?;
-    found.retain(|trace| {
+    let (mut traces, missing) = find_traces(x.host, recorder, &sample).await?;
+    traces.retain(|trace| {
         trace
             .spans
             .iter()
             .any(|span| (range.from_ms..range.to_ms).contains(&(span.start_us / 1_000)))
     });
-    Ok((operations, found, missing))
+    Ok((operations, traces, missing))
 }
 
 async fn get_flow(x: &Exchange<'_>, request: Request<'_, GetFlow>) -> Result<Json<Flow>, Fault> {
@@ -208,9 +206,9 @@ async fn find_traces(
 ) -> Result<(Vec<Trace>, Vec<String>), Fault> {
     let mut missing = BTreeSet::new();
     let mut ask = async |query: &SpanQuery| {
-        let own = answer(recorder, query)?;
+        let own_answer = answer(recorder, query)?;
         let (mut answers, gaps) = gather::<ListOwnSpans, OwnSpans>(host, query).await;
-        answers.insert(0, own);
+        answers.insert(0, own_answer);
         let thinned_until_us = answers.iter().map(|answer| answer.thinned_until_us).max();
         let spans: Vec<Span> = answers.into_iter().flat_map(|answer| answer.spans).collect();
         if spans.iter().any(|span| Some(span.start_us) < thinned_until_us) {
@@ -226,9 +224,9 @@ async fn find_traces(
     };
     let mut ids = query.traces.clone();
     if ids.is_empty() {
-        let mut found = ask(query).await?;
-        newest(&mut found, query.sample.get() == Some("true"));
-        ids = found.into_iter().map(|span| span.trace_id).collect();
+        let mut spans = ask(query).await?;
+        newest(&mut spans, query.sample.get() == Some("true"));
+        ids = spans.into_iter().map(|span| span.trace_id).collect();
     }
     let mut by_trace = BTreeMap::<_, Vec<Span>>::new();
     if !ids.is_empty() {

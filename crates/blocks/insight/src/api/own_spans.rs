@@ -17,13 +17,16 @@ const RETURNED_MAX: usize = 20_000;
 /// The most traces in a list.
 const LISTED_MAX: usize = 50;
 /// How many traces of each edge a sample has, and how many in all.
-const SAMPLE: (usize, usize) = (3, 1_000);
+const SAMPLED_PER_EDGE: usize = 3;
+const SAMPLED_MAX: usize = 1_000;
 
 /// What this process answers to `query`.
 pub(crate) fn answer(recorder: &Recorder, query: &SpanQuery) -> Result<OwnSpans, Fault> {
     recorder.spans.note_thinning(recorder.now_us());
-    let only = query.traces.first().filter(|_| query.traces.len() == 1);
-    let id = only.and_then(|id| u128::from_str_radix(id, 16).ok());
+    let id = match &query.traces[..] {
+        [only] => u128::from_str_radix(only, 16).ok(),
+        _ => None,
+    };
     let thinned_until_us = id.map_or(0, |id| recorder.spans.thinned_until_us(id));
     Ok(OwnSpans { spans: own(recorder, query)?, thinned_until_us })
 }
@@ -36,9 +39,13 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
             query.traces.iter().map(|id| (&**id, SPANS_MAX)).collect();
         let mut total = 0;
         return Ok(recorder.spans.select(|span| {
-            let left =
-                left.get_mut(&*span.trace_id).filter(|left| **left > 0 && total < RETURNED_MAX);
-            left.map(|left| (*left, total) = (*left - 1, total + 1)).is_some()
+            let Some(left) = left.get_mut(&*span.trace_id) else { return false };
+            if *left == 0 || total >= RETURNED_MAX {
+                return false;
+            }
+            *left -= 1;
+            total += 1;
+            true
         }));
     }
     let least_ms = query.least_ms.get().map(|text| text.trim().parse::<f64>());
@@ -48,7 +55,7 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
             .map_err(|_| malformed("minMs must be a number of milliseconds"))?;
     let selection = query.selection()?;
     let is_failed = query.failed.get() == Some("true");
-    let mut found = recorder.spans.select(|span| {
+    let mut selected = recorder.spans.select(|span| {
         selection.has(&span.app, span.kind, &span.target, &span.operation)
             && query
                 .involving
@@ -58,8 +65,8 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
             && span.duration_us as f64 >= least_us
             && (!is_failed || span.outcome == SpanOutcome::Failed)
     });
-    newest(&mut found, query.sample.get() == Some("true"));
-    Ok(found)
+    newest(&mut selected, query.sample.get() == Some("true"));
+    Ok(selected)
 }
 
 /// Keeps one span of each of the newest traces; for a sample, of the newest traces of each edge, and the [`repeated`] ones.
@@ -72,25 +79,26 @@ pub(crate) fn newest(spans: &mut Vec<Span>, is_sample: bool) {
         let taken = of_edge
             .entry((span.app.clone(), span.kind, span.target.clone(), span.operation.clone()))
             .or_default();
-        let is_kept = (!is_sample || *taken < SAMPLE.0) && traces.insert(span.trace_id.clone());
+        let is_kept =
+            (!is_sample || *taken < SAMPLED_PER_EDGE) && traces.insert(span.trace_id.clone());
         *taken += usize::from(is_kept);
         is_kept
     });
-    spans.truncate(if is_sample { SAMPLE.1 } else { LISTED_MAX });
+    spans.truncate(if is_sample { SAMPLED_MAX } else { LISTED_MAX });
     spans.extend(repeated);
 }
 
 /// For each edge, enough spans of the first trace that may be chatty on it to show that. Later requests would hide a rare one.
 fn repeated(spans: &[Span]) -> Vec<Span> {
     let mut of_trace = HashMap::<_, Vec<&Span>>::new();
-    let mut found = BTreeMap::new();
+    let mut selected = BTreeMap::new();
     for span in spans.iter().filter(|span| span.kind == EdgeKind::Call) {
         let edge = (&span.app, &span.target, &span.operation);
         let same = of_trace.entry((edge, &span.trace_id)).or_default();
         same.push(span);
         if same.len() == CHATTY_FROM {
-            found.entry(edge).or_insert_with(|| same.clone());
+            selected.entry(edge).or_insert_with(|| same.clone());
         }
     }
-    found.into_values().take(SAMPLE.1).flatten().cloned().collect()
+    selected.into_values().take(SAMPLED_MAX).flatten().cloned().collect()
 }

@@ -36,7 +36,9 @@ impl<'a> Selection<'a> {
 
     pub(super) fn has_edge(mut self, app: &str, edge: &crate::tables::Edge) -> bool {
         // A gateway serves what it passes on.
-        self.served_by.take_if(|server| edge.is_of_gateway && *server == app);
+        if edge.is_of_gateway && self.served_by == Some(app) {
+            self.served_by = None;
+        }
         self.has(app, edge.kind(), &edge.target, &edge.operation)
     }
 
@@ -52,7 +54,7 @@ impl<'a> Selection<'a> {
 
 /// The app that serves an edge. A workflow is left out, since it mostly waits, and its activities count.
 pub(super) fn server<'a>(app: &'a str, kind: EdgeKind, target: &'a str) -> Option<&'a str> {
-    serving_app(app, kind, target).filter(|_| kind != EdgeKind::Workflow)
+    if kind == EdgeKind::Workflow { None } else { serving_app(app, kind, target) }
 }
 
 impl EdgeQuery {

@@ -54,8 +54,8 @@ routes! {
 }
 
 async fn statuses(x: &Exchange<'_>) -> Result<impl Iterator<Item = SloStatus>, Fault> {
-    let all = with_store(x, Insight::of(x.host)?.slos.evaluate(Some(x.host))).await?;
-    Ok(all.into_iter().map(|one| one.status))
+    let evaluated = with_store(x, Insight::of(x.host)?.slos.evaluate(Some(x.host))).await?;
+    Ok(evaluated.into_iter().map(|slo| slo.status))
 }
 
 /// The SLO called `name`, if a request names one.
@@ -66,8 +66,9 @@ pub(super) async fn named(
     let Some(name) = name else { return Ok(None) };
     let space = &Insight::of(x.host)?.recorder.space;
     let reading = async { objectives(&*space.snapshot(Level::Linearizable).await?).await };
-    let found = with_store(x, reading).await?.into_iter().find(|objective| objective.name == name);
-    found.map(Some).ok_or_else(|| not_found(name))
+    let objective =
+        with_store(x, reading).await?.into_iter().find(|objective| objective.name == name);
+    objective.map(Some).ok_or_else(|| not_found(name))
 }
 
 fn not_found(name: &str) -> Fault {
@@ -80,7 +81,7 @@ async fn list(x: &Exchange<'_>, _: Request<'_, ListSlos>) -> Result<Json<SloList
 
 async fn get(x: &Exchange<'_>, request: Request<'_, GetSlo>) -> Result<Json<SloStatus>, Fault> {
     let [name] = request.path()?;
-    statuses(x).await?.find(|one| one.name == name).map(Json).ok_or_else(|| not_found(&name))
+    statuses(x).await?.find(|status| status.name == name).map(Json).ok_or_else(|| not_found(&name))
 }
 
 async fn set(x: &Exchange<'_>, request: Request<'_, SetSlo>) -> Result<Empty, Fault> {
@@ -96,9 +97,13 @@ async fn set(x: &Exchange<'_>, request: Request<'_, SetSlo>) -> Result<Empty, Fa
         KnownApps::gather(x.host, slos).await.qualify(&mut spec, &x.host.namespace);
     }
     let has_room = with_store(x, slos.put(&name, &spec, x.deadline)).await?;
-    has_room.then_some(Empty).ok_or_else(|| {
-        Fault::new(&codes::SLO_TOO_MANY, format!("a store has at most {SLOS_MAX} SLOs"))
-    })
+    if !has_room {
+        return Err(Fault::new(
+            &codes::SLO_TOO_MANY,
+            format!("a store has at most {SLOS_MAX} SLOs"),
+        ));
+    }
+    Ok(Empty)
 }
 
 async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteSlo>) -> Result<Empty, Fault> {
@@ -109,12 +114,15 @@ async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteSlo>) -> Result<Emp
         .into_iter()
         .find(|slo| slo.objective.name == name);
     let existed = with_store(x, slos.delete(&name, x.deadline)).await?;
-    if let Some(last) = last.filter(|_| existed) {
+    if !existed {
+        return Err(not_found(&name));
+    }
+    if let Some(last) = last {
         let post: alerts::Post<'_> =
             &|url, json| Box::pin(alerts::post(Arc::clone(x.host), url, json));
         alerts::resolve_deleted(last, slos.space.now(), post).await;
     }
-    existed.then_some(Empty).ok_or_else(|| not_found(&name))
+    Ok(Empty)
 }
 
 /// Why the SLO `name` pages, if it does.
@@ -136,15 +144,19 @@ pub fn unknown_app_of<'a>(
     Box::pin(async move {
         let status = status_of(host, name).await?;
         let slos = &Insight::of(host)?.slos;
-        let known = KnownApps::gather(host, slos).await;
-        Ok(known.problem(&status).map(|problem| format!("{}: {}", problem.what, problem.cause)))
+        let known_apps = KnownApps::gather(host, slos).await;
+        Ok(known_apps
+            .problem(&status)
+            .map(|problem| format!("{}: {}", problem.what, problem.cause)))
     })
 }
 
 async fn status_of(host: &Arc<outrigger_server::Host>, name: &str) -> Result<SloStatus, Fault> {
-    let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
-    let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
-    all.into_iter()
+    let evaluated = Insight::of(host)?.slos.evaluate(Some(host)).await;
+    let evaluated =
+        evaluated.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
+    evaluated
+        .into_iter()
         .map(|slo| slo.status)
         .find(|status| status.name == name)
         .ok_or_else(|| not_found(name))

@@ -66,39 +66,51 @@ fn text(flow: &EventFlow) -> Vec<String> {
     let mut lines = vec![name(&flow.event)];
     lines.extend(flow.publishers.iter().map(|app| line("published", app)));
     lines.extend(flow.consumers.iter().map(|app| line("handled", app)));
-    lines.extend(flow.consumers.is_empty().then(|| "  not seen to be handled".to_owned()));
+    if flow.consumers.is_empty() {
+        lines.push("  not seen to be handled".to_owned());
+    }
     lines
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Node {
+    App,
+    Event,
 }
 
 /// A Mermaid flowchart: apps are boxes, events are rounded, and a dotted arrow leads from an event to one that it causes.
 pub(crate) fn mermaid(events: &[EventFlow]) -> Vec<String> {
     let mut lines = vec!["flowchart LR".to_owned()];
     let mut ids = BTreeMap::new();
-    let mut node = |is_event: bool, label: String| {
+    let mut node = |kind: Node, label: String| {
         let next = ids.len();
         let is_plain = |c: char| c.is_alphanumeric() || " -_./".contains(c);
         let text: String = label
             .chars()
             .map(|c| if is_plain(c) { c.to_string() } else { format!("#{};", u32::from(c)) })
             .collect();
-        let id = *ids.entry((is_event, label)).or_insert(next);
-        if is_event { format!("n{id}([\"{text}\"])") } else { format!("n{id}[\"{text}\"]") }
+        let id = *ids.entry((kind, label)).or_insert(next);
+        if kind == Node::Event {
+            format!("n{id}([\"{text}\"])")
+        } else {
+            format!("n{id}[\"{text}\"]")
+        }
     };
     for flow in events {
-        let event = node(true, name(&flow.event));
+        let event = node(Node::Event, name(&flow.event));
         for publisher in &flow.publishers {
-            lines.push(format!("  {} --> {event}", node(false, publisher.app.clone())));
+            lines.push(format!("  {} --> {event}", node(Node::App, publisher.app.clone())));
             lines.extend(
                 publisher
                     .after
                     .iter()
-                    .map(|cause| format!("  {} -.-> {event}", node(true, name(cause)))),
+                    .map(|cause| format!("  {} -.-> {event}", node(Node::Event, name(cause)))),
             );
         }
         lines.extend(
             flow.consumers
                 .iter()
-                .map(|consumer| format!("  {event} --> {}", node(false, consumer.app.clone()))),
+                .map(|consumer| format!("  {event} --> {}", node(Node::App, consumer.app.clone()))),
         );
     }
     lines

@@ -29,5 +29,7 @@ impl Commands for Command {
 
 /// Says which processes were not heard.
 fn note_missing(missing: &[String]) {
-    missing.iter().for_each(|one| output::note(&format!("without the spans of {one}")));
+    for process in missing {
+        output::note(&format!("without the spans of {process}"));
+    }
 }

@@ -7,6 +7,7 @@ use outrigger_command::{
     output::{self, Column, OutputFormat},
     target::ClientArgs,
 };
+use outrigger_kernel::StorageName;
 use outrigger_server::http::Operation;
 use std::{process::ExitCode, time::Duration};
 
@@ -23,19 +24,32 @@ pub(crate) struct ReviewArgs {
     since: String,
     /// Accept the findings of a rule, for one app or for all.
     #[arg(long, value_name = "RULE[:APP]", value_parser = allowed, value_delimiter = ',')]
-    allow: Vec<(String, Option<String>)>,
+    allow: Vec<Allowance>,
     #[command(flatten)]
     client_args: ClientArgs,
 }
 
-fn allowed(text: &str) -> Result<(String, Option<String>), String> {
+/// One value of `--allow`.
+#[derive(Clone, Debug)]
+struct Allowance {
+    rule: String,
+    /// `None` for all apps.
+    app: Option<StorageName>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the rules are {}", RULES.map(|(name, _)| name).join(", "))]
+struct UnknownRule;
+
+fn allowed(text: &str) -> Result<Allowance, UnknownRule> {
     let (rule, app) =
         text.trim().split_once(':').map_or((text.trim(), None), |(rule, app)| (rule, Some(app)));
     if RULES.iter().any(|(name, _)| *name == rule) {
-        let app = app.map(|app| app.strip_prefix("default/").unwrap_or(app).to_owned());
-        return Ok((rule.to_owned(), app));
+        let app =
+            app.map(|app| StorageName::from_text(app.strip_prefix("default/").unwrap_or(app)));
+        return Ok(Allowance { rule: rule.to_owned(), app });
     }
-    Err(format!("the rules are {}", RULES.map(|(name, _)| name).join(", ")))
+    Err(UnknownRule)
 }
 
 pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
@@ -55,8 +69,8 @@ pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
             .help("run the apps' usual work or their tests first, with a --history-size above 0"));
     }
     review.findings.retain(|finding| {
-        !args.allow.iter().any(|(rule, app)| {
-            *rule == finding.rule && app.as_ref().is_none_or(|app| *app == finding.app)
+        !args.allow.iter().any(|Allowance { rule, app }| {
+            *rule == finding.rule && app.as_ref().is_none_or(|app| app.as_str() == finding.app)
         })
     });
     if format == OutputFormat::Table {

@@ -102,8 +102,8 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
         };
         let mut json = document.to_json();
         if let Some(why) = slip(&json) {
- return Err(wrong(why));
-}
+            return Err(wrong(why));
+        }
         let name = json["metadata"]["name"]
             .as_str()
             .ok_or_else(|| wrong("metadata.name is missing, or is not text".to_owned()))?

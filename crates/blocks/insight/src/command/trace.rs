@@ -59,7 +59,9 @@ pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
         ..SpanQuery::default()
     };
     let list = ListTraces::call(&client, []).query(&query).send("traces").await?;
-    if let Some(failure) = not_a_trace.filter(|_| list.traces.is_empty()) {
+    if let Some(failure) = not_a_trace
+        && list.traces.is_empty()
+    {
         return Err(failure);
     }
     let columns = [Column("TRACE", "id"), Column("TOOK", "took"), Column("WHAT", "what")];
@@ -105,7 +107,7 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
             _ => String::new(),
         };
         let guess = if span.is_parent_guessed { " (parent guessed)" } else { "" };
-        let took = time(same.iter().map(|one| one.duration_us).sum());
+        let took = time(same.iter().map(|span| span.duration_us).sum());
         lines.push(format!(
             "{:>8} {took:>8}  {indent}{}{repeats}{guess}",
             time(span.start_us - start_us),
@@ -121,6 +123,8 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
             lines.push(format!("{:19}{indent}  {word}: {}{decision}", "", span.cause));
         }
     }
-    lines.extend(trace.is_cut.then(|| "The trace has more spans than are shown.".to_owned()));
+    if trace.is_cut {
+        lines.push("The trace has more spans than are shown.".to_owned());
+    }
     lines
 }

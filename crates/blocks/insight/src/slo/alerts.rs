@@ -10,8 +10,8 @@ use crate::{
     tables::{ALERTS, AlertState, Example, LEASE, Lease, SLOS},
 };
 use futures_util::{StreamExt, stream};
-use http::{HeaderValue, Method, Request, header};
-use outrigger_calls::{ServiceUrl, body};
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use outrigger_calls::{BoxError, ServiceUrl, body};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::{Level, StoreFault, TransactError};
 use outrigger_server::{Host, clock::rfc3339, names};
@@ -28,9 +28,18 @@ const UNSENT_MAX: usize = 20;
 /// The most webhooks that are called at once.
 const POSTS_MAX: usize = 50;
 
+/// Why a webhook has not taken a message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PostError {
+    #[error("it answered {0}")]
+    Refused(StatusCode),
+    #[error("{0}")]
+    NoResponse(BoxError),
+}
+
 /// Posts a JSON body to a webhook.
 pub(crate) type Post<'a> =
-    &'a (dyn Fn(ServiceUrl, String) -> BoxFuture<'static, Result<(), String>> + Sync);
+    &'a (dyn Fn(ServiceUrl, String) -> BoxFuture<'static, Result<(), PostError>> + Sync);
 
 /// Evaluates the SLOs for ever. `host` gives that of any app of the process.
 pub(crate) async fn run(slos: &Slos, host: impl Fn() -> Option<Arc<Host>>) {
@@ -85,13 +94,13 @@ pub(crate) async fn lease(slos: &Slos, holder: u64) -> Result<bool, StoreFault> 
 
 /// Stores the alerts that have changed, and posts the messages that wait.
 pub(crate) async fn notify(slos: &Slos, evaluated: Vec<Evaluated>, post: Post<'_>) {
-    let one = async |slo: Evaluated| {
+    let notify_logged = async |slo: Evaluated| {
         if let Err(error) = Box::pin(notify_one(slos, &slo, post)).await {
             tracing::debug!(%error, slo = slo.objective.name, "an alert was not stored");
         }
     };
-    let all: Vec<_> = evaluated.into_iter().map(one).collect();
-    stream::iter(all).buffer_unordered(POSTS_MAX).collect::<()>().await;
+    let notifications: Vec<_> = evaluated.into_iter().map(notify_logged).collect();
+    stream::iter(notifications).buffer_unordered(POSTS_MAX).collect::<()>().await;
 }
 
 async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), StoreFault> {
@@ -104,7 +113,7 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
         && ![&*status.app, ""].contains(&&*state.app);
     let is_news = state.severity != severity || has_moved;
     if is_news || state.has_new_webhook {
-        let (text, json) = message(slo, status.alert.as_ref(), now);
+        let Message { text, json } = message(slo, status.alert.as_ref(), now);
         tracing::warn!(scope = "slo", slo = objective.name, "{text}");
         let since_ms = if is_news { now.0 } else { state.since_ms };
         let mut changed = AlertState {
@@ -114,7 +123,9 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
             app: status.app.clone(),
             ..state.clone()
         };
-        changed.unsent.extend(has_moved.then(|| message(slo, None, now).1));
+        if has_moved {
+            changed.unsent.push(message(slo, None, now).json);
+        }
         // A new webhook gets what the old one has not taken, which ends with this state.
         if is_news || state.unsent.is_empty() {
             changed.unsent.push(json);
@@ -129,11 +140,14 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
         };
         let mut changed = state.clone();
         match &posted {
-            Ok(()) => (_, changed.webhook_failure) = (changed.unsent.remove(0), None),
+            Ok(()) => {
+                changed.unsent.remove(0);
+                changed.webhook_failure = None;
+            }
             Err(cause) => {
                 let time_ms = state.webhook_failure.as_ref().map_or(now.0, |first| first.time_ms);
                 changed.webhook_failure =
-                    Some(Example { time_ms, cause: cause.clone(), trace_id: String::new() });
+                    Some(Example { time_ms, cause: cause.to_string(), trace_id: String::new() });
             }
         }
         replace(slos, &objective.name, &mut state, changed).await?;
@@ -147,8 +161,9 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
 /// Tells the webhook of an SLO that was deleted while it alerted. There is one attempt, since nothing is left to keep the message.
 pub(crate) async fn resolve_deleted(slo: Evaluated, now: Wall, post: Post<'_>) {
     let is_open = !slo.stored.severity.is_empty() || !slo.stored.unsent.is_empty();
-    if let Some(url) = slo.objective.webhook.clone().filter(|_| is_open)
-        && let Err(cause) = post(url, message(&slo, None, now).1).await
+    if is_open
+        && let Some(url) = slo.objective.webhook.clone()
+        && let Err(cause) = post(url, message(&slo, None, now).json).await
     {
         tracing::warn!(
             scope = "slo",
@@ -183,12 +198,19 @@ async fn replace(
     Ok(())
 }
 
-/// The sentence about `alert`, or about the end of the stored one, and the body for the webhook. Chat systems show its `text`.
+struct Message {
+    /// The sentence for the log.
+    text: String,
+    /// The body for the webhook. Chat systems show its field `text`.
+    json: String,
+}
+
+/// The message about `alert`, or about the end of the stored one.
 fn message(
     Evaluated { status, stored, .. }: &Evaluated,
     alert: Option<&Alert>,
     now: Wall,
-) -> (String, String) {
+) -> Message {
     let has_ended = alert.is_none() && !stored.app.is_empty();
     let name = &status.name;
     let app = if has_ended { &stored.app } else { &status.app };
@@ -209,17 +231,17 @@ fn message(
         "budgetRemaining": status.budget_remaining,
         "burnRates": status.burn_rates,
     });
-    (text, json.to_string())
+    Message { text, json: json.to_string() }
 }
 
-pub(crate) async fn post(host: Arc<Host>, url: ServiceUrl, json: String) -> Result<(), String> {
+pub(crate) async fn post(host: Arc<Host>, url: ServiceUrl, json: String) -> Result<(), PostError> {
     let mut request = Request::new(body::full(json));
     *request.method_mut() = Method::POST;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
     let deadline = Deadline::after(&*host.world, TIMEOUT);
     match Box::pin(url.send(host.invoker.outbound(), request, deadline)).await {
         Ok(response) if response.status().is_success() => Ok(()),
-        Ok(response) => Err(format!("it answered {}", response.status())),
-        Err(error) => Err(error.to_string()),
+        Ok(response) => Err(PostError::Refused(response.status())),
+        Err(error) => Err(PostError::NoResponse(error.into())),
     }
 }

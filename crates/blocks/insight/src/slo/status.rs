@@ -10,7 +10,7 @@ use crate::{
     tables::{ALERTS, AlertState, Edge, SLOS, StoredSlo},
     traces::title,
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, StorageName, Wall};
 use outrigger_keyspace::{Direction, Level, Snapshot, Space, StoreFault, TransactError};
 use outrigger_server::{Host, clock::rfc3339, observation::EdgeKind};
 use outrigger_work::Scan;
@@ -124,7 +124,7 @@ impl Slos {
         let mut cache = self.cache.lock().await;
         cache.refresh(&*snapshot, objectives).await?;
         let now_ms = self.space.now().0;
-        let mut all = Vec::new();
+        let mut evaluated = Vec::new();
         for (index, objective) in cache.objectives.iter().enumerate() {
             let stored = alerts.remove(&objective.name).unwrap_or_default();
             let last_failure = cache.failures[index].clone().map(|(_, failure)| failure);
@@ -132,20 +132,22 @@ impl Slos {
                 last_failure,
                 ..status(objective, &cache.tallies(index), &stored, now_ms)
             };
-            all.push(Evaluated { objective: objective.clone(), status, stored });
+            evaluated.push(Evaluated { objective: objective.clone(), status, stored });
         }
         drop(cache);
-        for one in &mut all {
-            if let Some(host) = host.filter(|_| one.objective.kind == EdgeKind::Delivery) {
-                one.page_if_overdue(host).await?;
-            }
-            if let Some(alert) =
-                one.status.alert.as_mut().filter(|alert| alert.severity == one.stored.severity)
+        for slo in &mut evaluated {
+            if let Some(host) = host
+                && slo.objective.kind == EdgeKind::Delivery
             {
-                alert.since = Some(rfc3339(Wall(one.stored.since_ms)));
+                slo.page_if_overdue(host).await?;
+            }
+            if let Some(alert) = &mut slo.status.alert
+                && alert.severity == slo.stored.severity
+            {
+                alert.since = Some(rfc3339(Wall(slo.stored.since_ms)));
             }
         }
-        Ok(all)
+        Ok(evaluated)
     }
 }
 
@@ -174,7 +176,7 @@ impl Cache {
                     .is_none_or(|(revision, _)| *revision != interval.revision)
                 {
                     let mut tallies = vec![Tally::default(); self.objectives.len()];
-                    let add = |_, app: &str, edge: &Edge| self.add(&mut tallies, app, edge);
+                    let add = |_, app: &StorageName, edge: &Edge| self.add(&mut tallies, app, edge);
                     history::read(snapshot, step, (interval.start_ms, interval.start_ms + 1), add)
                         .await?;
                     self.intervals.insert(key, (interval.revision, tallies));
@@ -190,21 +192,23 @@ impl Cache {
         }
     }
 
-    fn add(&mut self, tallies: &mut [Tally], app: &str, edge: &Edge) {
+    fn add(&mut self, tallies: &mut [Tally], app: &StorageName, edge: &Edge) {
         self.note_app(app);
         if edge.kind() == EdgeKind::Call && edge.counts.unresolved < edge.counts.total() {
             self.note_app(&edge.target);
         }
-        for ((objective, sum), known) in self.objectives.iter().zip(tallies).zip(&mut self.failures)
+        for ((objective, sum), latest) in
+            self.objectives.iter().zip(tallies).zip(&mut self.failures)
         {
             let Some(tally) = objective.tally(app, edge) else { continue };
             *sum = [*sum, tally].into_iter().sum();
-            let is_later = |time_ms| known.as_ref().is_none_or(|(known_ms, _)| *known_ms < time_ms);
+            let is_later =
+                |time_ms| latest.as_ref().is_none_or(|(latest_ms, _)| *latest_ms < time_ms);
             if let Some(last) =
                 edge.counts.last_failure.as_ref().filter(|last| is_later(last.time_ms))
             {
                 let what = title(app, edge.kind(), &edge.target, &edge.operation);
-                *known = Some((last.time_ms, SloFailure { what, failure: last.clone().into() }));
+                *latest = Some((last.time_ms, SloFailure { what, failure: last.clone().into() }));
             }
         }
     }
@@ -236,7 +240,10 @@ fn status(objective: &Objective, tallies: &Tallies, stored: &AlertState, now_ms:
         name: objective.name.clone(),
         app: objective.watched_app().to_owned(),
         kind: objective.kind,
-        from: objective.app.clone().filter(|_| objective.kind == EdgeKind::Call),
+        from: match objective.kind {
+            EdgeKind::Call => objective.app.clone().map(String::from),
+            _ => None,
+        },
         target: objective.target.clone(),
         operation: objective.operation.clone(),
         target_percent: percent,
@@ -257,13 +264,17 @@ fn status(objective: &Objective, tallies: &Tallies, stored: &AlertState, now_ms:
 
 impl Evaluated {
     async fn page_if_overdue(&mut self, host: &Arc<Host>) -> Result<(), StoreFault> {
-        let overdue = outrigger_events::api::overdue(host, self.objective.watched_app()).await?;
+        let Some(app) = &self.objective.app else { return Ok(()) };
+        let overdue = outrigger_events::api::overdue(host, app).await?;
         let worst = overdue
             .into_iter()
             .filter(|(topic, _)| self.objective.has_target(topic))
             .max_by_key(|(_, time)| *time);
         let is_paging = self.status.alert.as_ref().is_some_and(|alert| alert.severity == "page");
-        if let Some((topic, time)) = worst.filter(|(_, time)| *time >= OVERDUE_MAX && !is_paging) {
+        if let Some((topic, time)) = worst
+            && time >= OVERDUE_MAX
+            && !is_paging
+        {
             let reason =
                 format!("an event of {topic} has waited for {} minutes", time.as_secs() / 60);
             self.status.alert = Some(Alert { severity: "page".to_owned(), reason, since: None });

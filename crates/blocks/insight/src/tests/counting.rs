@@ -11,7 +11,7 @@ use crate::{
     slo::status::Slos,
     tables::{Counts, Edge},
 };
-use outrigger_kernel::{Deadline, TaskHandle, TraceContext};
+use outrigger_kernel::{Deadline, StorageName, TaskHandle, TraceContext};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
 use serde_json::json;
@@ -21,7 +21,7 @@ fn process(space: &Space) -> (Arc<Recorder>, Arc<dyn Observer>, TaskHandle) {
     let recorder = Recorder::new(space.clone(), 1 << 20);
     let running = Arc::clone(&recorder);
     let task = space.world().spawn("recorder", Box::pin(async move { running.run(|| 2).await }));
-    (Arc::clone(&recorder), recorder.observer("shop".to_owned()), task)
+    (Arc::clone(&recorder), recorder.observer(StorageName::from_text("shop")), task)
 }
 
 fn call<'a>(target: &'a str, path: &'a str) -> Observation<'a> {

@@ -2,6 +2,7 @@
 
 use super::space;
 use crate::{failing::problems, recorder::Recorder};
+use outrigger_kernel::StorageName;
 use outrigger_server::{
     observation::{EdgeKind, Observation, Outcome},
     problems::{
@@ -15,7 +16,7 @@ use std::time::Duration;
 async fn an_edge_is_a_problem_while_it_keeps_failing() {
     let space = space();
     let recorder = Recorder::new(space.clone(), 1 << 20);
-    let observer = recorder.observer("shop".to_owned());
+    let observer = recorder.observer(StorageName::from_text("shop"));
     // `x` is a failure, and `.` a success.
     let after = async |outcomes: &str, seconds| {
         for outcome in outcomes.chars() {
@@ -49,9 +50,11 @@ async fn an_edge_is_a_problem_while_it_keeps_failing() {
 async fn substitutes_are_a_problem_unless_a_flag_asks_for_them() {
     let space = space();
     let recorder = Recorder::new(space.clone(), 1 << 20);
-    let observer = recorder.observer("web".to_owned());
+    let observer = recorder.observer(StorageName::from_text("web"));
     let call = |target, outcome| {
-        observer.observe(&Observation::new(EdgeKind::Call, ("", target), Duration::ZERO, outcome));
+        let mut observed = Observation::new(EdgeKind::Call, ("", target), Duration::ZERO, outcome);
+        observed.call.is_switched_off = target == "ads";
+        observer.observe(&observed);
     };
     for _ in 0..5 {
         call("prices", Outcome::Degraded(&"static, after: 500"));
@@ -69,7 +72,7 @@ async fn substitutes_are_a_problem_unless_a_flag_asks_for_them() {
 async fn paths_with_names_in_them_hide_no_failures() {
     let space = space();
     let recorder = Recorder::new(space.clone(), 1 << 20);
-    let observer = recorder.observer("web".to_owned());
+    let observer = recorder.observer(StorageName::from_text("web"));
     let call = |target, path: &str, outcome| {
         let call = Observation::new(EdgeKind::Call, ("", target), Duration::ZERO, outcome);
         observer.observe(&Observation { operation: path, ..call });
@@ -93,7 +96,7 @@ async fn paths_with_names_in_them_hide_no_failures() {
 async fn a_route_is_listed_when_the_hour_has_no_name_left_for_it() {
     let space = space();
     let recorder = Recorder::new(space.clone(), 1 << 20);
-    let observer = recorder.observer("web".to_owned());
+    let observer = recorder.observer(StorageName::from_text("web"));
     let call = |path: &str, outcome| {
         let call = Observation::new(EdgeKind::Call, ("", "shop"), Duration::ZERO, outcome);
         observer.observe(&Observation { operation: path, ..call });

@@ -13,6 +13,7 @@ use crate::{
     history::{self, FINEST, Increments},
     tables::Edge,
 };
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_server::observation::EdgeKind;
 use outrigger_sim::SimWorld;
@@ -37,7 +38,9 @@ fn edge(kind: EdgeKind, target: &str, operation: &str, ok: u64, failed: u64) -> 
 
 /// Stores `edges` of the app `shop` at the present time.
 async fn store(space: &Space, edges: Vec<Edge>) {
-    let increments =
-        Increments::from([((FINEST.start_of(space.now().0), "shop".to_owned()), edges)]);
+    let increments = Increments::from([(
+        (FINEST.start_of(space.now().0), StorageName::from_text("shop")),
+        edges,
+    )]);
     history::add(space, &increments, &[]).await.unwrap();
 }

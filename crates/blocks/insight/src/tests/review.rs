@@ -8,6 +8,7 @@ use crate::{
     tables::{Edge, Example},
     traces::nested,
 };
+use outrigger_kernel::StorageName;
 use outrigger_server::observation::EdgeKind::{
     self, Activity, Call, Delivery, Publish, State, Workflow,
 };
@@ -42,7 +43,8 @@ fn chain(apps: &[&str], unchecked_attempts: &[u32]) -> Trace {
 }
 
 fn found(edges: &[(&str, Edge)], traces: &[Trace]) -> Vec<String> {
-    let edges: Vec<_> = edges.iter().map(|(app, edge)| ((*app).to_owned(), edge.clone())).collect();
+    let edges: Vec<_> =
+        edges.iter().map(|(app, edge)| (StorageName::from_text(*app), edge.clone())).collect();
     review::of(&edges, traces).iter().map(|it| format!("{}:{}", it.rule, it.app)).collect()
 }
 
@@ -111,7 +113,8 @@ fn the_flow_has_publishers_consumers_and_causes() {
         ("till", Delivery, "bus/placed"),
         ("till", Publish, "bus/paid"),
     ];
-    let edges = edges.map(|(app, kind, topic)| (app.to_owned(), edge(kind, topic, "", 3, 0)));
+    let edges =
+        edges.map(|(app, kind, topic)| (StorageName::from_text(app), edge(kind, topic, "", 3, 0)));
     let trace = nested(
         String::new(),
         vec![
@@ -203,7 +206,8 @@ fn unsafe_retries_missing_timeouts_and_missing_trace_context() {
 
 #[test]
 fn an_app_whose_traces_are_gone_is_named() {
-    let edges = ["shop", "gone"].map(|app| (app.to_owned(), edge(Call, "till", "GET /", 1, 0)));
+    let edges = ["shop", "gone"]
+        .map(|app| (StorageName::from_text(app), edge(Call, "till", "GET /", 1, 0)));
     let named = review::without_traces(&edges, &[chain(&["shop", "till"], &[0])]);
     assert!(matches!(&named[..], [one] if one.starts_with("gone: ")), "{named:?}");
 }
@@ -227,7 +231,8 @@ fn an_event_has_no_known_cause_if_two_were_handled_at_once() {
     ];
     let trace =
         nested("t".into(), spans.map(|(kind, to, at, took)| span("a", kind, to, at, took)).into());
-    let flows = flow::of(&[("a".to_owned(), edge(Publish, "bus/bill", "", 1, 0))], &[trace]);
+    let flows =
+        flow::of(&[(StorageName::from_text("a"), edge(Publish, "bus/bill", "", 1, 0))], &[trace]);
     assert_eq!(flows[0].publishers[0].after, []);
 }
 

@@ -7,7 +7,7 @@ use crate::{
     objective::{Objective, Tally},
     slo::{alerts, status::Slos},
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, StorageName};
 use outrigger_keyspace::Space;
 use outrigger_server::observation::EdgeKind;
 use parking_lot::Mutex;
@@ -224,7 +224,9 @@ async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
     let post: alerts::Post<'_> = &|url, _| {
         let url = url.to_string();
         if url.contains("broken") {
-            return Box::pin(async { Err("500".to_owned()) });
+            return Box::pin(async {
+                Err(alerts::PostError::Refused(http::StatusCode::INTERNAL_SERVER_ERROR))
+            });
         }
         posted.lock().push(url.contains("second"));
         Box::pin(async { Ok(()) })
@@ -249,7 +251,11 @@ fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
     let paths = paths.chain(["GET /users/cart", "GET /users/a/cart/x"].map(String::from));
     let seen: Vec<_> = paths.map(|path| edge(EdgeKind::Call, "till", &path, 0, 1)).collect();
     let mut edges = Vec::new();
-    merge_edges(&mut edges, &seen, Naming { app: "shop", objectives: &objectives });
+    merge_edges(
+        &mut edges,
+        &seen,
+        Naming { app: &StorageName::from_text("shop"), objectives: &objectives },
+    );
     let tally: Tally = edges.iter().filter_map(|edge| objectives[0].tally("shop", edge)).sum();
     assert_eq!(tally.bad, 3_000);
 }
@@ -265,7 +271,7 @@ fn the_history_of_a_new_slo_has_no_failures_without_their_successes() {
     };
     let mut edges = Vec::new();
     let mut add = |seen: Vec<_>, objectives| {
-        merge_edges(&mut edges, &seen, Naming { app: "shop", objectives });
+        merge_edges(&mut edges, &seen, Naming { app: &StorageName::from_text("shop"), objectives });
         let all: u64 = edges.iter().map(|edge| edge.counts.total()).sum();
         (edges.clone(), all)
     };
