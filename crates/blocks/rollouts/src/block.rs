@@ -2,7 +2,7 @@
 
 use crate::{api, command::Command, follow::Follower, store::Rollouts, tables::Phase};
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{KeyRange, Space};
 use outrigger_server::{
     Block, Description, FromStore, Host,
@@ -76,7 +76,9 @@ impl Lifecycle for RolloutsBlock {
     }
 
     fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        host.part().get().iter().for_each(|Following(stop)| stop.cancel());
+        if let Some(Following(stop)) = host.part().get() {
+            stop.cancel();
+        }
         Box::pin(async {})
     }
 }
@@ -100,27 +102,24 @@ impl Diagnostics for RolloutsBlock {
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(async move {
             let Some(rollouts) = Rollouts::of(host) else { return Ok(Vec::new()) };
-            let problems =
-                rollouts.all().await?.0.into_iter().filter_map(|((namespace, id), it)| {
-                    let app = storage_name(&namespace, &id);
-                    let since = Wall(it.since_ms);
-                    let is_listed = it.phase() == Phase::RolledBack
-                        && apps.contains(&app)
-                        && rollouts.0.now().since(since) < LISTED_FOR;
-                    let problem = ListedProblem::new(
-                        Severity::Warning,
-                        "rolled-back",
-                        &app,
-                        format!("the version {} was rolled back", it.version),
-                    );
-                    is_listed.then(|| {
-                        problem
-                            .since(since)
-                            .cause(it.cause())
-                            .next(format!("stop its instances; outrigger rollout status {id}"))
-                    })
-                });
-            Ok(problems.collect())
+            let (stored, _) = rollouts.all().await?;
+            let mut problems = Vec::new();
+            for ((namespace, id), rollout) in stored {
+                let app = StorageName::new(&namespace, &id);
+                let since = Wall(rollout.since_ms);
+                let is_listed = rollout.phase() == Phase::RolledBack
+                    && apps.contains(&app)
+                    && rollouts.0.now().since(since) < LISTED_FOR;
+                if is_listed {
+                    let what = format!("the version {} was rolled back", rollout.version);
+                    let problem = ListedProblem::new(Severity::Warning, "rolled-back", &app, what)
+                        .since(since)
+                        .cause(rollout.cause())
+                        .next(format!("stop its instances; outrigger rollout status {id}"));
+                    problems.push(problem);
+                }
+            }
+            Ok(problems)
         })
     }
 }

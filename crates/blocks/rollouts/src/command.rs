@@ -15,8 +15,10 @@ use outrigger_kernel::World;
 use outrigger_server::http::Operation;
 use std::{process::ExitCode, time::Duration};
 
-/// The pause between two looks at a rollout, and for how long no runtime may answer: a deploy stops some.
-const WAITS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+/// The pause between two looks at a rollout.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// For how long no runtime may answer: a deploy stops some.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 const ROLLOUTS: [Column; 6] = [
     Column("APP", "app"),
@@ -87,7 +89,7 @@ pub(crate) enum RolloutCommand {
 pub(crate) struct AppArgs {
     /// The app, or ID.NAMESPACE.
     #[arg(id = "target", value_name = "APP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    app: String,
+    address: String,
     #[command(flatten)]
     args: ClientArgs,
 }
@@ -119,7 +121,7 @@ impl Commands for Command {
                 let query =
                     StartQuery { skip_workflow_check: skip_workflow_check.then_some(true).into() };
                 let client = client(&at)?;
-                let status = StartRollout::call(&client, [&at.app])
+                let status = StartRollout::call(&client, [&at.address])
                     .query(&query)
                     .json(&new)
                     .send(what)
@@ -137,21 +139,21 @@ impl Commands for Command {
                 });
             }
             RolloutCommand::Promote(at) => {
-                (PromoteRollout::call(&client(&at)?, [&at.app]).send(what).await?, at)
+                (PromoteRollout::call(&client(&at)?, [&at.address]).send(what).await?, at)
             }
             RolloutCommand::Abort(at) => {
-                (AbortRollout::call(&client(&at)?, [&at.app]).send(what).await?, at)
+                (AbortRollout::call(&client(&at)?, [&at.address]).send(what).await?, at)
             }
             RolloutCommand::Forget(at) => {
-                ForgetRollout::call(&client(&at)?, [&at.app]).send(what).await?;
+                ForgetRollout::call(&client(&at)?, [&at.address]).send(what).await?;
                 output::note("All versions get work alike.");
                 return Ok(ExitCode::SUCCESS);
             }
             RolloutCommand::List(args) => {
-                let all = ListRollouts::call(&args.runtime.client(&context)?, [])
+                let list = ListRollouts::call(&args.runtime.client(&context)?, [])
                     .send("the rollouts")
                     .await?;
-                output::rows(args.output.format(), &ROLLOUTS, &all.rollouts);
+                output::rows(args.output.format(), &ROLLOUTS, &list.rollouts);
                 return Ok(ExitCode::SUCCESS);
             }
         };
@@ -167,16 +169,17 @@ async fn follow(
 ) -> Result<RolloutStatus, Failure> {
     let began = context.world.mono();
     let is_over = || wait.is_some_and(|wait| context.world.mono().since(began) >= wait);
-    let mut told = String::new();
+    let mut last_printed = String::new();
     let mut answered = None;
     let mut awaited = None;
     loop {
         // Each time anew, since the runtime that has answered may be of the version that is being replaced.
-        match async {
-            GetRollout::call(&at.args.runtime.client(context)?, [&at.app]).send("the rollout").await
-        }
-        .await
-        {
+        let reading = async {
+            GetRollout::call(&at.args.runtime.client(context)?, [&at.address])
+                .send("the rollout")
+                .await
+        };
+        match reading.await {
             Ok(status)
                 if *awaited.get_or_insert(status.started_at.clone()) != status.started_at =>
             {
@@ -204,7 +207,9 @@ async fn follow(
                     .as_deref()
                     .unwrap_or_default()
                     .replace(|character: char| character.is_ascii_digit(), "");
-                if std::mem::replace(&mut told, format!("{}{cause}", summary(&status))) != told {
+                let state = format!("{}{cause}", summary(&status));
+                if state != last_printed {
+                    last_printed = state;
                     output::note(&format!(
                         "{}{}",
                         summary(&status),
@@ -218,7 +223,7 @@ async fn follow(
             }
             Err(_)
                 if !is_over()
-                    && answered.is_some_and(|at| context.world.mono().since(at) < WAITS.1) => {}
+                    && answered.is_some_and(|at| context.world.mono().since(at) < SILENCE_MAX) => {}
             // The exit code 1 is that of a rollback.
             Err(failure) if failure.exit() == Exit::Failed => {
                 return Err(Failure::new(
@@ -230,7 +235,7 @@ async fn follow(
             }
             Err(failure) => return Err(failure),
         }
-        context.world.sleep(WAITS.0).await;
+        context.world.sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -53,9 +53,9 @@ pub(crate) fn compare(new: &Outcomes, old: &Outcomes) -> Vec<Comparison> {
         new: sample(new),
         old: sample(old),
     };
-    let mut all =
+    let mut comparisons =
         vec![by(Bad::Failed, &|outcomes| Sample { count: outcomes.count, bad: outcomes.failed })];
-    let Some(twice) = old.p99().map(|p99| p99 + PER_DOUBLING + 1) else { return all };
+    let Some(twice) = old.p99().map(|p99| p99 + PER_DOUBLING + 1) else { return comparisons };
 
     let at = twice.max(HANGING_MIN);
     let mut hanging = by(Bad::Hanging(at), &|outcomes| Sample {
@@ -64,7 +64,7 @@ pub(crate) fn compare(new: &Outcomes, old: &Outcomes) -> Vec<Comparison> {
     });
     // Those that have ended as late count for the old version, whose rare long handlers may not be running just now.
     hanging.old.bad += sum_from(&old.times, at);
-    all.push(hanging);
+    comparisons.push(hanging);
 
     let at = twice.max(SLOW_MIN);
     let slow = by(Bad::Slow(at), &|outcomes| Sample {
@@ -73,9 +73,9 @@ pub(crate) fn compare(new: &Outcomes, old: &Outcomes) -> Vec<Comparison> {
     });
     let timed = slow.new.count.min(slow.old.count).min(TIMED_ENOUGH);
     if slow.new.rate() * timed as f64 >= SLOW_SHARE_MIN * TIMED_ENOUGH as f64 {
-        all.push(slow);
+        comparisons.push(slow);
     }
-    all
+    comparisons
 }
 
 fn log_likelihood(sample: Sample, rate: f64) -> f64 {

@@ -68,7 +68,7 @@ pub(crate) fn millis(bucket: usize) -> f64 {
     (bucket as f64 / PER_DOUBLING as f64).exp2()
 }
 
-fn add(buckets: &mut Vec<u64>, (bucket, count): (usize, &u64)) {
+fn add(buckets: &mut Vec<u64>, bucket: usize, count: u64) {
     buckets.resize(buckets.len().max(bucket + 1), 0);
     buckets[bucket] += count;
 }
@@ -87,12 +87,12 @@ impl Outcomes {
             ..Self::default()
         });
         if let Some(took) = took {
-            add(&mut self.times, (bucket(took), &1));
+            add(&mut self.times, bucket(took), 1);
         }
     }
 
     pub(crate) fn record_open(&mut self, age: Duration) {
-        add(&mut self.open, (bucket(age), &1));
+        add(&mut self.open, bucket(age), 1);
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -104,8 +104,12 @@ impl Outcomes {
             .min()
             .unwrap_or(0);
         self.last_ms = self.last_ms.max(other.last_ms);
-        other.times.iter().enumerate().for_each(|bucket| add(&mut self.times, bucket));
-        other.open.iter().enumerate().for_each(|bucket| add(&mut self.open, bucket));
+        for (bucket, count) in other.times.iter().enumerate() {
+            add(&mut self.times, bucket, *count);
+        }
+        for (bucket, count) in other.open.iter().enumerate() {
+            add(&mut self.open, bucket, *count);
+        }
     }
 
     pub(crate) fn sum<'a>(all: impl IntoIterator<Item = &'a Self>) -> Self {
@@ -117,13 +121,17 @@ impl Outcomes {
     /// The bucket within which 99 % ended.
     pub(crate) fn p99(&self) -> Option<usize> {
         let mut above = sum_from(&self.times, 0) / 100;
-        self.times
-            .iter()
-            .rposition(|count| above.checked_sub(*count).map(|rest| above = rest).is_none())
+        for (bucket, count) in self.times.iter().enumerate().rev() {
+            if *count > above {
+                return Some(bucket);
+            }
+            above -= count;
+        }
+        None
     }
 
     pub(crate) fn p99_ms(&self) -> Option<f64> {
-        self.p99().map(|time| millis(time).round())
+        self.p99().map(|bucket| millis(bucket).round())
     }
 }
 
@@ -147,14 +155,20 @@ impl Counts {
     }
 
     pub(crate) fn of_topics(&self, is_wanted: impl Fn(&u32) -> bool) -> Outcomes {
-        Outcomes::sum(self.topics.iter().filter(|(topic, _)| is_wanted(topic)).map(|(_, it)| it))
+        Outcomes::sum(
+            self.topics.iter().filter(|(topic, _)| is_wanted(topic)).map(|(_, outcomes)| outcomes),
+        )
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
         self.calls.add(&other.calls);
         self.events.add(&other.events);
-        other.topics.iter().for_each(|(topic, it)| self.topics.entry(*topic).or_default().add(it));
-        other.others.iter().for_each(|(kind, it)| self.others.entry(*kind).or_default().add(it));
+        for (topic, outcomes) in &other.topics {
+            self.topics.entry(*topic).or_default().add(outcomes);
+        }
+        for (kind, outcomes) in &other.others {
+            self.others.entry(*kind).or_default().add(outcomes);
+        }
     }
 
     /// The number of all outcomes and of all failures.

@@ -29,15 +29,29 @@ pub(crate) fn app_of(namespace: &str, id: &str) -> App {
     (namespace_or_default(namespace).to_owned(), id.to_owned())
 }
 
-/// The version of each registered instance of `app` and whether it is ready; `None` while this runtime has not read the registry.
-pub(crate) fn instances(host: &Host, app: &App) -> Option<Vec<(String, bool)>> {
-    let nodes = Some((host.registry.get()?.read)())
-        .filter(|all| all.iter().any(|node| node.own && node.incarnation > 0))?;
+/// A registered instance of an app.
+pub(crate) struct Instance {
+    pub(crate) version: String,
+    pub(crate) is_ready: bool,
+}
+
+/// The instances of `app`; `None` while this runtime has not read the registry.
+pub(crate) fn instances(host: &Host, app: &App) -> Option<Vec<Instance>> {
+    let nodes = (host.registry.get()?.read)();
+    if !nodes.iter().any(|node| node.own && node.incarnation > 0) {
+        return None;
+    }
     let apps = nodes
         .into_iter()
         .flat_map(|node| node.apps)
         .filter(|hosted| app_of(&hosted.namespace, &hosted.id) == *app);
-    Some(apps.map(|hosted| (hosted.profile.version, hosted.profile.ready)).collect())
+    Some(
+        apps.map(|hosted| Instance {
+            version: hosted.profile.version,
+            is_ready: hosted.profile.ready,
+        })
+        .collect(),
+    )
 }
 
 pub(crate) struct Follower {
@@ -46,7 +60,7 @@ pub(crate) struct Follower {
     app: App,
     tally: Arc<Tally>,
     /// The rollout of its own app.
-    own: watch::Sender<Option<Rollout>>,
+    own_rollout: watch::Sender<Option<Rollout>>,
 }
 
 impl Follower {
@@ -59,7 +73,7 @@ impl Follower {
             rollouts,
             app: app_of(&host.namespace, &host.app_id),
             tally,
-            own: watch::Sender::default(),
+            own_rollout: watch::Sender::default(),
         }
     }
 
@@ -91,48 +105,54 @@ impl Follower {
     /// Reads all rollouts, and puts them in force here.
     pub(crate) async fn read(&self) -> Result<(), StoreFault> {
         self.introduce_itself().await?;
-        let (mut all, revision) = self.rollouts.all().await?;
+        let (mut rollouts, revision) = self.rollouts.all().await?;
         let neighbours = Placement::of(&self.host).borrow().neighbours.clone();
         for neighbour in &neighbours {
-            all.extend(crate::store::of_neighbour(neighbour).await?);
+            rollouts.extend(crate::store::of_neighbour(neighbour).await?);
         }
         let had_work = |(namespace, id): &App, rollout: &Rollout| {
             let split = self.host.directory.split(&AppName::new(namespace, id).address());
             split.is_some_and(|split| !split.losers.contains(&rollout.version))
         };
-        let gone_back: Vec<_> = all
+        let gone_back: Vec<_> = rollouts
             .iter()
-            .filter(|(app, it)| it.phase() == Phase::RolledBack && had_work(app, it))
+            .filter(|(app, rollout)| rollout.phase() == Phase::RolledBack && had_work(app, rollout))
             .collect();
         self.host.directory.set_splits(
             revision,
-            all.iter().map(|((namespace, id), it)| ((&**id, &**namespace), it.split())),
+            rollouts
+                .iter()
+                .map(|((namespace, id), rollout)| (AppName::new(namespace, id), rollout.split())),
         );
         for ((namespace, id), _) in gone_back {
             self.host.components.load().calls.clear_caches((id, namespace), self.host.world.mono());
         }
-        let own = all.into_iter().find(|(app, _)| *app == self.app).map(|(_, it)| it);
-        let round =
-            own.as_ref().filter(|rollout| rollout.is_running()).map(|rollout| rollout.round);
+        let own_rollout =
+            rollouts.into_iter().find(|(app, _)| *app == self.app).map(|(_, rollout)| rollout);
+        let round = own_rollout
+            .as_ref()
+            .filter(|rollout| rollout.is_running())
+            .map(|rollout| rollout.round);
         self.tally.set_round(
             round,
-            own.as_ref().is_some_and(|rollout| rollout.version == self.version()),
+            own_rollout.as_ref().is_some_and(|rollout| rollout.version == self.version()),
         );
         if let Some(channel) = &self.host.app {
             channel.set_watch(round.map(|_| self.tally.watch(WorkKind::Calls)));
         }
-        self.stand_by(own.as_ref());
-        self.own.send_replace(own);
+        self.stand_by(own_rollout.as_ref());
+        self.own_rollout.send_replace(own_rollout);
         Ok(())
     }
 
     fn stand_by(&self, rollout: Option<&Rollout>) {
         let rank = rollout.map_or(0, |rollout| rollout.rank(&self.version()));
-        let is_ahead = |(version, is_ready): &(String, bool)| {
+        let is_ahead = |Instance { version, is_ready }: &Instance| {
             *is_ready && rollout.is_some_and(|rollout| rollout.rank(version) < rank)
         };
-        let is_on_standby =
-            rank > 0 && instances(&self.host, &self.app).is_none_or(|all| all.iter().any(is_ahead));
+        let is_on_standby = rank > 0
+            && instances(&self.host, &self.app)
+                .is_none_or(|instances| instances.iter().any(is_ahead));
         self.host
             .standby
             .send_if_modified(|standby| std::mem::replace(standby, is_on_standby) != is_on_standby);
@@ -155,7 +175,8 @@ impl Follower {
                 }
             }
         };
-        let checking = self.rollouts.check_workflows(&self.host, &self.app, self.own.subscribe());
+        let checking =
+            self.rollouts.check_workflows(&self.host, &self.app, self.own_rollout.subscribe());
         tokio::select! {
             biased;
             never = reading => never,
@@ -166,7 +187,7 @@ impl Follower {
 
     async fn take_part(&self) -> Infallible {
         let world = &*self.host.world;
-        let mut own = self.own.subscribe();
+        let mut own_rollout = self.own_rollout.subscribe();
         let mut turn = Turn {
             instance: world.random(),
             steady_since: world.mono(),
@@ -174,11 +195,11 @@ impl Follower {
             ..Turn::default()
         };
         loop {
-            let rollout = own.borrow_and_update().clone();
+            let rollout = own_rollout.borrow_and_update().clone();
             let Some(rollout) =
                 rollout.filter(|rollout| rollout.is_running() || !rollout.losers.is_empty())
             else {
-                drop(own.changed().await);
+                drop(own_rollout.changed().await);
                 continue;
             };
             self.stand_by(Some(&rollout));
@@ -194,7 +215,7 @@ impl Follower {
             {
                 turn.steady_since = world.mono();
             }
-            drop(within(world, Deadline::after(world, TURN_INTERVAL), own.changed()).await);
+            drop(within(world, Deadline::after(world, TURN_INTERVAL), own_rollout.changed()).await);
         }
     }
 
@@ -208,7 +229,7 @@ impl Follower {
                 .as_ref()
                 .is_none_or(|channel| channel.is_healthy() && channel.closed_since().is_none());
         let (round, counts) = self.tally.read();
-        let last = turn.reported.as_ref().map(|(_, it)| it);
+        let last = turn.reported.as_ref().map(|(_, report)| report);
         let has_worker = Workflows::of(host).map(|workflows| workflows.workers() > 0);
         if is_due
             || last.is_some_and(|last| has_worker > last.has_worker)
@@ -239,17 +260,14 @@ impl Follower {
             turn.reported = Some((now, report));
         }
         let mut page = None;
-        if let Some(slo) =
-            rollout.slo.as_ref().filter(|_| now.since(turn.slo_read) >= REPORT_INTERVAL)
+        if let Some(slo) = &rollout.slo
+            && now.since(turn.slo_read) >= REPORT_INTERVAL
         {
-            (page, turn.slo_read) = (
-                Box::pin(outrigger_insight::api::slos::page_of(host, slo)).await.ok().flatten(),
-                now,
-            );
+            page = Box::pin(outrigger_insight::api::slos::page_of(host, slo)).await.ok().flatten();
+            turn.slo_read = now;
         }
-        self.rollouts
-            .advance(&self.app, page.as_deref(), now.since(turn.steady_since) >= STEADY_AFTER)
-            .await
+        let is_steady = now.since(turn.steady_since) >= STEADY_AFTER;
+        self.rollouts.advance(&self.app, page.as_deref(), is_steady).await
     }
 
     async fn forget_replaced(&self, rollout: &Rollout, turn: &mut Turn) -> Result<(), StoreFault> {
@@ -257,8 +275,9 @@ impl Follower {
             |version: &String| rollout.phase() == Phase::Done && rollout.old.contains(version);
         let now = self.host.world.mono();
         if !rollout.losers.iter().any(is_replaced)
-            || instances(&self.host, &self.app)
-                .is_none_or(|all| all.iter().any(|(it, _)| is_replaced(it)))
+            || instances(&self.host, &self.app).is_none_or(|instances| {
+                instances.iter().any(|instance| is_replaced(&instance.version))
+            })
         {
             turn.losers_seen = now;
         } else if now.since(turn.losers_seen.max(turn.steady_since)) >= FORGOTTEN_AFTER

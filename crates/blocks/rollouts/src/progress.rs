@@ -61,13 +61,16 @@ impl Rollout {
     pub(crate) fn next(&self, seen: &Seen, now: Wall, page: Option<&str>, is_steady: bool) -> Next {
         if !self.is_running() {
             return Next::Wait(String::new());
-        } else if let Some(version) = &seen.stranger {
+        }
+        if let Some(version) = &seen.stranger {
             return self.holding_back(version).into();
-        } else if Wall(self.since_ms).since(now) > AHEAD_MAX {
+        }
+        if Wall(self.since_ms).since(now) > AHEAD_MAX {
             // The store's time has been set back.
             return Self { baking_since_ms: now.0, ..self.in_phase(self.phase(), seen, now) }
                 .into();
-        } else if is_steady && let Some(next) = self.after_absence(seen, now) {
+        }
+        if is_steady && let Some(next) = self.after_absence(seen, now) {
             return next.into();
         }
         let judge = Judge { rollout: self, seen, trials: self.trials(seen), now, is_steady };
@@ -147,16 +150,18 @@ impl Judge<'_> {
         };
         if self.is_steady && self.since(seen.new.ready) >= timeout {
             return Some(format!("no instance of it was ready for {} s", timeout.as_secs()));
-        } else if rollout.percent() == 0.0 {
+        }
+        if rollout.percent() == 0.0 {
             return None;
-        } else if is_baking && self.lacks_worker() && self.age() >= UNREADY_MAX {
+        }
+        if is_baking && self.lacks_worker() && self.age() >= UNREADY_MAX {
             return Some("it has no worker for the workflows that the old version runs".to_owned());
-        } else if let Some(it) =
-            self.trials.iter().find(|trial| trial.has_hung_for(rollout.overtime()))
+        }
+        if let Some(trial) = self.trials.iter().find(|trial| trial.has_hung_for(rollout.overtime()))
         {
             return Some(format!(
                 "one of its {} has not ended after {} s",
-                it.name,
+                trial.name,
                 rollout.overtime().as_secs()
             ));
         }
@@ -209,11 +214,11 @@ impl Judge<'_> {
             }
             _ if rollout.percent() == 0.0 => return None,
             Some(end) if seen.new.ready.0 < end => format!("the next report of {version}"),
-            _ if let Some(it) = trials.iter().find(|trial| trial.hangs()) => {
-                format!("the end of {} that hang at {version}", it.name)
+            _ if let Some(trial) = trials.iter().find(|trial| trial.hangs()) => {
+                format!("the end of {} that hang at {version}", trial.name)
             }
-            _ if let Some(it) = trials.iter().find(|trial| trial.has_never_ended()) => {
-                format!("the end of the first of the {} at {version}", it.name)
+            _ if let Some(trial) = trials.iter().find(|trial| trial.has_never_ended()) => {
+                format!("the end of the first of the {} at {version}", trial.name)
             }
             _ if phase == Phase::Baking && rollout.bake_ms == 0 => return None,
             _ if count < *outcomes_min => {
@@ -248,12 +253,8 @@ impl Judge<'_> {
             return None;
         }
         let describe = |trial: &Trial| {
-            Some(
-                trial
-                    .suspicion(FAILURES_MIN)
-                    .filter(|comparison| comparison.new.rate() >= ALONE_BAD_MAX)?
-                    .describe(trial.name),
-            )
+            let suspicion = trial.suspicion(FAILURES_MIN)?;
+            (suspicion.new.rate() >= ALONE_BAD_MAX).then(|| suspicion.describe(trial.name))
         };
         let cause = self.trials.iter().find_map(describe)?;
         Some(if self.is_steady && self.since(self.seen.old.ready) >= GONE_AFTER {
@@ -274,10 +275,13 @@ impl Judge<'_> {
         let version = &rollout.version;
         let awaited = match self.trials.iter().find(is_awaited) {
             _ if self.lacks_worker() => format!("a worker of workflows at {version}"),
-            Some(it) if it.new_ever.count < it.needed => {
-                format!("{}: {version} has had {} of {}", it.name, it.new_ever.count, it.needed)
+            Some(trial) if trial.new_ever.count < trial.needed => {
+                format!(
+                    "{}: {version} has had {} of {}",
+                    trial.name, trial.new_ever.count, trial.needed
+                )
             }
-            Some(it) => format!("more {}, since {version} may be worse", it.name),
+            Some(trial) => format!("more {}, since {version} may be worse", trial.name),
             None => return self.begin_check(|trial| trial.is_inconclusive(BAD_MIN)),
         };
         Some(if is_baking {

@@ -39,10 +39,10 @@ impl Rollout {
     pub(crate) fn seen<'a>(&self, reports: impl IntoIterator<Item = &'a Report>) -> Seen {
         let mut seen = Seen::default();
         let mut stays = Vec::new();
-        for report in reports
-            .into_iter()
-            .filter(|report| report.round == self.round && !self.losers.contains(&report.version))
-        {
+        for report in reports {
+            if report.round != self.round || self.losers.contains(&report.version) {
+                continue;
+            }
             let side = if self.is_stranger(&report.version) {
                 seen.stranger = Some(report.version.clone());
                 continue;
@@ -74,7 +74,7 @@ impl Rollout {
 
     /// Whether `version` has appeared while the rollout runs, and is not held back yet.
     pub(crate) fn is_stranger(&self, version: &str) -> bool {
-        let mut known = self.old.iter().chain(&self.losers).chain([&self.version]);
-        self.is_running() && !self.old.is_empty() && known.all(|known| known != version)
+        let mut versions = self.old.iter().chain(&self.losers).chain([&self.version]);
+        self.is_running() && !self.old.is_empty() && versions.all(|listed| listed != version)
     }
 }

@@ -42,8 +42,8 @@ impl Rollouts {
 
     pub(crate) async fn read(&self, app: &App) -> Result<Option<(Rollout, Seen)>, StoreFault> {
         let snapshot = self.0.snapshot(Level::Linearizable).await?;
-        let Some(found) = snapshot.get(&ROLLOUTS.key(app)).await? else { return Ok(None) };
-        let rollout = ROLLOUTS.decode(found.bytes)?;
+        let Some(row) = snapshot.get(&ROLLOUTS.key(app)).await? else { return Ok(None) };
+        let rollout = ROLLOUTS.decode(row.bytes)?;
         let reports = Scan::new(&*snapshot, &REPORTS, REPORTS.range(app)).rows().await?;
         let seen = rollout.seen(reports.iter().map(|report| &report.value));
         Ok(Some((rollout, seen)))
@@ -57,7 +57,7 @@ impl Rollouts {
         new: Option<&Rollout>,
     ) -> Result<bool, StoreFault> {
         let body = |tx: Tx| async move {
-            if tx.get(&ROLLOUTS, app).await?.map(|(it, _)| it).as_ref() != old {
+            if tx.get(&ROLLOUTS, app).await?.map(|(stored, _)| stored).as_ref() != old {
                 return Ok(false);
             }
             match new {
@@ -72,18 +72,18 @@ impl Rollouts {
             tx.making_room();
             Ok::<_, TransactError<StoreFault>>(true)
         };
-        let is_done = self
-            .0
-            .transact(Deadline::after(&**self.0.world(), TIMEOUT), body)
-            .await
-            .map_err(TransactError::into_error)?
-            .0;
-        if let Some(new) = new.filter(|new| is_done && old.is_none_or(|old| old.round != new.round))
+        let deadline = Deadline::after(&**self.0.world(), TIMEOUT);
+        let (is_done, _) =
+            self.0.transact(deadline, body).await.map_err(TransactError::into_error)?;
+        if is_done
+            && let Some(new) = new
+            && old.is_none_or(|old| old.round != new.round)
         {
+            let (_, app_id) = app;
             let phase = new.phase();
             let percent = new.percent();
             tracing::info!(
-                app = app.1,
+                app = app_id,
                 version = new.version,
                 ?phase,
                 percent,
@@ -100,8 +100,9 @@ impl Rollouts {
         instance: u64,
         report: &Report,
     ) -> Result<(), StoreFault> {
+        let (namespace, app_id) = app;
         let body = |tx: Tx| async move {
-            tx.put(&REPORTS, &(app.0.clone(), app.1.clone(), instance), report, None);
+            tx.put(&REPORTS, &(namespace.clone(), app_id.clone(), instance), report, None);
             tx.relaxed();
             tx.making_room();
             Ok::<_, TransactError<StoreFault>>(())

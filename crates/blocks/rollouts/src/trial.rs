@@ -149,25 +149,25 @@ impl Trial {
     /// How a check of this `age` stands. If it `is_over`, a suspicion is enough to fail it.
     pub(crate) fn check(&self, age: Duration, is_over: bool) -> Check {
         // A single job, actor or partition cannot be divided. The version without work is then judged by what it has done before.
-        let has_none = |own: &Outcomes, other: &Outcomes| {
-            own.count == 0 && other.count >= FEW && age >= MOVED_WITHIN
-                || own.count < FEW && is_over
+        let has_none = |version: &Outcomes, other: &Outcomes| {
+            version.count == 0 && other.count >= FEW && age >= MOVED_WITHIN
+                || version.count < FEW && is_over
         };
         let is_old_idle = has_none(&self.old_now, &self.new_now);
         let new =
             if has_none(&self.new_now, &self.old_now) { &self.new_ever } else { &self.new_now };
-        let all = compare(new, if is_old_idle { &self.old_ever } else { &self.old_now });
+        let comparisons = compare(new, if is_old_idle { &self.old_ever } else { &self.old_now });
         let fails = |comparison: &&Comparison| {
             comparison.is_worse()
                 || is_old_idle && comparison.is_worse_than_before()
                 || is_over && self.weighs(comparison, BAD_MIN) && comparison.is_suspect()
         };
-        if let Some(worse) = all.iter().find(fails) {
+        if let Some(worse) = comparisons.iter().find(fails) {
             return Check::Failed(*worse);
         }
         let is_compared =
             self.new_now.count >= self.needed && (is_old_idle || self.old_now.count >= FEW);
-        if is_over || is_compared && !all.iter().any(Comparison::is_inconclusive) {
+        if is_over || is_compared && !comparisons.iter().any(Comparison::is_inconclusive) {
             Check::Passed
         } else {
             Check::Open

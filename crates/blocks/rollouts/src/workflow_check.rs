@@ -127,23 +127,23 @@ impl Rollouts {
         &self,
         host: &Host,
         app: &App,
-        mut own: watch::Receiver<Option<Rollout>>,
+        mut own_rollout: watch::Receiver<Option<Rollout>>,
     ) -> Infallible {
         let Some(workflows) = Workflows::of(host) else { return pending().await };
         loop {
             let version = host.metadata.profile().borrow().version.clone();
-            let current = own.borrow_and_update().clone();
+            let current = own_rollout.borrow_and_update().clone();
             if let Some(rollout) = current
                 && let Some(duty) = rollout.duty_of(&version)
             {
-                let is_settled = |now: &Option<Rollout>| {
-                    now.as_ref().is_none_or(|current| {
+                let is_settled = |latest: &Option<Rollout>| {
+                    latest.as_ref().is_none_or(|current| {
                         current.round != rollout.round
                             || !current.continues(&rollout)
                             || current.duty_of(&version) != Some(duty)
                     })
                 };
-                let settled = async { drop(own.wait_for(is_settled).await) };
+                let settled = async { drop(own_rollout.wait_for(is_settled).await) };
                 let checking = async {
                     workflows.until_worker_connects().await;
                     let checked = match duty {
@@ -163,7 +163,7 @@ impl Rollouts {
                     () = settled => {}
                     () = Box::pin(checking) => {}
                 }
-            } else if own.changed().await.is_err() {
+            } else if own_rollout.changed().await.is_err() {
                 return pending().await;
             }
         }

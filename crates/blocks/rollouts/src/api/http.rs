@@ -3,7 +3,7 @@
 use super::{
     codes,
     messages::{NewRollout, RolloutList, RolloutStatus},
-    operation::{change, fault, named, rollouts, shown, versions},
+    operation::{change, fault, parse_app, ready_versions, rollouts, status_of},
 };
 use crate::tables::{App, Phase};
 use outrigger_kernel::Wall;
@@ -64,56 +64,57 @@ impl Operation for StartRollout {
     type Answer = Json<RolloutStatus>;
 }
 
-fn not_found(app: &App) -> Fault {
-    Fault::new(&codes::NOT_FOUND, format!("{} has had no rollout", app.1))
+fn not_found((_, app_id): &App) -> Fault {
+    Fault::new(&codes::NOT_FOUND, format!("{app_id} has had no rollout"))
 }
 
 async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
-    let app = named(x, &request.path()?[0])?;
-    change(x, &app, |found, _| found.map(|(it, _)| it.clone()).ok_or_else(|| not_found(&app))).await
+    let app = parse_app(x, &request.path()?[0])?;
+    change(x, &app, |stored, _| {
+        stored.map(|(rollout, _)| rollout.clone()).ok_or_else(|| not_found(&app))
+    })
+    .await
 }
 
 async fn list(x: &Exchange<'_>, _: Request<'_, ListRollouts>) -> Result<Json<RolloutList>, Fault> {
     let rollouts = rollouts(x)?;
-    let mut all = Vec::new();
-    for (app, _) in rollouts.all().await.map_err(fault)?.0 {
-        all.extend(
-            rollouts
-                .read(&app)
-                .await
-                .map_err(fault)?
-                .map(|(it, seen)| shown(&app, &it, &seen, rollouts.0.now())),
-        );
+    let (stored, _) = rollouts.all().await.map_err(fault)?;
+    let mut statuses = Vec::new();
+    for (app, _) in stored {
+        if let Some((rollout, seen)) = rollouts.read(&app).await.map_err(fault)? {
+            statuses.push(status_of(&app, &rollout, &seen, rollouts.0.now()));
+        }
     }
-    Ok(Json(RolloutList { rollouts: all }))
+    Ok(Json(RolloutList { rollouts: statuses }))
 }
 
 async fn promote(
     x: &Exchange<'_>,
     request: Request<'_, PromoteRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
-    let app = named(x, &request.path()?[0])?;
+    let app = parse_app(x, &request.path()?[0])?;
     rollouts(x)?.wait_for_workflow_check(&app).await.map_err(fault)?;
     let conflict = |why: String| Err(Fault::new(&codes::CONFLICT, why));
-    change(x, &app, |found, now| match found.ok_or_else(|| not_found(&app))? {
-        (it, _) if it.phase() == Phase::Done => Ok(it.clone()),
-        (it, _) if it.phase() == Phase::RolledBack => {
-            conflict(format!("{} was rolled back: {}", it.version, it.cause()))
+    change(x, &app, |stored, now| match stored.ok_or_else(|| not_found(&app))? {
+        (rollout, _) if rollout.phase() == Phase::Done => Ok(rollout.clone()),
+        (rollout, _) if rollout.phase() == Phase::RolledBack => {
+            conflict(format!("{} was rolled back: {}", rollout.version, rollout.cause()))
         }
-        (it, seen)
-            if it.phase() == Phase::Waiting
-                || !versions(x, &app, true).contains(&it.version)
-                || !seen.new.is_ready(now) && now.since(Wall(it.since_ms)).as_secs() > 1 =>
+        (rollout, seen)
+            if rollout.phase() == Phase::Waiting
+                || !ready_versions(x, &app).contains(&rollout.version)
+                || !seen.new.is_ready(now) && now.since(Wall(rollout.since_ms)).as_secs() > 1 =>
         {
-            conflict(format!("no instance of {} is ready", it.version))
+            conflict(format!("no instance of {} is ready", rollout.version))
         }
-        (it, seen) if it.promotes_unchecked(seen) => {
-            conflict(format!("{} is still replaying the open workflows: try again", it.version))
-        }
-        (it, seen) => Ok(it.promoted(seen, now)),
+        (rollout, seen) if rollout.promotes_unchecked(seen) => conflict(format!(
+            "{} is still replaying the open workflows: try again",
+            rollout.version
+        )),
+        (rollout, seen) => Ok(rollout.promoted(seen, now)),
     })
     .await
 }
@@ -122,41 +123,42 @@ async fn abort(
     x: &Exchange<'_>,
     request: Request<'_, AbortRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
-    let app = named(x, &request.path()?[0])?;
-    change(x, &app, |found, now| match found.ok_or_else(|| not_found(&app))? {
-        (it, _) if it.phase() == Phase::RolledBack => Ok(it.clone()),
-        (it, _)
-            if it.phase() == Phase::Done
-                && !versions(x, &app, true).iter().any(|one| it.old.contains(one)) =>
+    let app = parse_app(x, &request.path()?[0])?;
+    change(x, &app, |stored, now| match stored.ok_or_else(|| not_found(&app))? {
+        (rollout, _) if rollout.phase() == Phase::RolledBack => Ok(rollout.clone()),
+        (rollout, _)
+            if rollout.phase() == Phase::Done
+                && !ready_versions(x, &app).iter().any(|version| rollout.old.contains(version)) =>
         {
             Err(Fault::new(
                 &codes::CONFLICT,
                 format!(
                     "{} has won, and no version that it has replaced is ready; for another, start a rollout",
-                    it.version
+                    rollout.version
                 ),
             ))
         }
-        (it, _) => {
-            let is_alone = versions(x, &app, true).into_iter().eq([it.version.clone()]);
+        (rollout, _) => {
+            let is_alone = ready_versions(x, &app).into_iter().eq([rollout.version.clone()]);
             let more = if is_alone {
                 ", but no other version is ready: start one before you stop it"
             } else {
                 ""
             };
-            Ok(it.rolled_back(format!("an operator aborted it{more}"), now))
+            Ok(rollout.rolled_back(format!("an operator aborted it{more}"), now))
         }
     })
     .await
 }
 
 async fn forget(x: &Exchange<'_>, request: Request<'_, ForgetRollout>) -> Result<Empty, Fault> {
-    let app = named(x, &request.path()?[0])?;
+    let app = parse_app(x, &request.path()?[0])?;
     let rollouts = rollouts(x)?;
-    let (found, _) = rollouts.read(&app).await.map_err(fault)?.ok_or_else(|| not_found(&app))?;
+    let (stored, _) = rollouts.read(&app).await.map_err(fault)?.ok_or_else(|| not_found(&app))?;
     let is_deleted =
-        !found.is_running() && rollouts.replace(&app, Some(&found), None).await.map_err(fault)?;
-    is_deleted
-        .then_some(Empty)
-        .ok_or_else(|| Fault::new(&codes::CONFLICT, "the rollout is running: abort it first"))
+        !stored.is_running() && rollouts.replace(&app, Some(&stored), None).await.map_err(fault)?;
+    if !is_deleted {
+        return Err(Fault::new(&codes::CONFLICT, "the rollout is running: abort it first"));
+    }
+    Ok(Empty)
 }

@@ -22,18 +22,19 @@ use outrigger_server::{
 };
 use std::collections::BTreeSet;
 
-pub(super) fn named(x: &Exchange<'_>, name: &str) -> Result<App, Fault> {
+pub(super) fn parse_app(x: &Exchange<'_>, name: &str) -> Result<App, Fault> {
     let (id, namespace) = name.split_once('.').unwrap_or((name, &x.host.namespace));
     let is_name = !id.is_empty()
         && !namespace.contains('.')
         && name.len() <= 320
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    is_name
-        .then(|| app_of(namespace, id))
-        .ok_or_else(|| malformed("an app is named by its id, or as ID.NAMESPACE"))
+    if !is_name {
+        return Err(malformed("an app is named by its id, or as ID.NAMESPACE"));
+    }
+    Ok(app_of(namespace, id))
 }
 
-pub(super) fn shown(
+pub(super) fn status_of(
     (namespace, id): &App,
     rollout: &Rollout,
     seen: &Seen,
@@ -52,28 +53,32 @@ pub(super) fn shown(
     let has_had = |kind| {
         [&seen.new, &seen.old].iter().any(|side| side.counts.of_work(kind) != Default::default())
     };
-    let outcomes = [("new", &seen.new), ("old", &seen.old)]
-        .into_iter()
-        .filter(|_| rollout.is_running())
-        .flat_map(|(side, it)| {
-            let ready = it.is_ready(now);
-            let of_kind = move |(kind, it): (&str, crate::tables::Outcomes)| VersionOutcomes {
-                side: side.to_owned(),
-                ready,
-                kind: kind.to_owned(),
-                count: it.count,
-                failed: it.failed,
-                p99_ms: it.p99_ms(),
-            };
-            let listed = Kind::ALL.into_iter().filter_map(move |(kind, name)| match kind {
-                Kind::Work(kind) if kind == WorkKind::Calls || has_had(kind) => {
-                    Some((name, it.counts.of_work(kind)))
-                }
-                Kind::Events => Some((name, it.counts.events.clone())),
-                _ => None,
-            });
-            listed.map(of_kind)
-        });
+    let mut outcomes = Vec::new();
+    if rollout.is_running() {
+        for (side_name, side) in [("new", &seen.new), ("old", &seen.old)] {
+            for (kind, kind_name) in Kind::ALL {
+                let counted = match kind {
+                    Kind::Work(kind) if kind == WorkKind::Calls || has_had(kind) => {
+                        side.counts.of_work(kind)
+                    }
+                    Kind::Events => side.counts.events.clone(),
+                    _ => continue,
+                };
+                outcomes.push(VersionOutcomes {
+                    side: side_name.to_owned(),
+                    ready: side.is_ready(now),
+                    kind: kind_name.to_owned(),
+                    count: counted.count,
+                    failed: counted.failed,
+                    p99_ms: counted.p99_ms(),
+                });
+            }
+        }
+    }
+    let waits_for = match rollout.next(seen, now, None, false) {
+        Next::Wait(what) if !what.is_empty() => Some(what),
+        _ => None,
+    };
     RolloutStatus {
         app: AppName::new(namespace, id).address_from(DEFAULT_NAMESPACE),
         version: rollout.version.clone(),
@@ -83,13 +88,9 @@ pub(super) fn shown(
         step: rollout.step + 1,
         started_at: rfc3339(Wall(rollout.started_ms)),
         since: rfc3339(Wall(rollout.since_ms)),
-        waits_for: if let Next::Wait(what) = rollout.next(seen, now, None, false) {
-            Some(what).filter(|text| !text.is_empty())
-        } else {
-            None
-        },
+        waits_for,
         cause: rollout.cause.clone(),
-        outcomes: outcomes.collect(),
+        outcomes,
         losers: rollout.losers.clone(),
     }
 }
@@ -102,19 +103,17 @@ pub(super) async fn change(
 ) -> Result<Json<RolloutStatus>, Fault> {
     let rollouts = rollouts(x)?;
     loop {
-        let found = rollouts.read(app).await.map_err(fault)?;
+        let stored = rollouts.read(app).await.map_err(fault)?;
         let now = rollouts.0.now();
-        let new = change(found.as_ref(), now)?;
-        match &found {
-            Some((old, seen)) if *old == new => return Ok(Json(shown(app, old, seen, now))),
-            _ if rollouts
-                .replace(app, found.as_ref().map(|(it, _)| it), Some(&new))
-                .await
-                .map_err(fault)? =>
-            {
-                return Ok(Json(shown(app, &new, &Seen::default(), now)));
-            }
-            _ => {}
+        let new = change(stored.as_ref(), now)?;
+        if let Some((old, seen)) = &stored
+            && *old == new
+        {
+            return Ok(Json(status_of(app, old, seen, now)));
+        }
+        let old = stored.as_ref().map(|(old, _)| old);
+        if rollouts.replace(app, old, Some(&new)).await.map_err(fault)? {
+            return Ok(Json(status_of(app, &new, &Seen::default(), now)));
         }
     }
 }
@@ -128,8 +127,13 @@ pub(super) fn rollouts<'a>(x: &'a Exchange<'_>) -> Result<&'a Rollouts, Fault> {
     Rollouts::of(x.host).ok_or_else(|| Fault::new(&codes::STORE, "this runtime has no store"))
 }
 
-/// The versions of `app` that have an instance, or a ready one.
-pub(super) fn versions(x: &Exchange<'_>, app: &App, must_be_ready: bool) -> BTreeSet<String> {
-    let all = instances(x.host, app).into_iter().flatten();
-    all.filter(|(_, is_ready)| *is_ready || !must_be_ready).map(|(it, _)| it).collect()
+/// The versions of `app` that have an instance.
+pub(super) fn versions(x: &Exchange<'_>, app: &App) -> BTreeSet<String> {
+    instances(x.host, app).into_iter().flatten().map(|instance| instance.version).collect()
+}
+
+/// The versions of `app` that have a ready instance.
+pub(super) fn ready_versions(x: &Exchange<'_>, app: &App) -> BTreeSet<String> {
+    let ready = instances(x.host, app).into_iter().flatten().filter(|instance| instance.is_ready);
+    ready.map(|instance| instance.version).collect()
 }

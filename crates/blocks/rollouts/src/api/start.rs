@@ -3,7 +3,7 @@
 use super::{
     codes,
     messages::{NewRollout, RolloutStatus},
-    operation::{change, named, versions},
+    operation::{change, parse_app, ready_versions, versions},
 };
 use crate::tables::{Phase, Rollout, Step};
 use outrigger_resilience::rollout::OUTCOMES_MIN;
@@ -67,11 +67,16 @@ pub(super) fn steps(text: &str) -> Result<Vec<Step>, Fault> {
             duration_ms: (time.trim() != "manual").then(|| millis(time)).transpose()?,
         })
     };
-    let all = text.split(',').take(STEPS_MAX + 1).map(step).collect::<Result<Vec<_>, Fault>>()?;
-    let is_valid = all.len() <= STEPS_MAX
-        && all.is_sorted_by(|one, next| one.percent < next.percent)
-        && all.iter().all(|step| (0.0..100.0).contains(&step.percent));
-    is_valid.then_some(all).ok_or_else(|| malformed("there are up to 20 steps, with rising shares below 100 %; the time at 100 % is that of bake"))
+    let steps = text.split(',').take(STEPS_MAX + 1).map(step).collect::<Result<Vec<_>, Fault>>()?;
+    let is_valid = steps.len() <= STEPS_MAX
+        && steps.is_sorted_by(|step, next| step.percent < next.percent)
+        && steps.iter().all(|step| (0.0..100.0).contains(&step.percent));
+    if !is_valid {
+        return Err(malformed(
+            "there are up to 20 steps, with rising shares below 100 %; the time at 100 % is that of bake",
+        ));
+    }
+    Ok(steps)
 }
 
 fn plan(new: NewRollout) -> Result<Rollout, Fault> {
@@ -107,12 +112,13 @@ async fn start(
     x: &Exchange<'_>,
     request: Request<'_, StartRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
-    let app = named(x, &request.path()?[0])?;
+    let app = parse_app(x, &request.path()?[0])?;
+    let (_, app_id) = &app;
     let skips_workflow_check = request.query().skip_workflow_check.get() == Some("true");
     let plan = Rollout { skips_workflow_check, ..plan(request.json().await?)? };
     let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
-    let mut old = versions(x, &app, false);
-    let mut ready = versions(x, &app, true);
+    let mut old = versions(x, &app);
+    let mut ready = ready_versions(x, &app);
     old.remove(&plan.version);
     let is_deployed = ready.remove(&plan.version);
     let mut page = None;
@@ -121,30 +127,27 @@ async fn start(
         page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
         unknown_app = outrigger_insight::api::slos::unknown_app_of(x.host, slo).await?;
     }
-    change(x, &app, |found, now| match found.map(|(it, _)| it) {
-        Some(it) if it.is_running() && repeats(&plan, it) => Ok(it.clone()),
-        Some(it) if it.is_running() => Err(conflict(format!(
+    change(x, &app, |stored, now| match stored.map(|(latest, _)| latest) {
+        Some(latest) if latest.is_running() && repeats(&plan, latest) => Ok(latest.clone()),
+        Some(latest) if latest.is_running() => Err(conflict(format!(
             "another rollout, of {}, is running: wait for it, or abort it",
-            it.version
+            latest.version
         ))),
         // It has all work already, and a loser must not get any back.
-        Some(it)
+        Some(latest)
             if is_deployed
-                && !it.losers.contains(&plan.version)
-                && old.iter().all(|one| it.losers.contains(one)) =>
+                && !latest.losers.contains(&plan.version)
+                && old.iter().all(|version| latest.losers.contains(version)) =>
         {
-            Ok(match it.version == plan.version {
-                true => it.clone(),
-                false => Rollout {
-                    phase: Phase::Done.into(),
-                    losers: it.losers.clone(),
-                    ..plan.after(Some(it), now)
-                },
-            })
+            if latest.version == plan.version {
+                return Ok(latest.clone());
+            }
+            let losers = latest.losers.clone();
+            Ok(Rollout { phase: Phase::Done.into(), losers, ..plan.after(Some(latest), now) })
         }
         _ if old.is_empty() => Err(malformed(&format!(
-            "no instance of {} with another version than {} is running: start the old version, or deploy a first one without a rollout; an app of another namespace is named as ID.NAMESPACE",
-            app.1, plan.version
+            "no instance of {app_id} with another version than {} is running: start the old version, or deploy a first one without a rollout; an app of another namespace is named as ID.NAMESPACE",
+            plan.version
         ))),
         _ if let Some(why) = &unknown_app => Err(malformed(why)),
         _ if let Some(page) = &page => {
