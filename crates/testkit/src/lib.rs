@@ -22,11 +22,5 @@ pub mod runtime;
 pub mod simulate;
 mod surroundings;
 
-use parking_lot::{Mutex, MutexGuard};
-
 /// The code of the failure that an app, or the test runtime, does not get ready.
 const NOT_READY: &str = "OUTR-0046";
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}

@@ -19,14 +19,14 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
         description.push_str("; ");
         description.push_str(&text);
     };
-    let given = |time: Duration| (!time.is_zero()).then_some(time);
-    if let Some(time) = given(cache.fresh_for) {
+    let unless_zero = |time: Duration| (!time.is_zero()).then_some(time);
+    if let Some(time) = unless_zero(cache.fresh_for) {
         add(format!("fresh for {time:?} by default"));
     }
-    if let Some(time) = given(cache.stale_while_revalidate) {
+    if let Some(time) = unless_zero(cache.stale_while_revalidate) {
         add(format!("{time:?} longer while refreshed"));
     }
-    if let Some(time) = given(cache.stale_if_error) {
+    if let Some(time) = unless_zero(cache.stale_if_error) {
         add(format!("{time:?} longer when the target fails"));
     }
     if cache.early != Early::Off {
@@ -36,12 +36,12 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
         let names: Vec<&str> = settings.key_headers.iter().map(|name| name.as_str()).collect();
         add(format!("keyed by {}", names.join(", ")));
     }
-    let all = if settings.coalesce_any {
+    let condition = if settings.coalesce_any {
         "even if the response is not cacheable"
     } else {
         "if the response is cacheable"
     };
-    add(format!("concurrent requests share one call, {all}"));
+    add(format!("concurrent requests share one call, {condition}"));
     description
 }
 
@@ -49,8 +49,8 @@ fn by(by: &LimitKey) -> String {
     let caller = by.caller.then(|| "calling app".to_owned());
     let route = by.route.then(|| "method and path".to_owned());
     let header = by.header.as_ref().map(|name| format!("value of {name}"));
-    let all: Vec<String> = caller.into_iter().chain(route).chain(header).collect();
-    all.join(" and ")
+    let parts: Vec<String> = caller.into_iter().chain(route).chain(header).collect();
+    parts.join(" and ")
 }
 
 pub(super) fn limit(limit: &CallerRateLimit) -> String {
@@ -93,9 +93,12 @@ pub(super) fn fallback(settings: &FallbackSettings) -> String {
 }
 
 fn ranges(statuses: &[RangeInclusive<u16>]) -> String {
-    let statuses = statuses.iter().map(|range| match range.start() == range.end() {
-        true => range.start().to_string(),
-        false => format!("{}-{}", range.start(), range.end()),
+    let statuses = statuses.iter().map(|range| {
+        if range.start() == range.end() {
+            range.start().to_string()
+        } else {
+            format!("{}-{}", range.start(), range.end())
+        }
     });
     let statuses: Vec<String> = statuses.collect();
     statuses.join(",")

@@ -84,11 +84,13 @@ pub struct ActorCalls {
 impl<'a> Policies<'a> {
     /// The policies of these resources.
     pub fn new(resources: Vec<&'a Resiliency>) -> Self {
-        let mut all = Self { resources, ..Self::default() };
-        for ((kind, name), policy) in all.resources.iter().flat_map(|found| &found.policies) {
-            all.defined.entry(*kind).or_default().insert(name, policy);
+        let mut policies = Self { resources, ..Self::default() };
+        for ((kind, name), policy) in
+            policies.resources.iter().flat_map(|resource| &resource.policies)
+        {
+            policies.defined.entry(*kind).or_default().insert(name, policy);
         }
-        all
+        policies
     }
 
     /// Turns the policies off for whose kind and name `is_off` holds.
@@ -155,21 +157,23 @@ impl<'a> Policies<'a> {
 
     /// The policies for calls to actors: first for the types that no target names, then for each target.
     pub fn actors(&self) -> Result<Vec<ActorCalls>, Failure> {
-        let mut all = vec![ActorCalls {
+        let mut policies = vec![ActorCalls {
             actor_type: String::new(),
             policy: self.effective(None, PolicyTarget::Actor)?.policy,
             has_breaker_per_id: false,
             breakers_max: BREAKERS_DEFAULT as usize,
         }];
-        for (actor_type, target) in self.resources.iter().flat_map(|found| &found.targets.actors) {
-            all.push(ActorCalls {
+        for (actor_type, target) in
+            self.resources.iter().flat_map(|resource| &resource.targets.actors)
+        {
+            policies.push(ActorCalls {
                 actor_type: actor_type.clone(),
                 policy: self.effective(Some(&target.policies), PolicyTarget::Actor)?.policy,
                 has_breaker_per_id: target.circuit_breaker_scope != BreakerScope::Type,
                 breakers_max: target.circuit_breaker_cache_size as usize,
             });
         }
-        Ok(all)
+        Ok(policies)
     }
 
     /// The [inbound policy](Self::inbound) of the app `id`, as its channel enforces it.
@@ -188,7 +192,7 @@ impl<'a> Policies<'a> {
     /// The inbound policy of the app `id`, for all its callers, if it has one.
     pub fn inbound(&self, id: &str) -> Result<Option<EffectivePolicy<'a>>, Failure> {
         let targets = || self.resources.iter().rev();
-        let names = targets().find_map(|found| found.targets.apps.get(id)?.inbound.as_ref());
+        let names = targets().find_map(|resource| resource.targets.apps.get(id)?.inbound.as_ref());
         names.map(|names| self.effective(Some(names), PolicyTarget::Inbound)).transpose()
     }
 
@@ -200,7 +204,7 @@ impl<'a> Policies<'a> {
     /// The policies for calls to the app `id`; without an id, for apps that no target names.
     pub fn app(&self, id: Option<&str>) -> Result<EffectivePolicy<'a>, Failure> {
         let mut targets =
-            self.resources.iter().rev().filter_map(|found| found.targets.apps.get(id?));
+            self.resources.iter().rev().filter_map(|resource| resource.targets.apps.get(id?));
         // A target with only an inbound section does not affect outgoing calls.
         let is_called =
             |target: &&AppTarget| target.inbound.is_none() || !target.policies.names.is_empty();
@@ -251,8 +255,8 @@ impl<'a> Policies<'a> {
             None => return None,
         };
         let defined = self.defined.get(&kind)?;
-        let found = names.iter().find_map(|name| defined.get_key_value(name.as_str()));
-        found
+        let policy = names.iter().find_map(|name| defined.get_key_value(name.as_str()));
+        policy
             .map(|(name, policy)| (*name, *policy))
             .filter(|(name, _)| !self.off.contains(&(kind, name)))
     }
@@ -262,40 +266,45 @@ impl<'a> Policies<'a> {
         names: Option<&PolicyNames>,
         target: PolicyTarget,
     ) -> Result<EffectivePolicy<'a>, Failure> {
-        let mut all =
+        let mut effective =
             EffectivePolicy { operations: BREAKERS_DEFAULT, ..EffectivePolicy::default() };
         // A component sees neither the caller nor headers, so all callers count together.
         let knows_callers = !matches!(target, PolicyTarget::Component(..));
-        for kind in PolicyKind::all() {
+        for kind in PolicyKind::effective() {
             let Some((name, chosen)) = self.choose(kind, names, target) else { continue };
-            all.chosen.push((kind, name, &chosen.origin));
-            let policy = &mut all.policy;
+            effective.chosen.push((kind, name, &chosen.origin));
+            let policy = &mut effective.policy;
             match &chosen.settings {
                 PolicySettings::Timeout(timeout) => {
-                    (policy.timeout, policy.overall) = (timeout.attempt, timeout.overall);
-                    (policy.connect, policy.adaptive) = (timeout.connect, timeout.adaptive);
+                    policy.timeout = timeout.attempt;
+                    policy.overall = timeout.overall;
+                    policy.connect = timeout.connect;
+                    policy.adaptive = timeout.adaptive;
                     policy.progressive = timeout.progressive;
                 }
                 PolicySettings::Retry(retry) => {
                     let rules = retry.rules.as_ref();
-                    let mut own = retry.retry.clone();
+                    let mut settings = retry.retry.clone();
                     if target == PolicyTarget::App {
-                        own.matching.http = own.matching.http.or_else(|| FAILURES.http.clone());
-                        own.matching.grpc = own.matching.grpc.or_else(|| FAILURES.grpc.clone());
+                        settings.matching.http =
+                            settings.matching.http.or_else(|| FAILURES.http.clone());
+                        settings.matching.grpc =
+                            settings.matching.grpc.or_else(|| FAILURES.grpc.clone());
                     }
-                    policy.retry = Some(own);
+                    policy.retry = Some(settings);
                     policy.budget = rules.map(|rules| rules.budget);
                     // Component operations have no method that shows whether they are idempotent.
-                    let rules = rules.filter(|_| target == PolicyTarget::App);
-                    policy.restraint = rules.map(|rules| rules.restraint.clone());
-                    all.repeat_all = !retry.idempotent_only;
+                    if target == PolicyTarget::App {
+                        policy.restraint = rules.map(|rules| rules.restraint.clone());
+                    }
+                    effective.repeat_all = !retry.idempotent_only;
                 }
                 PolicySettings::CircuitBreaker(breaker) => {
                     policy.breaker = Some(convert::breaker(breaker)?)
                 }
                 PolicySettings::Bulkhead(bulkhead) => match &bulkhead.shards {
                     Some(shards) if knows_callers => {
-                        all.caller_bulkhead = Some(CallerBulkhead {
+                        effective.caller_bulkhead = Some(CallerBulkhead {
                             by: convert::limit_key(&shards.by),
                             cells: shards.shards,
                         });
@@ -310,7 +319,7 @@ impl<'a> Policies<'a> {
                     if rate.by.is_some() && knows_callers {
                         let by = convert::limit_key(&rate.by);
                         let keys_max = rate.max_keys;
-                        all.limit = Some(CallerRateLimit { by, quota, algorithm, keys_max });
+                        effective.limit = Some(CallerRateLimit { by, quota, algorithm, keys_max });
                     } else {
                         policy.rate = Some(quota);
                     }
@@ -322,26 +331,26 @@ impl<'a> Policies<'a> {
                 }
                 PolicySettings::Throttle(throttle) => policy.throttle = Some(*throttle),
                 PolicySettings::LoadBalancer(balancer) => {
-                    all.balance = Some(balancer.settings.clone());
-                    all.sticky = convert::sticky(balancer);
+                    effective.balance = Some(balancer.settings.clone());
+                    effective.sticky = convert::sticky(balancer);
                 }
                 PolicySettings::Cache(cache) => {
-                    all.cache = Some((name, convert::http_cache(cache)))
+                    effective.cache = Some((name, convert::http_cache(cache)))
                 }
                 PolicySettings::Fallback(policy) => {
                     let what = "a fallback policy cannot be used";
                     let wrong = |why| Failure::new("OUTR-0015", Exit::Usage, what).why(why);
-                    all.fallback = Some((name, convert::fallback(policy).map_err(wrong)?));
+                    effective.fallback = Some((name, convert::fallback(policy).map_err(wrong)?));
                 }
                 PolicySettings::Fault(fault) if fault.enabled => {
                     let rules = fault.rules.clone();
                     let lasts = fault.lasts;
-                    all.faults = Some(FaultSettings { rules, lasts });
+                    effective.faults = Some(FaultSettings { rules, lasts });
                 }
                 PolicySettings::Fault(_) => {}
             }
         }
-        Ok(all)
+        Ok(effective)
     }
 }
 

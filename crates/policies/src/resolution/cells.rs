@@ -9,20 +9,20 @@ use serde_json::Value;
 use std::collections::HashMap;
 
 /// The cells by app id. A mistake would send tenants to a cell without their data, so nothing is passed over.
-pub(super) fn read(given: Option<&Value>) -> Result<HashMap<String, Cells>, Mistake> {
-    let apps = ComponentFields::new(given)
+pub(super) fn read(value: Option<&Value>) -> Result<HashMap<String, Cells>, Mistake> {
+    let apps = ComponentFields::new(value)
         .map_err(|_| Mistake::shape("cells", "be a mapping from app ids"))?;
-    let mut all = HashMap::new();
-    for (app, given) in apps.0 {
-        let cells = of_app(&given).map_err(|mistake| mistake.at(format!("cells.{app}")))?;
-        all.insert(app, cells);
+    let mut by_app_id = HashMap::new();
+    for (app_id, value) in apps.0 {
+        let cells = of_app(&value).map_err(|mistake| mistake.at(format!("cells.{app_id}")))?;
+        by_app_id.insert(app_id, cells);
     }
-    Ok(all)
+    Ok(by_app_id)
 }
 
-fn of_app(given: &Value) -> Result<Cells, Mistake> {
+fn of_app(value: &Value) -> Result<Cells, Mistake> {
     let mut fields =
-        ComponentFields::new(Some(given)).map_err(|_| Mistake::shape("it", "be a mapping"))?;
+        ComponentFields::new(Some(value)).map_err(|_| Mistake::shape("it", "be a mapping"))?;
     let header = fields.text("header")?.and_then(|name| name.trim().parse().ok());
     let hashed = fields.take("hashed").map_or(Some(Vec::new()), |value| texts(&value));
     let pins = fields.take("pins").map(serde_json::from_value).transpose();
@@ -43,5 +43,5 @@ fn of_app(given: &Value) -> Result<Cells, Mistake> {
 
 fn is_name(cell: &str) -> bool {
     !cell.is_empty()
-        && cell.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        && cell.bytes().by_app_id(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }

@@ -18,11 +18,13 @@ pub(super) fn by_name(
     let name = name.map_or_else(|| fields.text("format"), |name| Ok(Some(name)))?;
     let name = name.ok_or(Mistake::Missing("name, such as {id}.apps.example.org"))?;
     let (name, port) = template(&name)?;
-    let own = fields.port()?;
+    let port_field = fields.port()?;
     let dns = fields.dns(world)?;
     let records = fields.text("records")?.unwrap_or_else(|| "address".to_owned());
     match records.to_ascii_lowercase().as_str() {
-        "address" => Ok(Arc::new(DnsApps::hosts(dns, &name, own.or(port).unwrap_or(PEER_PORT)))),
+        "address" => {
+            Ok(Arc::new(DnsApps::hosts(dns, &name, port_field.or(port).unwrap_or(PEER_PORT))))
+        }
         "srv" => Ok(Arc::new(DnsApps::services(dns, &name))),
         _ => Err(Mistake::Value { field: "records", expected: "address or srv", given: records }),
     }
@@ -38,9 +40,9 @@ pub(super) fn cluster(
     let usual = || format!("{{id}}-dapr.{{namespace}}.svc.{domain}.");
     let name = fields.text("template")?.unwrap_or_else(usual);
     let (name, port) = template(&name)?;
-    let own = fields.port()?;
+    let port_field = fields.port()?;
     let dns = fields.dns(world)?;
-    Ok(Arc::new(DnsApps::hosts(dns, &name, own.or(port).unwrap_or(PEER_PORT))))
+    Ok(Arc::new(DnsApps::hosts(dns, &name, port_field.or(port).unwrap_or(PEER_PORT))))
 }
 
 /// Parses a name template into the name, with normalised placeholders for id and namespace, and its optional port.

@@ -76,7 +76,9 @@ pub(super) fn texts(value: &Value) -> Option<Vec<String>> {
     };
     match value {
         Value::String(text) => Some(several(text)),
-        Value::Array(all) => all.iter().map(|one| one.as_str().map(ToOwned::to_owned)).collect(),
+        Value::Array(items) => {
+            items.iter().map(|item| item.as_str().map(ToOwned::to_owned)).collect()
+        }
         _ => None,
     }
 }

@@ -78,8 +78,8 @@ fn instances(text: &str) -> Result<HashMap<String, Vec<Endpoint>>, Mistake> {
         let list = list
             .as_array()
             .ok_or_else(|| Mistake::shape(format!("appInstances.{app}"), "be a list"))?;
-        let read = list.iter().map(|one| {
-            instance(one).map_err(|mistake| mistake.at(format!("an instance of {app}")))
+        let read = list.iter().map(|entry| {
+            instance(entry).map_err(|mistake| mistake.at(format!("an instance of {app}")))
         });
         Ok((app.clone(), read.collect::<Result<_, Mistake>>()?))
     });

@@ -43,10 +43,10 @@ impl Resolution {
             &configuration.name_resolution;
         let has_cells = ComponentFields::new(given.as_ref())
             .is_ok_and(|mut fields| fields.take("cells").is_some());
-        let Some(component) =
-            component.as_deref().filter(|name| !name.is_empty()).or(has_cells.then_some("default"))
-        else {
-            return Ok(Self::default());
+        let component = match component.as_deref() {
+            Some(name) if !name.is_empty() => name,
+            _ if has_cells => "default",
+            _ => return Ok(Self::default()),
         };
         let fail = |reason: Mistake| {
             let what = format!("name resolution by {component} cannot be used");

@@ -57,9 +57,9 @@ impl Exporters {
         world: &Arc<dyn World>,
         outbound: &Arc<OutboundClient>,
     ) -> Result<Arc<dyn TelemetrySink>, Failure> {
-        let mut all = self.0.lock();
+        let mut exporters = self.0.lock();
         if let Some(running) =
-            all.iter().find(|exporter| targets.is_empty() || exporter.targets == targets)
+            exporters.iter().find(|exporter| targets.is_empty() || exporter.targets == targets)
         {
             return Ok(Arc::clone(running) as _);
         }
@@ -67,14 +67,14 @@ impl Exporters {
             return Ok(Arc::new(NoTelemetry));
         }
         let started = Exporter::start(targets, world, outbound)?;
-        all.push(Arc::clone(&started));
+        exporters.push(Arc::clone(&started));
         Ok(started)
     }
 
     /// Stops accepting spans, and waits at most `timeout` until the queued ones are exported.
     pub async fn close(&self, timeout: Duration, world: &dyn World) {
-        let all = self.0.lock().clone();
-        join_all(all.iter().map(|one| one.close(timeout, world))).await;
+        let exporters = self.0.lock().clone();
+        join_all(exporters.iter().map(|exporter| exporter.close(timeout, world))).await;
     }
 }
 
@@ -96,7 +96,9 @@ impl Exporter {
         outbound: &Arc<OutboundClient>,
     ) -> Result<Arc<Self>, Failure> {
         let senders = targets.iter().cloned().map(|target| Sender::new(target, world, outbound));
-        let senders = senders.map(|sender| Ok((sender?, false))).collect::<Result<_, Failure>>()?;
+        let senders = senders
+            .map(|sender| Ok(Destination { sender: sender?, has_failed: false }))
+            .collect::<Result<_, Failure>>()?;
         let (queue, spans) = mpsc::channel(QUEUE_SPANS_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
         let done = CancellationToken::new();
@@ -148,10 +150,10 @@ impl Sender {
     }
 
     /// Exports the spans of one app.
-    async fn send(&mut self, app: &Arc<str>, spans: &[FinishedSpan]) -> Result<(), ExportError> {
+    async fn send(&mut self, app_id: &Arc<str>, spans: &[FinishedSpan]) -> Result<(), ExportError> {
         match self {
-            Self::Otlp(collector) => collector.send(app, spans).await,
-            Self::Zipkin(zipkin) => zipkin.send(app, spans).await,
+            Self::Otlp(collector) => collector.send(app_id, spans).await,
+            Self::Zipkin(zipkin) => zipkin.send(app_id, spans).await,
             Self::Log => {
                 spans.iter().for_each(log);
                 Ok(())
@@ -179,9 +181,14 @@ fn log(span: &FinishedSpan) {
     );
 }
 
+struct Destination {
+    sender: Sender,
+    /// Whether its last export failed, so that an unreachable collector is reported only once.
+    has_failed: bool,
+}
+
 struct Task {
-    /// Each sender, and whether its last export failed, so that an unreachable collector is reported only once.
-    senders: Vec<(Sender, bool)>,
+    senders: Vec<Destination>,
     world: Arc<dyn World>,
     dropped: Arc<AtomicU64>,
 }
@@ -207,16 +214,16 @@ impl Task {
         for span in batch {
             by_app.entry(Arc::clone(&span.app_id)).or_default().push(span);
         }
-        for (app, spans) in by_app {
+        for (app_id, spans) in by_app {
             let count = spans.len();
-            for (sender, failed_before) in &mut self.senders {
-                match sender.send(&app, &spans).await {
-                    Ok(()) => *failed_before = false,
-                    Err(error) if *failed_before => {
+            for Destination { sender, has_failed } in &mut self.senders {
+                match sender.send(&app_id, &spans).await {
+                    Ok(()) => *has_failed = false,
+                    Err(error) if *has_failed => {
                         tracing::debug!(count, %error, "spans were not exported")
                     }
                     Err(error) => {
-                        *failed_before = true;
+                        *has_failed = true;
                         tracing::warn!(
                             count,
                             %error,

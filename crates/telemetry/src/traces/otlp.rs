@@ -75,14 +75,14 @@ impl Otlp {
 
     pub(super) async fn send(
         &mut self,
-        app: &Arc<str>,
+        app_id: &Arc<str>,
         spans: &[FinishedSpan],
     ) -> Result<(), ExportError> {
-        if !self.exporters.contains_key(app) {
-            let made = self.exporter(app)?;
-            self.exporters.insert(Arc::clone(app), made);
+        if !self.exporters.contains_key(app_id) {
+            let made = self.exporter(app_id)?;
+            self.exporters.insert(Arc::clone(app_id), made);
         }
-        let Some(exporter) = self.exporters.get(app) else { return Ok(()) };
+        let Some(exporter) = self.exporters.get(app_id) else { return Ok(()) };
         let batch = || spans.iter().cloned().map(converted).collect::<Vec<_>>();
         let Err(error) = exporter.export(batch()).await else { return Ok(()) };
         match &self.transport {
@@ -97,7 +97,7 @@ impl Otlp {
         }
     }
 
-    fn exporter(&self, app: &str) -> Result<SpanExporter, ExporterBuildError> {
+    fn exporter(&self, app_id: &str) -> Result<SpanExporter, ExporterBuildError> {
         let retries = RetryPolicy::recommended()
             .with_max_retries(RETRIES_MAX)
             .with_initial_delay(FIRST_PAUSE);
@@ -119,7 +119,7 @@ impl Otlp {
                 .with_timeout(self.timeout)
                 .build()?,
         };
-        exporter.set_resource(&resource(app));
+        exporter.set_resource(&resource(app_id));
         Ok(exporter)
     }
 }
@@ -133,13 +133,13 @@ fn headers(named: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
 }
 
 /// The resource that describes the app. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take precedence.
-fn resource(app: &str) -> Resource {
+fn resource(app_id: &str) -> Resource {
     let detected = Resource::builder().build();
     let is_named = detected
         .get(&"service.name".into())
         .is_some_and(|name| !name.as_str().starts_with("unknown_service"));
     let builder = Resource::builder_empty().with_attributes(detected.iter().map(decoded));
-    if is_named { builder.build() } else { builder.with_service_name(app.to_owned()).build() }
+    if is_named { builder.build() } else { builder.with_service_name(app_id.to_owned()).build() }
 }
 
 /// Decodes the percent-encoding of an attribute from the environment, which the SDK leaves as it is.

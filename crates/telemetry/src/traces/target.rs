@@ -93,8 +93,8 @@ fn by_variables(environment: &Environment) -> bool {
 
 fn otlp(environment: &Environment) -> Result<Target, UnsupportedExport> {
     let variable = |what: &str| {
-        let own = environment.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{what}"));
-        own.or_else(|| environment.get(&format!("OTEL_EXPORTER_OTLP_{what}")))
+        let for_traces = environment.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{what}"));
+        for_traces.or_else(|| environment.get(&format!("OTEL_EXPORTER_OTLP_{what}")))
     };
     let headers = variable("HEADERS").unwrap_or_default().split(',').filter_map(|pair| {
         let (name, value) = pair.split_once('=')?;
@@ -132,9 +132,10 @@ fn otlp(environment: &Environment) -> Result<Target, UnsupportedExport> {
 }
 
 fn by_configuration(tracing: &Tracing) -> Vec<Target> {
-    let given = |address: &Option<String>| address.clone().filter(|address| !address.is_empty());
+    let non_empty =
+        |address: &Option<String>| address.clone().filter(|address| !address.is_empty());
     let otel = &tracing.otel;
-    let collector = given(&otel.endpoint_address).map(|address| {
+    let collector = non_empty(&otel.endpoint_address).map(|address| {
         let scheme = if otel.is_secure.unwrap_or(true) { "https" } else { "http" };
         let has_scheme = address.contains("://");
         let endpoint = if has_scheme { address } else { format!("{scheme}://{address}") };
@@ -154,7 +155,7 @@ fn by_configuration(tracing: &Tracing) -> Vec<Target> {
             _ => Target::OtlpGrpc(collector),
         }
     });
-    let zipkin = given(&tracing.zipkin_address).map(Target::Zipkin);
+    let zipkin = non_empty(&tracing.zipkin_address).map(Target::Zipkin);
     let log = tracing.stdout.unwrap_or_default().then_some(Target::Log);
     [collector, zipkin, log].into_iter().flatten().collect()
 }

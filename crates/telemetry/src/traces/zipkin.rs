@@ -30,9 +30,13 @@ impl Zipkin {
     }
 
     /// Sends a batch, and again while the collector says that it is busy.
-    pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), ExportError> {
+    pub(super) async fn send(
+        &self,
+        app_id: &str,
+        spans: &[FinishedSpan],
+    ) -> Result<(), ExportError> {
         let Self { url, http_context: (world, outbound) } = self;
-        let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
+        let spans: Vec<Value> = spans.iter().map(|span| converted(app_id, span)).collect();
         let content = Bytes::from(Value::from(spans).to_string());
         let mut backoff = RETRY_BACKOFF.into_iter();
         loop {
@@ -46,18 +50,26 @@ impl Zipkin {
             if status.is_success() {
                 return Ok(());
             }
-            let pause = backoff.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
-            let pause =
-                pause.ok_or_else(|| ExportError::Refused { url: url.to_string(), status })?;
-            let asked = response.headers().get(header::RETRY_AFTER);
-            let asked =
-                asked.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
-            world.sleep(asked.map_or(pause, |asked| asked.clamp(pause, RETRY_AFTER_MAX))).await;
+            let is_busy = matches!(status.as_u16(), 429 | 502..=504);
+            let pause = match backoff.next() {
+                Some(pause) if is_busy => pause,
+                _ => return Err(ExportError::Refused { url: url.to_string(), status }),
+            };
+            let retry_after = response.headers().get(header::RETRY_AFTER);
+            let retry_after = retry_after
+                .and_then(|value| value.to_str().ok()?.parse().ok())
+                .map(Duration::from_secs);
+            world
+                .sleep(
+                    retry_after
+                        .map_or(pause, |retry_after| retry_after.clamp(pause, RETRY_AFTER_MAX)),
+                )
+                .await;
         }
     }
 }
 
-fn converted(app: &str, span: &FinishedSpan) -> Value {
+fn converted(app_id: &str, span: &FinishedSpan) -> Value {
     let tag = |value: &AttributeValue| match value {
         AttributeValue::Text(text) => text.clone(),
         AttributeValue::Number(number) => number.to_string(),
@@ -80,7 +92,7 @@ fn converted(app: &str, span: &FinishedSpan) -> Value {
         "timestamp": span.start.0.saturating_mul(1000),
         // Zipkin takes 0 for unknown.
         "duration": whole_micros(span.duration).max(1),
-        "localEndpoint": { "serviceName": app },
+        "localEndpoint": { "serviceName": app_id },
         "tags": tags,
     });
     if let Some(parent) = span.parent {

@@ -1,10 +1,7 @@
 //! Settling, and moving the clock from one due time to the next.
 
 use super::{Runtime, app::Stage, error::RouteError};
-use crate::{
-    locked,
-    messages::{TIMEOUTS_PER_MOVE, Unfinished},
-};
+use crate::messages::{TIMEOUTS_PER_MOVE, Unfinished};
 use outrigger_coordination::Sessions;
 use outrigger_kernel::{Deadline, Mono, Wall, World};
 use outrigger_server::clock::rfc3339;
@@ -190,9 +187,8 @@ impl Runtime {
     pub(super) async fn jump(&self, by: Duration) -> Result<(), RouteError> {
         let by = Duration::from_millis(by.as_nanos().div_ceil(TICK.as_nanos()) as u64).max(TICK);
         let apps = self.apps();
-        let has_owner = |session: &str| {
-            !apps.iter().any(|app| locked(&app.abandoned_sessions).contains(session))
-        };
+        let has_owner =
+            |session: &str| !apps.iter().any(|app| app.abandoned_sessions.lock().contains(session));
         // The store is in memory, so this does not wait. It must not yield for fairness either.
         tokio::task::unconstrained(Sessions::prepare_jump(&self.store, by, has_owner)).await?;
         self.world.jump(by);

@@ -29,9 +29,11 @@ impl Externals {
         for resource in resources {
             let url = match &resource.body {
                 Body::HttpEndpoint(endpoint) => endpoint.base_url.parse().ok(),
-                Body::Component(it) if it.type_name.starts_with("bindings.") => {
-                    match it.entry("url").map(|entry| &entry.value) {
-                        Some(ValueSource::Literal(url)) if it.type_name == "bindings.http" => {
+                Body::Component(component) if component.type_name.starts_with("bindings.") => {
+                    match component.entry("url").map(|entry| &entry.value) {
+                        Some(ValueSource::Literal(url))
+                            if component.type_name == "bindings.http" =>
+                        {
                             url.parse().ok()
                         }
                         _ => None,
@@ -54,7 +56,7 @@ impl Externals {
     /// An endpoint or binding that would be real only because it has the host of one that was asked for.
     pub(super) fn real_by_accident(&self, asked_for: &[String]) -> Option<&str> {
         let is_asked_for =
-            |name: &str| asked_for.iter().any(|host| host.eq_ignore_ascii_case(name));
+            |name: &str| asked_for.iter().any(|asked| asked.eq_ignore_ascii_case(name));
         self.named.iter().find_map(|(name, url)| {
             let host = url.as_ref()?.host()?;
             (self.stub_address(host).is_none() && !is_asked_for(host) && !is_asked_for(name))

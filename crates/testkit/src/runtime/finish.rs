@@ -26,19 +26,25 @@ const ACTOR_TIMERS_MAX: usize = 1_000;
 
 /// By name: over how many jumps, and for how long, work has been failing without a break.
 #[derive(Default)]
-struct Failing(BTreeMap<String, (u32, Duration)>);
+struct Failing(BTreeMap<String, Streak>);
+
+#[derive(Clone, Copy, Default)]
+struct Streak {
+    jumps: u32,
+    time: Duration,
+}
 
 impl Failing {
     fn note_jump(&mut self, unfinished: &[Unfinished], by: Duration) {
         let before = std::mem::take(&mut self.0);
         for work in unfinished.iter().filter(|work| work.failing) {
-            let (jumps, time) = before.get(&work.name).copied().unwrap_or_default();
-            self.0.insert(work.name.clone(), (jumps + 1, time + by));
+            let Streak { jumps, time } = before.get(&work.name).copied().unwrap_or_default();
+            self.0.insert(work.name.clone(), Streak { jumps: jumps + 1, time: time + by });
         }
     }
 
     fn is_hopeless(&self, work: &Unfinished) -> bool {
-        let (jumps, time) = self.0.get(&work.name).copied().unwrap_or_default();
+        let Streak { jumps, time } = self.0.get(&work.name).copied().unwrap_or_default();
         work.failing && jumps >= FAILING_JUMPS_MAX && time >= FAILING_TIME_MAX
     }
 }

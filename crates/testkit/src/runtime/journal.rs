@@ -5,7 +5,6 @@ use crate::{
     fault::Fault,
     fault_kind::FaultKind,
     interaction::{Interaction, Kind},
-    locked,
 };
 use bytes::Bytes;
 use http::request::Parts;
@@ -116,7 +115,7 @@ impl Journal {
         head: &Parts,
         payload: &Bytes,
     ) -> Open {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let trace_id =
             header(&head.headers, names::TRACEPARENT).split('-').nth(1).unwrap_or_default();
         interaction.cause = state.cause(&interaction.from, trace_id);
@@ -154,7 +153,7 @@ impl Journal {
 
     /// Records the start of `entry`, which may be a second arrival of an earlier one.
     pub(super) fn open(self: &Arc<Self>, mut entry: Entry) -> Open {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         entry.began = self.world.mono();
         if entry.interaction.kind != Kind::Read {
             state.progressed_at = entry.began;
@@ -168,9 +167,9 @@ impl Journal {
 
     /// All entries in the order of their starts; `None` if some were not kept.
     pub(super) fn entries(&self) -> Option<Vec<Entry>> {
-        let state = locked(&self.state);
-        let all = BTreeMap::from_iter(state.ended.iter().chain(&state.open));
-        (state.bytes <= BYTES_MAX).then(|| all.into_values().cloned().collect())
+        let state = self.state.lock();
+        let entries = BTreeMap::from_iter(state.ended.iter().chain(&state.open));
+        (state.bytes <= BYTES_MAX).then(|| entries.into_values().cloned().collect())
     }
 
     /// The latest interaction that is in flight and does not merely wait.
@@ -181,7 +180,8 @@ impl Journal {
                 && entry.interaction.fault.is_none()
                 && now.since(entry.began) > WAITS_AFTER
         };
-        locked(&self.state)
+        self.state
+            .lock()
             .open
             .values()
             .rfind(|entry| !waits(entry))
@@ -190,20 +190,21 @@ impl Journal {
 
     /// The time since anything but a read has happened.
     pub(super) fn quiet_for(&self) -> Duration {
-        self.world.mono().since(locked(&self.state).progressed_at)
+        self.world.mono().since(self.state.lock().progressed_at)
     }
 
     pub(super) fn note_progress(&self) {
-        locked(&self.state).progressed_at = self.world.mono();
+        self.state.lock().progressed_at = self.world.mono();
     }
 
     pub(super) fn note_jump(&self) {
         self.note_progress();
-        locked(&self.state).awaits_retry = false;
+        self.state.lock().awaits_retry = false;
     }
 
     pub(super) fn latest_callback(&self) -> Option<Interaction> {
-        locked(&self.state)
+        self.state
+            .lock()
             .ended
             .values()
             .map(|entry| &entry.interaction)
@@ -212,38 +213,38 @@ impl Journal {
     }
 
     pub(super) fn awaits_lock(&self) -> bool {
-        locked(&self.state).open.values().any(|entry| entry.interaction.operation == "lock")
+        self.state.lock().open.values().any(|entry| entry.interaction.operation == "lock")
     }
 
     pub(super) fn awaits_retry(&self) -> bool {
-        locked(&self.state).awaits_retry
+        self.state.lock().awaits_retry
     }
 
     pub(super) fn arm(&self, fault: Fault) {
-        locked(&self.state).faults.push(ArmedFault { fault, seen: 0, outage: None });
+        self.state.lock().faults.push(ArmedFault { fault, seen: 0, outage: None });
     }
 
     pub(super) fn pending_faults(&self) -> Vec<Fault> {
-        let state = locked(&self.state);
+        let state = self.state.lock();
         let pending = state.faults.iter().filter(|armed| armed.seen < armed.fault.occurrence.get());
         pending.map(|armed| armed.fault.clone()).collect()
     }
 
     pub(super) fn disarm(&self) {
-        locked(&self.state).faults.clear();
+        self.state.lock().faults.clear();
     }
 
     /// Returns whether there was one.
     pub(super) fn end_outages(&self) -> bool {
-        locked(&self.state).faults.iter_mut().filter_map(|armed| armed.outage.take()).count() > 0
+        self.state.lock().faults.iter_mut().filter_map(|armed| armed.outage.take()).count() > 0
     }
 }
 
 impl State {
-    /// What `app` is handling, if all its handlers that could have sent a request with this trace agree.
-    fn cause(&self, app: &str, trace_id: &str) -> String {
+    /// What the app `app_id` is handling, if all its handlers that could have sent a request with this trace agree.
+    fn cause(&self, app_id: &str, trace_id: &str) -> String {
         let is_handler =
-            |entry: &&Entry| entry.interaction.kind.is_callback() && entry.interaction.to == app;
+            |entry: &&Entry| entry.interaction.kind.is_callback() && entry.interaction.to == app_id;
         let mut handlers = Vec::from_iter(self.open.values().filter(is_handler));
         if handlers.iter().any(|entry| entry.trace_id == trace_id) {
             handlers.retain(|entry| entry.trace_id == trace_id);
@@ -275,7 +276,7 @@ impl Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        let mut state = locked(&self.journal.state);
+        let mut state = self.journal.state.lock();
         let Interaction { kind, status, fault, .. } = self.entry.interaction;
         if kind != Kind::Read {
             state.progressed_at = self.journal.world.mono();

@@ -7,7 +7,7 @@ use super::{
     proxy::{self, Leg},
     supervisor,
 };
-use crate::{locked, messages::AppPorts, surroundings};
+use crate::{messages::AppPorts, surroundings};
 use outrigger_calls::AppProtocol;
 use outrigger_command::failure::Failure;
 use outrigger_server::AppConnection;
@@ -70,7 +70,7 @@ pub(super) async fn start(
         command.env.extend(runtime.surroundings.variables());
         command.env.extend(surroundings::address_variables(api_port, grpc_port));
     }
-    locked(&runtime.apps).push(Arc::clone(&app));
+    runtime.apps.lock().push(Arc::clone(&app));
     supervisor::spawn(runtime, Arc::clone(&app), command);
     Ok(app)
 }

@@ -25,7 +25,7 @@ mod supervisor;
 mod work;
 mod world;
 
-use crate::{NOT_READY, locked, messages::Ready, orphans::Orphans, surroundings::Surroundings};
+use crate::{NOT_READY, messages::Ready, orphans::Orphans, surroundings::Surroundings};
 use app::{App, Stage};
 use clock::WaitLimits;
 use external::Externals;
@@ -296,7 +296,7 @@ impl Runtime {
     }
 
     fn apps(&self) -> Vec<Arc<App>> {
-        locked(&self.apps).clone()
+        self.apps.lock().clone()
     }
 
     fn ready_line(&self) -> Ready {

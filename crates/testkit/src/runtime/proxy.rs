@@ -62,9 +62,9 @@ pub(super) fn serve(runtime: &Arc<Runtime>, listener: TcpListener, leg: Leg) {
                 continue;
             };
             drop(socket.set_nodelay(true));
-            let own = proxy.clone();
+            let handler = proxy.clone();
             let service = service_fn(move |request: Request<Incoming>| {
-                own.clone().handle(request.map(body::streamed))
+                handler.clone().handle(request.map(body::streamed))
             });
             let connection = auto::Builder::new(TokioExecutor::new())
                 .serve_connection(TokioIo::new(socket), service)
@@ -150,6 +150,12 @@ impl Proxy {
         }
     }
 
+    fn kill_app(&self) {
+        if let Some(app) = self.process() {
+            app.kill();
+        }
+    }
+
     async fn with_fault(&self, mut open: Open, head: Parts, content: ReadAhead) -> Outcome {
         let Some(fault) = open.entry.interaction.fault else {
             return self.exchange(&mut open, head, content.into_body()).await;
@@ -172,7 +178,7 @@ impl Proxy {
                 ));
             }
             FaultKind::KillBefore => {
-                self.process().into_iter().for_each(App::kill);
+                self.kill_app();
                 return without_response();
             }
             FaultKind::Late => {
@@ -190,7 +196,7 @@ impl Proxy {
         }
         let outcome = self.exchange(&mut open, head, content.into_body()).await;
         if fault == FaultKind::KillAfter {
-            self.process().into_iter().for_each(App::kill);
+            self.kill_app();
         }
         if fault == FaultKind::LoseResponse { without_response() } else { outcome }
     }

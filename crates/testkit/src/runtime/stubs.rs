@@ -1,7 +1,7 @@
 //! Stubs: responses that a test has given for an app or an external system.
 
 use super::message::json_response;
-use crate::{fault::fits, locked};
+use crate::fault::fits;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE};
 use outrigger_calls::{Body, body};
 use outrigger_resources::json::Json;
@@ -58,12 +58,12 @@ pub(super) struct Stubs(Mutex<Vec<Stub>>);
 
 impl Stubs {
     pub(super) fn add(&self, stub: Stub) {
-        locked(&self.0).push(stub);
+        self.0.lock().push(stub);
     }
 
     /// The stub for a request. Those with `times` are used up in the order in which they were added; of the others the last applies.
     pub(super) fn take(&self, target: &str, method: &Method, path: &str) -> Option<Stub> {
-        let mut stubs = locked(&self.0);
+        let mut stubs = self.0.lock();
         let applies = |stub: &Stub| {
             stub.target == target
                 && fits_method(&stub.method, method.as_str())

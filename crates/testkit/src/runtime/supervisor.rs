@@ -4,7 +4,7 @@ use super::{
     Runtime,
     app::{App, ProcessState, Stage, channel},
 };
-use crate::{locked, surroundings::not_inherited};
+use crate::surroundings::not_inherited;
 use futures_util::future::{join, pending};
 use outrigger_calls::AppProtocol;
 use outrigger_command::{
@@ -123,7 +123,7 @@ impl Supervisor {
                 _ = join(self.watch(pid), pending::<()>()) => continue,
             };
             let ended = self.app.process.send_replace(ProcessState::default());
-            locked(&self.app.abandoned_sessions).extend(ended.sessions);
+            self.app.abandoned_sessions.lock().extend(ended.sessions);
             self.has_listened = self.app.sidecar.is_attached();
             self.streams = ended.streams;
             if ended.is_killed {
@@ -213,8 +213,10 @@ impl Supervisor {
             return;
         }
         let sidecar = &self.app.sidecar;
-        if !sidecar.is_attached() {
-            sidecar.app_port().into_iter().for_each(|port| sidecar.attach(port));
+        if !sidecar.is_attached()
+            && let Some(port) = sidecar.app_port()
+        {
+            sidecar.attach(port);
         }
         sidecar.until_ready().await;
     }

@@ -1,7 +1,6 @@
 //! [`TestWorld`]: the real world, with a wall clock that can jump, and a view of what its tasks wait for.
 
 use super::external::Externals;
-use crate::locked;
 use outrigger_kernel::{
     BoxFuture, Mono, TaskHandle, Wall, World,
     logical::SharedClock,
@@ -75,7 +74,7 @@ impl TestWorld {
     }
 
     pub(super) fn due_times(&self) -> Vec<DueTime> {
-        locked(&self.due_times).iter().filter_map(|due| due.upgrade().as_deref().copied()).collect()
+        self.due_times.lock().iter().filter_map(|due| due.upgrade().as_deref().copied()).collect()
     }
 
     /// The time until the next scheduled work.
@@ -86,7 +85,8 @@ impl TestWorld {
 
     /// The name of some work that is in flight.
     pub(super) fn work_in_flight(&self) -> Option<&'static str> {
-        locked(&self.in_flight)
+        self.in_flight
+            .lock()
             .iter()
             .find(|(_, count)| Arc::strong_count(count) > 1)
             .map(|(what, _)| *what)
@@ -176,7 +176,7 @@ impl Sandbox for TestWorld {
             at: schedule_time(self).plus(wait),
             task: TASK.try_with(|task| *task).ok(),
         });
-        let mut due_times = locked(&self.due_times);
+        let mut due_times = self.due_times.lock();
         due_times.retain(|due| due.strong_count() > 0);
         due_times.push(Arc::downgrade(&due));
         let mut limit =
@@ -199,7 +199,7 @@ impl Sandbox for TestWorld {
     }
 
     fn in_flight(&self, what: &'static str) -> Arc<()> {
-        Arc::clone(locked(&self.in_flight).entry(what).or_default())
+        Arc::clone(self.in_flight.lock().entry(what).or_default())
     }
 
     fn stub_address(&self, name: &str) -> Option<SocketAddr> {

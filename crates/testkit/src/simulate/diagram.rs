@@ -75,7 +75,9 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
             arrow(width, parties.len(), column(&interaction.from), column(&interaction.to));
         line += &format!(" {:.LABEL_WIDTH_MAX$}", interaction.label());
         line.extend(interaction.status.map(|status| format!(" ({status})")));
-        line.extend((row.times > 1).then(|| format!(", {} times", row.times)));
+        if row.times > 1 {
+            line += &format!(", {} times", row.times);
+        }
         line.extend(interaction.fault.map(|fault| format!("   <== {fault}")));
         lines.push(line);
     }

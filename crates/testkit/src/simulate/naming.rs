@@ -145,10 +145,16 @@ fn count(fault: &Fault, run: &[Interaction]) -> usize {
 /// How many of the `earlier` interactions probably came from the same line of code. The second order of a scenario teaches less
 /// than the first.
 fn rank(interaction: &Interaction, earlier: &[Interaction]) -> usize {
-    fn place(it: &Interaction) -> [&str; 5] {
+    fn place(interaction: &Interaction) -> [&str; 5] {
         let first_word =
             |text| str::split(text, is_separator).find(|word| !word.is_empty()).unwrap_or_default();
-        [&it.from, &it.to, &it.operation, first_word(&it.subject), first_word(&it.cause)]
+        [
+            &interaction.from,
+            &interaction.to,
+            &interaction.operation,
+            first_word(&interaction.subject),
+            first_word(&interaction.cause),
+        ]
     }
     earlier.iter().filter(|other| place(other) == place(interaction)).count()
 }

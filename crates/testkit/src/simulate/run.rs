@@ -216,7 +216,9 @@ impl Runner<'_> {
 
         let mut defect = match finished {
             Err(hangs) => Some(hangs),
-            Ok(it) if !it.unfinished.is_empty() => Some(Defect::NeverEnds(it.unfinished)),
+            Ok(finished) if !finished.unfinished.is_empty() => {
+                Some(Defect::NeverEnds(finished.unfinished))
+            }
             Ok(_) => self.check(&runtime).await?,
         };
         let has_background_work = matches!(defect, Some(Defect::Check(_)))
