@@ -30,7 +30,7 @@ use arc_swap::ArcSwap;
 use attributes::AppMetadata;
 use block::Blocks;
 use caller::CallerIdentity;
-use outrigger_calls::{AppChannel, CallPolicy, Directory, Forwarding, Invoker, Opaque};
+use outrigger_calls::{AppChannel, Directory, Forwarding, Inbound, Invoker, Opaque};
 use outrigger_kernel::{AppName, Wall, World};
 use outrigger_resources::Configuration;
 use readiness::Health;
@@ -167,8 +167,8 @@ pub fn storage_name(namespace: &str, app_id: &str) -> String {
 
 impl Host {
     /// Records metrics for the app's inbound policy.
-    pub fn watch_inbound(&self, policy: &CallPolicy) {
-        policy.watch_with(|| {
+    pub fn watch_inbound(&self, inbound: &Inbound) {
+        inbound.watch_with(|| {
             let names = &self.components.load().resiliencies;
             self.metrics.policy_watch(names, format!("app_{}", self.app_id), Direction::Inbound)
         });

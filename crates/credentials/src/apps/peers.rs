@@ -3,7 +3,7 @@
 use super::{hosts::Probes, source::roots_of};
 use futures_util::FutureExt;
 use outrigger_calls::{
-    AppChannel, AppProtocol, CallError, Caller, ClientTls, PeerAddress, PeerConnector,
+    AppChannel, AppProtocol, BoxError, CallError, Caller, ClientTls, PeerAddress, PeerConnector,
     PeerCredentials,
     discovery::{Endpoint, EndpointAddress},
 };
@@ -153,13 +153,13 @@ impl PeerCredentials for Certificates {
         caller: &Caller,
         namespace: &str,
         app_id: &str,
-    ) -> Result<Arc<ClientTls>, String> {
+    ) -> Result<Arc<ClientTls>, BoxError> {
         let workload = self
             .of(&caller.namespace, &caller.app_id)
             .ok_or_else(|| format!("the calling app {} has no identity", caller.app_id))?;
-        let config = workload.calling(namespace, app_id).map_err(|refused| refused.to_string())?;
+        let config = workload.calling(namespace, app_id)?;
         let name = Identity::server_name(namespace, app_id);
-        let tls = ClientTls::mutual(config, &name).map_err(|error| error.to_string())?;
+        let tls = ClientTls::mutual(config, &name)?;
         Ok(tls.until(move |chain| workload.distrusted(chain).map(|refused| refused.explained())))
     }
 }
@@ -210,10 +210,6 @@ impl PeerConnector for PeerChannels {
                 PeerAddress { host: address.ip().to_string(), port: address.port() }
             }
             EndpointAddress::Host(host, port) => PeerAddress { host: host.clone(), port: *port },
-            EndpointAddress::Channel(channel) => {
-                let channel = Arc::clone(channel);
-                return Box::pin(std::future::ready(Ok(channel)));
-            }
         };
         Box::pin(self.channel(app_id, namespace, endpoint))
     }

@@ -220,7 +220,7 @@ async fn keep_probing(
             Err(error) if was_open => {
                 tracing::info!(
                     process,
-                    error,
+                    error = error.to_string(),
                     "a runtime cannot be reached directly; calls to it are relayed"
                 );
                 refused_sockets.add(&process);

@@ -70,7 +70,7 @@ impl Sidecar {
                 (inbound, _) => inbound,
             };
             if let Some(inbound) = &inbound {
-                self.host.watch_inbound(inbound.policy());
+                self.host.watch_inbound(inbound);
             }
             channel.set_inbound(inbound.map(Arc::new));
         }

@@ -76,7 +76,12 @@ type Header = (&'static str, &'static str);
 struct TestCredentials(Arc<Workload>);
 
 impl PeerCredentials for TestCredentials {
-    fn tls(&self, caller: &Caller, namespace: &str, app: &str) -> Result<Arc<ClientTls>, String> {
+    fn tls(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        app: &str,
+    ) -> Result<Arc<ClientTls>, outrigger_calls::BoxError> {
         assert_eq!(caller.app_id, self.0.identity().app_id());
         let config = self.0.calling(namespace, app).unwrap();
         Ok(ClientTls::mutual(config, &Identity::server_name(namespace, app)).unwrap())

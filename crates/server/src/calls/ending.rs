@@ -22,7 +22,7 @@ pub(super) enum Ending {
     /// There was no response.
     Failed { cause: String, nothing_sent: bool },
     /// The response is a substitute, as this value of its header says; the cause follows, if it is known.
-    Degraded(String),
+    Degraded { how: String, is_switched_off: bool },
 }
 
 /// The status in metrics of a call whose caller has left, as nginx logs it.

@@ -89,7 +89,7 @@ impl<'a> ObservedCall<'a> {
             Some(Ending::Failed { cause, .. }) => Outcome::Failed(cause),
             _ if refusal.is_some() => Outcome::of(refusal.as_ref()),
             _ if is_failure(status) => Outcome::Failed(&status),
-            Some(Ending::Degraded(how)) => Outcome::Degraded(how),
+            Some(Ending::Degraded { how, .. }) => Outcome::Degraded(how),
             None => Outcome::Ok,
         };
         let target = match &callee.target {
@@ -161,6 +161,10 @@ impl<'a> ObservedCall<'a> {
                 .map_or(0, |retry| retry.max_retries.unwrap_or(u32::MAX).saturating_add(1)),
             was_resent_unsafely: callee.log.was_resent_unsafely(),
             is_namespace_guessed: false,
+            is_switched_off: matches!(
+                callee.ending.get(),
+                Some(Ending::Degraded { is_switched_off: true, .. })
+            ),
         }
     }
 

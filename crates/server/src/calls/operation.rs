@@ -251,7 +251,10 @@ pub(crate) fn record_result(
         Ok(response) => response.headers().get(&DEGRADED).map(|how| {
             let cause = response.extensions().get::<ReplacedFailure>();
             let cause = cause.map(|cause| format!(", after: {}", cause.0)).unwrap_or_default();
-            Ending::Degraded(format!("{}{cause}", String::from_utf8_lossy(how.as_bytes())))
+            Ending::Degraded {
+                how: format!("{}{cause}", String::from_utf8_lossy(how.as_bytes())),
+                is_switched_off: outrigger_calls::is_switched_off(response.headers()),
+            }
         }),
     };
     if let Some(ending) = ending {

@@ -106,7 +106,7 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
         let channel = Arc::clone(channel);
         Box::new(move |deadline| {
             let channel = Arc::clone(&channel);
-            Box::pin(async move { app_service::probe(&channel, deadline).await })
+            Box::pin(async move { Ok(app_service::probe(&channel, deadline).await?) })
         })
     } else {
         let slash = if check.path.starts_with('/') { "" } else { "/" };
@@ -121,7 +121,7 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
             let result = result.await;
             host.metrics.probed(result.is_ok(), host.world.mono().since(started));
             let mut history = history_of(&host);
-            history.failure = result.clone().err();
+            history.failure = result.as_ref().err().map(ToString::to_string);
             if result.is_ok() {
                 history.last_success = Some(host.world.wall());
             }

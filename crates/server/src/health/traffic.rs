@@ -140,10 +140,7 @@ fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
         *reason = reason.take().or(why);
     };
     let of_calls = components.calls.all();
-    let inbound = host.app.as_ref().and_then(|app| app.inbound());
-    let of_app = inbound.as_ref().map(|inbound| (&*host.app_id, inbound.policy()));
-    for (target, policy) in of_calls.iter().map(|(name, policy)| (&**name, &**policy)).chain(of_app)
-    {
+    for (target, policy) in &of_calls {
         if let Some(breaker) = policy.target_breaker() {
             look(target, "calls", breaker);
         }

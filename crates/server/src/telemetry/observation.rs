@@ -130,6 +130,8 @@ pub struct CallFacts {
     pub was_resent_unsafely: bool,
     /// Whether the callee was named by its id alone and was not found, so that its namespace is taken to be the caller's.
     pub is_namespace_guessed: bool,
+    /// Whether a feature flag has asked for the substitute that answered it.
+    pub is_switched_off: bool,
 }
 
 impl<'a> Observation<'a> {
