@@ -35,7 +35,7 @@ use crate::{
     identity,
     marks::{LEVEL, REDIRECTS, UPGRADE},
     outbound::FirstHop,
-    outcome::{CallKind, Classify, final_result},
+    outcome::{CallKind, Classify, final_result, grpc_class, http_class},
 };
 use http::{Method, Response};
 use outrigger_kernel::{Deadline, Mono, World};
