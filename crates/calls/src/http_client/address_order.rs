@@ -36,9 +36,9 @@ impl AddressOrder {
         self.lost.retain(|(_, until)| now < *until);
         let (last, mut first): (Vec<_>, Vec<_>) =
             addresses.into_iter().partition(|address| self.has_lost(*address));
-        let own = first.iter().position(|address| Some(*address) == home);
-        if let Some(own) = own {
-            first.rotate_left(own);
+        let home_index = first.iter().position(|address| Some(*address) == home);
+        if let Some(index) = home_index {
+            first.rotate_left(index);
         } else if !first.is_empty() {
             let start = self.next % first.len();
             first.rotate_left(start);

@@ -19,7 +19,7 @@ use super::{
     http1_body::{Http1Body, ResponseBody},
     http2::{self, Http2Connection},
     idle_timeout::{IdleTimeout, with_idle_timeout},
-    pool::{Connection, Pool},
+    pool::{Connection, Pool, Reuse},
     proxy_route::ProxyError,
 };
 use crate::{Body, BoxError, CallError, Phase, Timeouts, body, marks};
@@ -54,23 +54,24 @@ impl Pool {
         Box::pin(async move {
             outgoing.write_time_left(timeouts, &**self.world());
             let mut permit = permit;
-            let mut fresh = false;
+
             let due = timeouts.due();
             // An unknown outcome would use up its key, or be final.
             let is_critical = outgoing.head.headers.contains_key(&IDEMPOTENCY_KEY)
                 || outgoing.head.extensions.get::<crate::SentOnce>().is_some();
+            let mut reuse = if is_critical { Reuse::Recent } else { Reuse::Any };
             loop {
                 if due.is_some_and(|due| due.expired(self.world().mono())) {
                     return Err(self.timeout_error(Phase::Turn));
                 }
-                let connection = self.connection((fresh, is_critical), timeouts).await?;
+                let connection = self.connection(reuse, timeouts).await?;
                 let result = match connection {
-                    Connection::Http1(connection, reused) => {
-                        self.exchange_http1(connection, reused, outgoing, timeouts, &mut permit)
+                    Connection::Http1 { connection, is_reused } => {
+                        self.exchange_http1(connection, is_reused, outgoing, timeouts, &mut permit)
                             .await
                     }
                     Connection::Http2(connection) => {
-                        self.exchange_http2(&connection, fresh, outgoing, timeouts, &mut permit)
+                        self.exchange_http2(&connection, reuse, outgoing, timeouts, &mut permit)
                             .await
                     }
                 };
@@ -84,7 +85,7 @@ impl Pool {
                     }
                     Ok(response) => return Ok(response),
                     Err(Next::Fail(error)) => return Err(error),
-                    Err(Next::Retry) => fresh = true,
+                    Err(Next::Retry) => reuse = Reuse::Never,
                 }
             }
         })
@@ -194,12 +195,18 @@ impl Pool {
     async fn exchange_http2(
         &self,
         connection: &Http2Connection,
-        fresh: bool,
+        reuse: Reuse,
         outgoing: &mut Outgoing,
         timeouts: Timeouts,
         permit: &mut Option<Permit>,
     ) -> Result<Response<Body>, Next> {
-        let spare = (!fresh).then(|| (outgoing.head.headers.clone(), outgoing.upload.replay()));
+        let spare = match reuse {
+            Reuse::Any | Reuse::Recent => {
+                Some((outgoing.head.headers.clone(), outgoing.upload.replay()))
+            }
+            // This is the second try, and there is no third.
+            Reuse::Never => None,
+        };
         let head = self.request_for_http2(outgoing).map_err(Next::Fail)?;
         let bodiless = *head.method() == Method::HEAD;
         let bytes_read = connection.bytes_read();
@@ -329,9 +336,9 @@ fn timeouts_for(headers: &HeaderMap, timeouts: Timeouts) -> Timeouts {
 
 /// Over HTTP/2 a browser sends each cookie as a field of its own, and HTTP/1.1 has one field for all (RFC 9113, 8.2.3).
 fn join_cookies(headers: &mut http::HeaderMap) {
-    let all = headers.get_all(COOKIE);
-    if all.iter().nth(1).is_some() {
-        let joined = all.iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(&b"; "[..]);
+    let cookies = headers.get_all(COOKIE);
+    if cookies.iter().nth(1).is_some() {
+        let joined = cookies.iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(&b"; "[..]);
         headers.extend(HeaderValue::from_bytes(&joined).map(|cookie| (Some(COOKIE), cookie)));
     }
 }

@@ -20,18 +20,18 @@ pub(super) async fn connect_first<T, F: Future<Output = io::Result<T>>>(
     connect: impl Fn(SocketAddr) -> F,
 ) -> io::Result<(SocketAddr, T)> {
     let mut rest = alternating(addresses).into_iter().take(ADDRESSES_MAX).peekable();
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    let mut trying = FuturesUnordered::new();
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut attempts = FuturesUnordered::new();
     loop {
         if let Some(address) = rest.next() {
             let attempt = connect(address);
-            trying.push(async move { (address, attempt.await) });
+            attempts.push(async move { (address, attempt.await) });
         }
         let ended = match rest.peek() {
-            None => trying.next().await,
+            None => attempts.next().await,
             Some(_) => {
                 let next_begins = Deadline::after(world, STAGGER);
-                match within(world, next_begins, trying.next()).await {
+                match within(world, next_begins, attempts.next()).await {
                     Ok(ended) => ended,
                     Err(_) => continue,
                 }
@@ -39,8 +39,8 @@ pub(super) async fn connect_first<T, F: Future<Output = io::Result<T>>>(
         };
         match ended {
             Some((address, Ok(connected))) => return Ok((address, connected)),
-            Some((_, Err(error))) => last = error,
-            None => return Err(last),
+            Some((_, Err(error))) => last_error = error,
+            None => return Err(last_error),
         }
     }
 }
@@ -48,13 +48,13 @@ pub(super) async fn connect_first<T, F: Future<Output = io::Result<T>>>(
 /// The same addresses, with families alternating; within a family in the order they came.
 fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first_is_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
-    let (one, other): (Vec<_>, Vec<_>) =
+    let (first_family, second_family): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == first_is_v6);
-    let mut one = one.into_iter();
-    let mut other = other.into_iter();
+    let mut first_family = first_family.into_iter();
+    let mut second_family = second_family.into_iter();
     let mut mixed = Vec::new();
     loop {
-        let pair = [one.next(), other.next()];
+        let pair = [first_family.next(), second_family.next()];
         if pair == [None, None] {
             return mixed;
         }

@@ -47,7 +47,7 @@ pub(crate) struct Host {
     /// Resolves the name; with `None` the system resolver does, for each connection.
     dns: Option<DnsClient>,
     /// The cached addresses, after the first lookup.
-    known: OnceLock<Discovery>,
+    discovery: OnceLock<Discovery>,
     order: Mutex<AddressOrder>,
     /// How often the address family was chosen.
     choices: AtomicU64,
@@ -67,7 +67,7 @@ impl Host {
         scope: impl Into<Reach>,
         dns: Option<DnsClient>,
     ) -> Arc<Self> {
-        let known = OnceLock::new();
+        let discovery = OnceLock::new();
         let order = Mutex::default();
         let choices = AtomicU64::new(0);
         Arc::new(Self {
@@ -75,7 +75,7 @@ impl Host {
             port,
             scope: scope.into(),
             dns,
-            known,
+            discovery,
             order,
             choices,
         })
@@ -109,8 +109,8 @@ impl Host {
             };
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
-        let own = home.and_then(OnceLock::get).copied();
-        let candidates = self.order.lock().sort(addresses.clone(), own, world.mono());
+        let home_address = home.and_then(OnceLock::get).copied();
+        let candidates = self.order.lock().sort(addresses.clone(), home_address, world.mono());
         let tried = Mutex::new(Vec::new());
         let connect = |address| {
             tried.lock().push(address);
@@ -127,7 +127,7 @@ impl Host {
             }
             Err(error) => {
                 // The host's addresses may have changed.
-                if let Some(discovery) = self.known.get() {
+                if let Some(discovery) = self.discovery.get() {
                     discovery.refresh();
                 }
                 Err(error)
@@ -138,8 +138,8 @@ impl Host {
     /// The addresses that calls are spread over: all of the chosen family. Empty before the first connection, and for a
     /// host given as an IP address.
     pub(crate) fn spread(&self) -> Vec<SocketAddr> {
-        let Some(known) = self.known.get() else { return Vec::new() };
-        let addresses = addresses(&known.present());
+        let Some(discovery) = self.discovery.get() else { return Vec::new() };
+        let addresses = addresses(&discovery.present());
         let order = self.order.lock();
         let answers =
             |address: &SocketAddr| self.is_in_scope(*address) && order.is_chosen(*address);
@@ -148,8 +148,8 @@ impl Host {
 
     /// A number that changes with [`Host::spread`].
     pub(crate) fn version(&self) -> u64 {
-        let known = self.known.get().map_or(0, |known| known.present().version);
-        known.wrapping_add(self.choices.load(Ordering::Acquire))
+        let version = self.discovery.get().map_or(0, |discovery| discovery.present().version);
+        version.wrapping_add(self.choices.load(Ordering::Acquire))
     }
 
     async fn resolve(
@@ -161,12 +161,12 @@ impl Host {
             Some(dns) if self.name.parse::<IpAddr>().is_err() => dns,
             _ => return super::resolve(&self.name, self.port, &**world).await,
         };
-        let known = self.known.get_or_init(|| {
+        let discovery = self.discovery.get_or_init(|| {
             let source = Arc::new(DnsSource::hosts(dns.clone(), &self.name, self.port));
             let settings = DiscoverySettings::default();
             Discovery::start(Arc::clone(world), source, settings, |_| {})
         });
-        let set = known.current(Deadline::after(&**world, timeout)).await;
+        let set = discovery.current(Deadline::after(&**world, timeout)).await;
         let addresses = addresses(&set);
         match &set.stale {
             Some(error) if addresses.is_empty() => Err(io::Error::other(error.to_string())),

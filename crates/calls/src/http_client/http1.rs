@@ -245,8 +245,8 @@ impl http_body::Body for RequestBody {
                 Poll::Ready(Some(Err("the request body ended early".into())))
             }
             Poll::Ready(frame) => {
-                let last = frame.as_ref().is_none_or(|f| {
-                    f.as_ref().is_ok_and(|frame| frame.is_trailers() || self.upload.is_end())
+                let last = frame.as_ref().is_none_or(|result| {
+                    result.as_ref().is_ok_and(|frame| frame.is_trailers() || self.upload.is_end())
                 });
                 if last {
                     self.end(None);

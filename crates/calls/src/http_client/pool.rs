@@ -93,7 +93,7 @@ impl PoolSettings {
 /// How many unused HTTP/1.1 connections are kept.
 const IDLE_HTTP1_MAX: usize = 256;
 /// Common servers close a connection after two or five idle seconds. A request that crosses that has an unknown outcome.
-const CRITICAL_IDLE_MAX: Duration = Duration::from_secs(1);
+const RECENT_IDLE_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of HTTP/2 connections; further streams queue on the existing ones.
 const HTTP2_MAX: usize = 16;
 /// A connection unused for longer than this is checked before it is used. On a busy one that would cost a system
@@ -132,9 +132,18 @@ pub(crate) struct Pool {
 
 /// A connection for one exchange.
 pub(super) enum Connection {
-    /// An HTTP/1.1 connection, and whether it was used before.
-    Http1(Box<Http1Connection>, bool),
+    Http1 { connection: Box<Http1Connection>, is_reused: bool },
     Http2(Http2Connection),
+}
+
+/// Which pooled connections an exchange may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    Any,
+    /// None that the server may be about to close.
+    Recent,
+    /// None: it gets a new one.
+    Never,
 }
 
 impl Pool {
@@ -200,20 +209,20 @@ impl Pool {
         Box::pin(async move { self.connector.probe(&self.world).await })
     }
 
-    /// A connection for one exchange: a pooled one, or a new one if there is none or if `fresh`. An exchange that is `critical`
-    /// gets none that the server may be about to close.
+    /// A connection for one exchange: a pooled one that `reuse` allows, or else a new one.
     pub(super) async fn connection(
         self: &Arc<Self>,
-        (fresh, critical): (bool, bool),
+        reuse: Reuse,
         timeouts: Timeouts,
     ) -> Result<Connection, CallError> {
+        let fresh = reuse == Reuse::Never;
         if !fresh && let Some(connection) = self.usable_http2() {
             return Ok(Connection::Http2(connection));
         }
         let permit = self.permit(timeouts).await?;
-        if !fresh && let Some(mut connection) = self.idle(critical) {
+        if !fresh && let Some(mut connection) = self.idle(reuse) {
             connection.permit = permit;
-            return Ok(Connection::Http1(connection, true));
+            return Ok(Connection::Http1 { connection, is_reused: true });
         }
         // Boxed: a TLS handshake is large and rare, and would otherwise enlarge every call's future.
         let connecting = Box::pin(self.connect(fresh));
@@ -231,7 +240,7 @@ impl Pool {
             Err(_) => self.record_connect_failure(),
         }
         let mut connected = connected?;
-        if let Connection::Http1(connection, _) = &mut connected {
+        if let Connection::Http1 { connection, .. } = &mut connected {
             connection.permit = permit;
         }
         Ok(connected)
@@ -254,8 +263,11 @@ impl Pool {
         // 20% jitter, so that connections opened together do not close together.
         let share = (self.world.random() >> 32) as f64 / f64::from(u32::MAX);
         let factor = 0.8 + 0.4 * share;
-        let age_max = self.settings.age_max.into_iter().chain(is_other_address.then_some(LAST_FOR));
-        let age = age_max.min().map(|age| now.plus(age.mul_f64(factor)));
+        let mut age_max = self.settings.age_max;
+        if is_other_address {
+            age_max = Some(age_max.map_or(LAST_FOR, |age| age.min(LAST_FOR)));
+        }
+        let spent_at = age_max.map(|age| now.plus(age.mul_f64(factor)));
         let exchanges = self.settings.exchanges_max.map(|count| {
             #[expect(
                 clippy::cast_possible_truncation,
@@ -267,7 +279,7 @@ impl Pool {
             about.max(1)
         });
         Lifetime {
-            spent_at: age.unwrap_or(Mono(u64::MAX)),
+            spent_at: spent_at.unwrap_or(Mono(u64::MAX)),
             exchanges: exchanges.unwrap_or(u64::MAX),
         }
     }
@@ -300,7 +312,7 @@ impl Pool {
             && self.world.mono().0 < self.unavailable_until.load(Ordering::Relaxed)
     }
 
-    fn idle(&self, critical: bool) -> Option<Box<Http1Connection>> {
+    fn idle(&self, reuse: Reuse) -> Option<Box<Http1Connection>> {
         if self.protocol == Protocol::Http2 {
             return None;
         }
@@ -308,7 +320,9 @@ impl Pool {
             let connection = self.idle_http1.lock().pop_back()?;
             let now = self.world.mono();
             let unused = now.since(connection.used);
-            if unused >= self.settings.idle_for || critical && unused >= CRITICAL_IDLE_MAX {
+            if unused >= self.settings.idle_for
+                || reuse == Reuse::Recent && unused >= RECENT_IDLE_MAX
+            {
                 // The most recently used connection is too old, so all are.
                 self.idle_http1.lock().clear();
                 return None;
@@ -361,9 +375,9 @@ impl Pool {
         let _connecting = connecting.map_err(|_| self.timeout_error(Phase::Connection))?;
         // Another call may have opened a connection while this one waited for the lock.
         let is_new_enough = |connection: &Http2Connection| !fresh || connection.opened() >= before;
-        let made =
+        let pooled =
             self.usable_http2().filter(|connection| is_new_enough(connection) || self.is_full());
-        match made {
+        match pooled {
             Some(connection) => Ok(Connection::Http2(connection)),
             None => {
                 self.pace().await;
@@ -403,7 +417,8 @@ impl Pool {
         self.is_http1.store(true, Ordering::Relaxed);
         let lifetime = self.lifetime(connected.is_other_address);
         let connection = Http1Connection::open(connected.io, lifetime, self.world.mono()).await;
-        Ok(Connection::Http1(connection.map_err(|error| broken(error.into()))?, false))
+        let connection = connection.map_err(|error| broken(error.into()))?;
+        Ok(Connection::Http1 { connection, is_reused: false })
     }
 
     /// Returns a connection to the pool for the next exchange, if it can take one.
@@ -430,13 +445,13 @@ impl Pool {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
-        let me = Arc::downgrade(self);
+        let weak_pool = Arc::downgrade(self);
         let world = Arc::clone(&self.world);
         let pause = self.settings.idle_for;
         let sweep = async move {
             loop {
                 world.sleep(pause).await;
-                let Some(pool) = me.upgrade() else { return };
+                let Some(pool) = weak_pool.upgrade() else { return };
                 if pool.sweep() {
                     return;
                 }
@@ -452,7 +467,9 @@ impl Pool {
         let mut http1 = self.idle_http1.lock();
         let mut http2 = self.http2.lock();
         http1.retain(|connection| !stale(connection.used));
-        http2.retain(|s| !s.is_gone() && (s.streams() > 0 || !stale(s.used())));
+        http2.retain(|connection| {
+            !connection.is_gone() && (connection.streams() > 0 || !stale(connection.used()))
+        });
         let empty = http1.is_empty() && http2.is_empty();
         if empty {
             self.sweeping.store(false, Ordering::Release);

@@ -76,8 +76,8 @@ impl Outgoing {
         timeouts: Timeouts,
         world: &dyn World,
     ) -> Result<(), CallError> {
-        let known = self.upload.length().is_some_and(|length| length <= REPLAY_BYTES_MAX as u64);
-        if !known || self.upload.replayable() {
+        let is_small = self.upload.length().is_some_and(|length| length <= REPLAY_BYTES_MAX as u64);
+        if !is_small || self.upload.replayable() {
             return Ok(());
         }
         if let Upload::Stream { first, rest } = std::mem::replace(&mut self.upload, Upload::Gone) {
@@ -213,9 +213,9 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Removes the headers that pass a test. One pass over a message's few headers is cheaper than hashing each name that might be there.
 pub fn remove_headers(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) -> bool) {
-    let mut found = headers.keys().filter(|name| is_removed(name)).cloned();
-    let Some(first) = found.next() else { return };
-    for name in found.collect::<Vec<_>>().into_iter().chain([first]) {
+    let mut removed = headers.keys().filter(|name| is_removed(name)).cloned();
+    let Some(first) = removed.next() else { return };
+    for name in removed.collect::<Vec<_>>().into_iter().chain([first]) {
         headers.remove(name);
     }
 }

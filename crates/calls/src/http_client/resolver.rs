@@ -56,13 +56,13 @@ async fn fresh_or_known(
         Some(known) if known.late.strong_count() > 0 => return Ok(known.addresses.clone()),
         known => known.map(|known| known.addresses.clone()),
     };
-    let (give, answer) = oneshot::channel();
+    let (sender, answer) = oneshot::channel();
     let running = Arc::new(());
     let owned = name.to_owned();
     let late = Arc::downgrade(&running);
     // A task, so that an answer is remembered even if it comes late.
     let looking = async move {
-        drop(give.send(remember(owned, lookup.await)));
+        drop(sender.send(remember(owned, lookup.await)));
         drop(running);
     };
     drop(world.spawn("name lookup", Box::pin(looking)));
@@ -70,7 +70,9 @@ async fn fresh_or_known(
     if let Ok(Ok(answer)) = within(world, Deadline::after(world, LOOKUP_TIMEOUT), answer).await {
         return answer;
     }
-    names().get_mut(name).into_iter().for_each(|known| known.late = late.clone());
+    if let Some(entry) = names().get_mut(name) {
+        entry.late = late;
+    }
     Ok(known)
 }
 

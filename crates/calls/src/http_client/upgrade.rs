@@ -5,7 +5,7 @@ use super::{
     Outgoing, Upload,
     admission::Permit,
     idle_timeout::{IdleTimeout, with_idle_timeout},
-    pool::{Connection, Pool},
+    pool::{Connection, Pool, Reuse},
 };
 use crate::{Body, CallError, Phase, Timeouts, body, marks, observed_body::observed};
 use http::{
@@ -26,7 +26,8 @@ impl Pool {
         permit: Permit,
     ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
         Box::pin(async move {
-            let Connection::Http1(connection, _) = self.connection((true, false), timeouts).await?
+            let Connection::Http1 { connection, .. } =
+                self.connection(Reuse::Never, timeouts).await?
             else {
                 let reason = "an upgrade needs HTTP/1.1, and it speaks HTTP/2";
                 return Err(CallError::BadTarget { target: self.name().to_owned(), reason });
