@@ -79,9 +79,9 @@ fn mark_tag(headers: &mut HeaderMap) {
     if let Some(tag) = headers.get_mut(header::ETAG)
         && !tag.as_bytes().starts_with(b"W/")
         && let Some(start) = tag.as_bytes().strip_suffix(b"\"")
-        && let Ok(own) = HeaderValue::from_bytes(&[start, TAG_ENDING.as_bytes()].concat())
+        && let Ok(marked) = HeaderValue::from_bytes(&[start, TAG_ENDING.as_bytes()].concat())
     {
-        *tag = own;
+        *tag = marked;
     }
 }
 

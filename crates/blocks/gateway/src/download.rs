@@ -41,8 +41,6 @@ struct Watched {
     _listed: Tracked<Arc<Download>>,
 }
 
-impl Download {}
-
 fn downloads(host: &Host) -> &Tracker<Arc<Download>> {
     host.part().get_or_init(Tracker::default)
 }
@@ -65,23 +63,19 @@ pub(crate) fn watch(host: &Host, backend: &str, body: &mut Body) {
 }
 
 pub(crate) fn end_stalled(host: &Host) {
-    let all = downloads(host).select(|download| Some(Arc::clone(download)));
+    let listed = downloads(host).select(|download| Some(Arc::clone(download)));
     let mut by_backend = BTreeMap::<&str, Vec<_>>::new();
-    for download in &all {
-        by_backend
-            .entry(&download.backend)
-            .or_default()
-            .extend(download.state.lock().unread_since.map(|since| (since, download)));
+    for download in &listed {
+        if let Some(since) = download.state.lock().unread_since {
+            by_backend.entry(&download.backend).or_default().push((since, download));
+        }
     }
     for (backend, mut unread) in by_backend {
         let is_endpoint =
             host.components.load().endpoints.iter().any(|endpoint| endpoint == backend);
         unread.sort_by_key(|(since, _)| *since);
-        unread.truncate(unread.len().saturating_sub(if is_endpoint {
-            OF_ENDPOINT_MAX
-        } else {
-            OF_APP_MAX
-        }));
+        let waiting_max = if is_endpoint { OF_ENDPOINT_MAX } else { OF_APP_MAX };
+        unread.truncate(unread.len().saturating_sub(waiting_max));
         unread.retain(|(since, _)| host.world.mono().since(*since) >= STALLED_AFTER);
         if !unread.is_empty() {
             tracing::warn!(

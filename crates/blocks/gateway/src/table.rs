@@ -363,14 +363,12 @@ impl Site {
             if !is_attached {
                 continue;
             }
-            let names = route
-                .hostnames
-                .iter()
-                .map(|hostname| pattern(hostname))
-                .chain(route.hostnames.is_empty().then_some(""));
-            let served: BTreeSet<_> = names
-                .filter(|name| covers(name, listener_pattern) || covers(listener_pattern, name))
-                .collect();
+            let mut served: BTreeSet<_> =
+                route.hostnames.iter().map(|hostname| pattern(hostname)).collect();
+            if route.hostnames.is_empty() {
+                served.insert("");
+            }
+            served.retain(|name| covers(name, listener_pattern) || covers(listener_pattern, name));
             for name in served {
                 hosts.0.entry(name.to_owned()).or_default().all.extend(entries.iter().cloned());
                 unused.remove(&resource.head.name);

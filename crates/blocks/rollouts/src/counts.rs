@@ -112,9 +112,11 @@ impl Outcomes {
         }
     }
 
-    pub(crate) fn sum<'a>(all: impl IntoIterator<Item = &'a Self>) -> Self {
+    pub(crate) fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut sum = Self::default();
-        all.into_iter().for_each(|outcomes| sum.add(outcomes));
+        for outcomes in parts {
+            sum.add(outcomes);
+        }
         sum
     }
 

@@ -200,12 +200,13 @@ impl<'a> Audit<'a> {
     fn is_below_open_rule(&self, written: Written<'_>, one: &Match) -> bool {
         let Some(open) = self.open_prefixes.get(&placement(written)) else { return false };
         let path = one.path.trim_start_matches('^').trim_end_matches('/');
-        let ends = path.match_indices('/').map(|(end, _)| end);
+        let is_open_up_to = |end: usize| {
+            backends(written.rule).any(|backend| open.contains(&(backend, &path[..end])))
+        };
         // An open rule has its own prefix among them.
         let is_own_prefix_wider = self.guard_of(written).is_some() && is_part_of_its_prefix(one);
-        ends.chain(is_own_prefix_wider.then_some(path.len())).any(|end| {
-            backends(written.rule).any(|backend| open.contains(&(backend, &path[..end])))
-        })
+        path.match_indices('/').any(|(end, _)| is_open_up_to(end))
+            || (is_own_prefix_wider && is_open_up_to(path.len()))
     }
 
     fn is_of_other_gateway(&self, route: &Route) -> bool {
