@@ -35,7 +35,7 @@ pub(crate) struct Forward<'a> {
 
 /// The app's runtime refuses the other callbacks. It cannot refuse these over gRPC, where it is called through one of them.
 pub(crate) fn is_of_runtime(path: &CanonicalPath) -> bool {
-    let may_be = path.as_str().as_bytes().get(1).is_some_and(|byte| br"dD%;\".contains(it));
+    let may_be = path.as_str().as_bytes().get(1).is_some_and(|byte| br"dD%;\".contains(byte));
     may_be
         && FoldedPath::all(path.as_str()).any(|folded| {
             folded.is_reserved() && folded.as_str().starts_with(crate::api::RUNTIME_NAME)

@@ -52,9 +52,9 @@ impl Default for OutboundSettings {
 
 /// Calls external services, keeping connections to each.
 pub struct OutboundClient {
-    settings: OutboundSettings,
+    pub(crate) settings: OutboundSettings,
     world: Arc<dyn World>,
-    dns: DnsClient,
+    pub(crate) dns: DnsClient,
     proxies: Proxies,
     /// For streamed bodies that a redirect may ask for again.
     retry_memory: RetryMemory,

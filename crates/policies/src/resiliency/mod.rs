@@ -270,7 +270,7 @@ impl<'a> Policies<'a> {
             EffectivePolicy { operations: BREAKERS_DEFAULT, ..EffectivePolicy::default() };
         // A component sees neither the caller nor headers, so all callers count together.
         let knows_callers = !matches!(target, PolicyTarget::Component(..));
-        for kind in PolicyKind::effective() {
+        for kind in PolicyKind::all() {
             let Some((name, chosen)) = self.choose(kind, names, target) else { continue };
             effective.chosen.push((kind, name, &chosen.origin));
             let policy = &mut effective.policy;

@@ -43,5 +43,5 @@ fn of_app(value: &Value) -> Result<Cells, Mistake> {
 
 fn is_name(cell: &str) -> bool {
     !cell.is_empty()
-        && cell.bytes().by_app_id(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        && cell.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }

@@ -242,6 +242,6 @@ pub(crate) async fn post(host: Arc<Host>, url: ServiceUrl, json: String) -> Resu
     match Box::pin(url.send(host.invoker.outbound(), request, deadline)).await {
         Ok(response) if response.status().is_success() => Ok(()),
         Ok(response) => Err(PostError::Refused(response.status())),
-        Err(error) => Err(PostError::NoResponse(error.into())),
+        Err(error) => Err(PostError::NoResponse(error)),
     }
 }

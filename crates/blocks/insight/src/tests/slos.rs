@@ -90,7 +90,8 @@ async fn each_change_reaches_a_webhook_that_was_unavailable_once_and_in_order() 
         let post = |_, json: String| -> outrigger_kernel::BoxFuture<'static, _> {
             let body: Value = serde_json::from_str(&json).unwrap();
             posted.lock().extend(is_up.then(|| body["status"].clone()));
-            Box::pin(async move { is_up.then_some(()).ok_or_else(|| "it answered 500".to_owned()) })
+            let refused = alerts::PostError::Refused(http::StatusCode::INTERNAL_SERVER_ERROR);
+            Box::pin(async move { if is_up { Ok(()) } else { Err(refused) } })
         };
         alerts::notify(&slos, slos.evaluate(None).await.unwrap(), &post).await;
     };
@@ -145,7 +146,9 @@ async fn one_process_sends_alerts_until_it_vanishes() {
 fn slow_and_degraded_operations_are_bad_if_the_slo_says_so() {
     let mut calls = edge(EdgeKind::Call, "till", "POST /pay", 10, 1);
     calls.counts.degraded = vec![2];
-    let tally = |more| Objective::new("a", &spec(more)).unwrap().tally("shop", &calls);
+    let tally = |more| {
+        Objective::new("a", &spec(more)).unwrap().tally(&StorageName::from_text("shop"), &calls)
+    };
     for (more, bad) in [
         (json!({}), 1),
         (json!({ "degraded": "bad" }), 3),
@@ -179,7 +182,8 @@ fn an_operation_may_be_written_as_in_a_request_or_an_access_list() {
     let others = ["/*", "/k/*.pdf", "/k/x{rest}"].map(|operation| (operation, false));
     for (operation, is_watched) in watching.map(|it| (it, true)).into_iter().chain(others) {
         let spec = spec(json!({ "calls": { "app": "till", "operation": operation } }));
-        let tally = Objective::new("a", &spec).unwrap().tally("shop", &calls);
+        let tally =
+            Objective::new("a", &spec).unwrap().tally(&StorageName::from_text("shop"), &calls);
         assert_eq!(tally.is_some(), is_watched, "{operation}");
     }
 }
@@ -256,7 +260,10 @@ fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
         &seen,
         Naming { app: &StorageName::from_text("shop"), objectives: &objectives },
     );
-    let tally: Tally = edges.iter().filter_map(|edge| objectives[0].tally("shop", edge)).sum();
+    let tally: Tally = edges
+        .iter()
+        .filter_map(|edge| objectives[0].tally(&StorageName::from_text("shop"), edge))
+        .sum();
     assert_eq!(tally.bad, 3_000);
 }
 
@@ -276,7 +283,13 @@ fn the_history_of_a_new_slo_has_no_failures_without_their_successes() {
         (edges.clone(), all)
     };
     let tally = |(edges, all): (Vec<_>, u64)| -> (Tally, u64) {
-        (edges.iter().filter_map(|edge| objectives[0].tally("shop", edge)).sum(), all)
+        (
+            edges
+                .iter()
+                .filter_map(|edge| objectives[0].tally(&StorageName::from_text("shop"), edge))
+                .sum(),
+            all,
+        )
     };
     add(users(0..1_000, 9, 0), &[]);
     assert_eq!(tally(add(users(0..1_000, 0, 1), &[])), (Tally { total: 2_000, bad: 200 }, 10_000));
