@@ -14,14 +14,8 @@ use outrigger_kernel::{
     Wall,
     disk::{Disk, DiskFile, Room},
 };
-use std::{
-    fmt,
-    io::{self, ErrorKind::Unsupported, SeekFrom},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, io::{self, ErrorKind::Unsupported, SeekFrom}, sync::{Arc, atomic::{AtomicBool, Ordering::Relaxed}}};
 
 /// Files whose names begin so hold no data. They are not encrypted, since a store has to read them without the private key.
 pub(crate) const MANIFEST: &str = "BACKUP";
@@ -151,7 +145,7 @@ enum Stream {
 
 impl File {
     fn stream(&self) -> MutexGuard<'_, Stream> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

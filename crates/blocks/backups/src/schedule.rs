@@ -10,7 +10,7 @@ use crate::{
     take::{self, Engine, PIN_LIFETIME},
 };
 use outrigger_engine_local::{BackupError, Goal, Local};
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, whole_millis};
 use outrigger_keyspace::{Level, Space};
 use outrigger_namespaces::erasure;
 use outrigger_work::{LEASE, Slot, Slots, pins, until_done};
@@ -254,7 +254,7 @@ impl Schedule {
     async fn record(&self, change: impl Fn(&mut Status)) {
         let attempt = |status: &mut Status| {
             status.interval_ms =
-                u64::try_from(self.settings.interval.as_millis()).unwrap_or(u64::MAX);
+                whole_millis(self.settings.interval);
             status.attempt_ms = self.space.now().0;
             change(status);
         };

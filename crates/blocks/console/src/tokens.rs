@@ -6,11 +6,8 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError};
 use outrigger_work::{Scan, until_done};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
 
 /// The most tokens of a store.
 pub(crate) const TOKENS_MAX: usize = 1_000;
@@ -177,5 +174,5 @@ async fn forget_when_revoked(space: Space, hash: Bytes, known: Weak<Mutex<KnownT
 }
 
 fn lock(known: &Mutex<KnownTokens>) -> MutexGuard<'_, KnownTokens> {
-    known.lock().unwrap_or_else(PoisonError::into_inner)
+    known.lock()
 }

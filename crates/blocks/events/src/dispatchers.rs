@@ -8,14 +8,8 @@ use crate::{
     delivery::{Command, CommandSender, SETTLING_MAX, commands},
 };
 use outrigger_kernel::{Deadline, TaskHandle, World, within};
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio::sync::{mpsc::UnboundedReceiver, oneshot};
 
 /// Topic and group.
@@ -147,6 +141,6 @@ impl Dispatchers {
     }
 
     fn running(&self) -> MutexGuard<'_, HashMap<GroupName, RunningDispatcher>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 }

@@ -22,10 +22,8 @@ use crate::{
 use outrigger_kernel::{Deadline, Mono, logical, within};
 use outrigger_keyspace::{Record, Space, Stamp, Write};
 use outrigger_work::idempotency::Receipt;
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, HashMap}, sync::Arc};
 
 /// Most topics in [`KnownTopics`]; beyond, it is cleared.
 const KNOWN_TOPICS_MAX: usize = 10_000;
@@ -197,11 +195,11 @@ struct KnownTopics(Mutex<HashMap<Box<str>, Arc<TopicKeys>>>);
 
 impl KnownTopics {
     fn get(&self, topic: &str) -> Option<Arc<TopicKeys>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
+        self.0.lock().get(topic).cloned()
     }
 
     fn insert(&self, topic: &str, keys: Arc<TopicKeys>) {
-        let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.0.lock();
         if topics.len() >= KNOWN_TOPICS_MAX {
             topics.clear();
         }

@@ -15,12 +15,8 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use std::{
-    collections::{HashMap, VecDeque},
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{HashMap, VecDeque}, fmt, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a receive waits for more messages after the first.
@@ -253,7 +249,7 @@ impl LeaseState {
 
 impl Leases {
     fn state(&self) -> MutexGuard<'_, LeaseState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Leases a message to the first receive that wants more.

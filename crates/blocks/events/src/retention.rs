@@ -6,11 +6,8 @@
 use crate::tables::{DeadLetterLimit, RETENTIONS, Retention, millis};
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_work::{Scan, once::remember};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
 
 /// How long the settings of an app apply after it has last run.
 const KEPT: Duration = Duration::from_secs(30 * 86_400);
@@ -100,7 +97,7 @@ impl Retentions {
     }
 
     fn own(&self) -> MutexGuard<'_, BTreeMap<String, Retention>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

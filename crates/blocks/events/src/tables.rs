@@ -39,7 +39,7 @@
 
 use crate::message::NewMessage;
 use bytes::Bytes;
-use outrigger_kernel::{Wall, logical::HybridStamp};
+use outrigger_kernel::{Wall, logical::HybridStamp, whole_millis};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
 use prost::encoding;
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
@@ -755,5 +755,5 @@ mod tests;
 
 /// A duration as the records store it.
 pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    whole_millis(duration)
 }

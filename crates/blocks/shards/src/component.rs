@@ -6,10 +6,7 @@ use outrigger_server::{
     hold::held_store,
     problems::{ListedProblem, Severity, command_line},
 };
-use std::{
-    sync::{Arc, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
+use std::{sync::{Arc, OnceLock, Weak}, time::Duration};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The shards behind the state store of the same name.
@@ -77,7 +74,7 @@ impl ShardedComponent {
                 .about("target", name)
         };
         if let Some((since, cause)) =
-            store.trouble.lock().unwrap_or_else(PoisonError::into_inner).lasting(host.world.wall())
+            store.trouble.lock().lasting(host.world.wall())
         {
             let what = format!("a shard of {name} cannot be used, and no keys can move");
             all.push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));

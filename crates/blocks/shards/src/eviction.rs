@@ -2,7 +2,7 @@
 
 use crate::{Sharded, refusals::refused};
 use outrigger_state::GetError;
-use std::{collections::BTreeMap, convert::Infallible, sync::PoisonError, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 /// How often the shards are asked.
 const ASKED_EVERY: Duration = Duration::from_secs(30);
@@ -14,7 +14,7 @@ impl Sharded {
     }
 
     pub(crate) fn evicting(&self) -> BTreeMap<String, String> {
-        self.evicting.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.evicting.lock().clone()
     }
 
     /// An existing store becomes the first shard whatever its settings, and operators change them.
@@ -30,7 +30,7 @@ impl Sharded {
                 }
                 found.insert(shard.clone(), why);
             }
-            *self.evicting.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            *self.evicting.lock() = found;
             self.world.sleep(ASKED_EVERY).await;
         }
     }

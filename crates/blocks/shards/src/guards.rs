@@ -14,13 +14,8 @@ use outrigger_state::{
 };
 use outrigger_work::{Streak, planted::Bug};
 use serde::{Deserialize, Serialize};
-use std::{
-    borrow::Cow,
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{borrow::Cow, collections::BTreeMap, fmt, sync::{Arc, OnceLock}, time::Duration};
 
 /// The timeout of a request to a shard that no app waits for.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -139,7 +134,7 @@ impl Sharded {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     pub(crate) fn known_map(&self) -> Option<Arc<Map>> {

@@ -12,12 +12,7 @@ use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::Mono;
 use outrigger_state::{Change, Delete, GetError, Listed, StoredKey};
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    sync::PoisonError,
-    time::Duration,
-};
+use std::{collections::{BTreeMap, BTreeSet}, convert::Infallible, time::Duration};
 
 /// The pause between two looks at the shards.
 const POLL: Duration = Duration::from_secs(1);
@@ -68,7 +63,7 @@ impl Sharded {
             let began = self.world.wall();
             let result = Box::pin(self.work(mover, &mut seen)).await;
             {
-                let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut trouble = self.trouble.lock();
                 match &result {
                     Ok(_) => trouble.has_worked_since(began),
                     Err(error) => trouble.fail(self.world.wall(), error.to_string()),

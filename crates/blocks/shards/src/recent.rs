@@ -1,11 +1,8 @@
 //! [`Recent`]: a sample of this runtime's requests, from which a survey tells the busy shard keys.
 
 use outrigger_kernel::{Mono, World};
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, time::Duration};
 
 /// One of so many requests is noted.
 const NOTED_ONE_IN: u64 = 16;
@@ -33,7 +30,7 @@ impl Recent {
 
     /// The shard keys of the requests that still count; none if they are too few.
     pub(crate) fn sample(&self, world: &dyn World) -> Vec<String> {
-        let mut requests = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut requests = self.0.lock().clone();
         requests.retain(|(at, _)| world.mono().since(*at) < RECENT);
         if requests.len() < SAMPLE_MIN {
             return Vec::new();

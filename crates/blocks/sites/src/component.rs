@@ -9,12 +9,8 @@ use outrigger_server::{
 };
 use outrigger_state::Store;
 use outrigger_work::{Slot, Slots};
-use std::{
-    collections::BTreeSet,
-    convert::Infallible,
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, convert::Infallible, sync::{Arc, OnceLock, Weak}, time::Duration};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How often the status is read for metrics and problems.
@@ -176,7 +172,7 @@ impl Shared {
                 false => format!("another runtime calls this site {other} for {store}; both have the same data, writer and resets"),
             });
             let known = std::mem::replace(
-                &mut *self.disagreement.lock().unwrap_or_else(PoisonError::into_inner),
+                &mut *self.disagreement.lock(),
                 found.clone(),
             );
             if let Some(what) = found.filter(|it| known.as_ref() != Some(it)) {
@@ -192,7 +188,7 @@ impl Shared {
             if let Some((status, host)) = status.as_ref().zip(host.upgrade()) {
                 metrics::record(&host.metrics, &self.site.settings.store, status);
             }
-            *self.status.lock().unwrap_or_else(PoisonError::into_inner) = status;
+            *self.status.lock() = status;
             self.site.world().sleep(WATCHED_EVERY).await;
         }
     }
@@ -200,7 +196,7 @@ impl Shared {
     pub(crate) fn problems(&self, host: &Host) -> Vec<ListedProblem> {
         let store = &*self.site.settings.store;
         let app = host.storage_name();
-        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = self.status.lock();
         let peers = status
             .iter()
             .flat_map(|it| &it.peers)
@@ -240,7 +236,7 @@ impl Shared {
                 .cause("a clock of this site has been ahead, and the time of a store never goes back")
                 .next("outrigger clock show")
         });
-        let disagreement = self.disagreement.lock().unwrap_or_else(PoisonError::into_inner).clone().map(|what| {
+        let disagreement = self.disagreement.lock().clone().map(|what| {
             ListedProblem::new(Severity::Error, "site-settings-differ", &app, what)
                 .cause("components of one name are one store, in all apps and namespaces that share Outrigger's store")
                 .next("give them the same site and peers, or another name")
@@ -250,7 +246,7 @@ impl Shared {
 
     fn shared_name(&self, app: &str) -> Option<ListedProblem> {
         let (name, found_at) =
-            self.site.shared_name.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+            self.site.shared_name.lock().clone()?;
         if self.site.world().mono().since(found_at) > SHARED_NAME_REPORTED {
             return None;
         }

@@ -15,7 +15,7 @@ use outrigger_kernel::{
 };
 use outrigger_keyspace::{KeyRange, Tx};
 use prost::Message as _;
-use std::{collections::BTreeSet, convert::Infallible, sync::PoisonError, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 /// The shortest pause between two acknowledgements.
 const ACKNOWLEDGED_EVERY: Duration = Duration::from_millis(250);
@@ -99,7 +99,7 @@ impl Site {
         if self.look().await?.state.positions.get(&peer.site).is_none_or(|it| it.site == peer.id) {
             return Ok(());
         }
-        *self.shared_name.lock().unwrap_or_else(PoisonError::into_inner) =
+        *self.shared_name.lock() =
             Some((peer.site.clone(), self.world().mono()));
         let why = format!("two running sites are called {}: stop or rename one", peer.site);
         tracing::error!(store = self.settings.store, "{why}");

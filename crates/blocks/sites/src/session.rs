@@ -15,10 +15,8 @@ use outrigger_state::{
     expiry,
 };
 use prost::Message;
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 
 /// The header with the number of a key's siblings.
 const SIBLINGS: &str = "outrigger-siblings";
@@ -53,7 +51,7 @@ impl Session {
     }
 
     fn seen(&self) -> MutexGuard<'_, Option<(Vector, usize)>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     async fn note(&self, context: Vector, siblings: usize) {

@@ -10,11 +10,8 @@ use crate::{
 use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, OnceLock},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::{Arc, OnceLock}, time::Duration};
 
 /// The timeout of a transaction that no app has set one for.
 const TIMEOUT: Duration = Duration::from_secs(30);

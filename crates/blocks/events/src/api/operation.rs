@@ -36,12 +36,8 @@ use outrigger_server::{
 };
 use outrigger_work::idempotency::Receipt;
 use serde_json::value::RawValue;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt, sync::{Arc, OnceLock}, time::Duration};
 use tonic::Code;
 
 /// The metadata entries that delay an event.
@@ -603,7 +599,7 @@ impl<'a> Topic<'a> {
         // The result of each message, once they differ.
         let count = messages.len();
         let results = &Mutex::new(Vec::new());
-        let results = || results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = || results.lock();
         let publishing = |due| {
             let mut open = if once { std::mem::take(&mut messages) } else { messages.clone() };
             let mut known = results().clone().into_iter();

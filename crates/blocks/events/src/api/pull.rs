@@ -18,11 +18,8 @@ use outrigger_server::{
     http::{Exchange, Request, answer::Json, json::parse_object},
     routes,
 };
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 routes! {
@@ -100,7 +97,7 @@ impl Pullers {
     }
 
     fn all(&self) -> MutexGuard<'_, Vec<(PullSource, Arc<Puller>)>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 
     fn get_or_insert(

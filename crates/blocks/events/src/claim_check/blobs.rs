@@ -9,12 +9,8 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{Record, Space, StoreFault, Write};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, fmt, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Most concurrent requests to the blob store for one publish, delivery or collection.
@@ -170,6 +166,6 @@ impl ClaimChecks {
     }
 
     fn configured(&self) -> MutexGuard<'_, Configured> {
-        self.configured.lock().unwrap_or_else(PoisonError::into_inner)
+        self.configured.lock()
     }
 }

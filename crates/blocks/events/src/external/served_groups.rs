@@ -1,9 +1,7 @@
 //! The groups that this runtime reads as at an external broker. Only their dead letters are redriven.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::VecDeque, sync::Arc};
 
 /// How many groups are remembered as served, beside the component's own.
 const GROUPS_MAX: usize = 1_000;
@@ -32,6 +30,6 @@ impl ServedGroups {
     }
 
     fn subscribed(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.subscribed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subscribed.lock()
     }
 }

@@ -1,9 +1,7 @@
 //! The group that the component of each app names. By this a new group is known to replace an earlier one.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 
 /// By app.
 #[derive(Default)]
@@ -11,11 +9,11 @@ pub(crate) struct ComponentGroups(Mutex<BTreeMap<String, String>>);
 
 impl ComponentGroups {
     pub(crate) fn set(&self, app: &str, group: &str) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.insert(app.to_owned(), group.to_owned());
     }
 
     pub(crate) fn of(&self, app: &str) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(app).cloned()
+        self.0.lock().get(app).cloned()
     }
 }

@@ -12,16 +12,8 @@ use crate::{
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, future::select};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Stamp;
-use std::{
-    collections::HashMap,
-    future::pending,
-    io,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, future::pending, io, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// The timeout for receiving the join frame, and for sending its response.
@@ -190,7 +182,7 @@ impl Member {
     }
 
     fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Vec<Verdict>>>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     fn judged(&self, judged: Verdicts) {

@@ -11,10 +11,8 @@ use crate::{
     tables::GroupKeys,
 };
 use outrigger_kernel::{Deadline, within};
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -89,7 +87,7 @@ pub(crate) async fn subscribe(
 
 impl Membership {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Passes a command on at once, so that it stays ahead of later verdicts, and remembers it for the next dispatcher.

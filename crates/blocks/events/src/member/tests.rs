@@ -6,11 +6,8 @@ use crate::{Broker, Consumer, Delivery, SubscribeOptions, Verdict, tests::machin
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// The deliveries of a test: consumer and text.
@@ -130,7 +127,7 @@ async fn messages_of_a_dead_member_are_redelivered_uncounted() {
         .subscribe(
             options(),
             reader("a", &log, move |delivery| {
-                tried.lock().unwrap().push(delivery.attempt);
+                tried.lock().push(delivery.attempt);
                 Box::pin(async { Verdict::Ack })
             }),
         )
@@ -147,7 +144,7 @@ async fn messages_of_a_dead_member_are_redelivered_uncounted() {
     log.until(|_| log.count("a") == 20).await;
     assert!(machine.world.mono().since(died) < Duration::from_secs(1));
     drop(two);
-    assert_eq!(attempts.lock().unwrap().iter().max(), Some(&1));
+    assert_eq!(attempts.lock().iter().max(), Some(&1));
 }
 
 /// A leaving member may finish its deliveries, unless it dies meanwhile.

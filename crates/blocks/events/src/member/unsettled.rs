@@ -12,11 +12,8 @@ use futures_util::{
 };
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::Stamp;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Wraps a consumer. A delivery is cancelled when neither its dispatcher nor this has it any more.
@@ -56,7 +53,7 @@ impl Unsettled {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn is_empty(&self) -> bool {

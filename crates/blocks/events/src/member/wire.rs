@@ -7,7 +7,7 @@ use crate::{
     tables::{Message, StoredStamp},
 };
 use bytes::{Bytes, BytesMut};
-use outrigger_kernel::{Deadline, Wall, World};
+use outrigger_kernel::{Deadline, Wall, World, whole_nanos};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use prost::Message as _;
 use std::{io, sync::Arc, time::Duration};
@@ -312,7 +312,7 @@ impl Verdicts {
 }
 
 fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+    whole_nanos(duration)
 }
 
 /// The codec of the frames.

@@ -94,7 +94,8 @@ pub(super) fn size(message: &NewMessage) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{future::ready, sync::Mutex};
+    use parking_lot::Mutex;
+    use std::future::ready;
 
     #[tokio::test]
     async fn a_message_that_is_too_large_repeats_no_other_and_is_not_overtaken() {
@@ -109,11 +110,11 @@ mod tests {
             let sizes = batch.iter().map(|one| one.data.len() >> 10);
             let taken: Vec<_> = sizes.filter(|kilobytes| *kilobytes < 10).collect();
             let is_whole = taken.len() == batch.len();
-            batches.lock().unwrap().extend((!taken.is_empty()).then_some(taken));
+            batches.lock().extend((!taken.is_empty()).then_some(taken));
             ready(is_whole.then_some(()).ok_or(PublishError::External("too large".to_owned())))
         };
         let results = forward(&all.map(message), send).await;
-        assert_eq!(*batches.lock().unwrap(), [vec![1], vec![9], vec![8, 7, 3]]);
+        assert_eq!(*batches.lock(), [vec![1], vec![9], vec![8, 7, 3]]);
         let published: Vec<_> = results.iter().map(Result::is_ok).collect();
         assert_eq!(published, [true, true, false, false, false, true, true, true]);
     }
@@ -123,11 +124,11 @@ mod tests {
         let message = NewMessage { data: vec![0; 100 << 10].into(), ..NewMessage::default() };
         let counts = Mutex::new(Vec::new());
         let send = |batch: Vec<NewMessage>| {
-            counts.lock().unwrap().push(batch.len());
+            counts.lock().push(batch.len());
             ready(Ok(()))
         };
         forward(&vec![message; 5], send).await;
-        assert_eq!(*counts.lock().unwrap(), [1, 2, 2]);
+        assert_eq!(*counts.lock(), [1, 2, 2]);
     }
 
     #[tokio::test]
@@ -141,14 +142,14 @@ mod tests {
                 if one.data == "bad" {
                     return Err(failure("no".to_owned()));
                 }
-                taken.lock().unwrap().push(one.data);
+                taken.lock().push(one.data);
                 Ok(())
             };
             let send = |batch: Vec<NewMessage>| {
                 ready(PublishError::of_each(batch.into_iter().map(take).collect()))
             };
             let results = forward(&["a", "bad", "b"].map(message), send).await;
-            assert_eq!(*taken.lock().unwrap(), ["a", "b"]);
+            assert_eq!(*taken.lock(), ["a", "b"]);
             assert_eq!(results, [Ok(()), Err(failure("no".to_owned())), Ok(())]);
         }
     }

@@ -9,11 +9,8 @@ use crate::{
     message::NewMessage,
 };
 use outrigger_kernel::Mono;
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeSet, HashMap}, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The topic under which these dead letters are listed. It is only in the runtime's store.
@@ -100,7 +97,7 @@ impl Refusals {
         results: &[Result<(), PublishError>],
     ) -> Vec<(usize, String)> {
         let now = self.dead_letters.space().world().mono();
-        let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.since.lock();
         since.retain(|_, first| now.since(*first) < FORGOTTEN_AFTER);
         let mut failed_keys = BTreeSet::new();
         let mut lasting = Vec::new();

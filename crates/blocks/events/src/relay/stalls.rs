@@ -12,11 +12,8 @@
 use super::batches::size;
 use crate::{error::PublishError, identity::fingerprint, message::NewMessage};
 use outrigger_kernel::{Mono, World};
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeSet, HashMap}, sync::Arc, time::Duration};
 
 /// How long an event fails before it is suspected. Most outages are over by then.
 const SUSPECTED_AFTER: Duration = Duration::from_secs(10);
@@ -205,7 +202,7 @@ impl Stalls {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -10,14 +10,8 @@ use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{Direction, Level, StoreFault};
 use outrigger_resilience::Backoff;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -39,7 +33,7 @@ impl Blobs {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.stored.lock().unwrap().len()
+        self.stored.lock().len()
     }
 
     fn with<T: Send + 'static>(
@@ -47,7 +41,7 @@ impl Blobs {
         work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
     ) -> BoxFuture<'_, Result<T, ConnectorError>> {
         let done =
-            (!self.down.load(Ordering::Relaxed)).then(|| work(&mut self.stored.lock().unwrap()));
+            (!self.down.load(Ordering::Relaxed)).then(|| work(&mut self.stored.lock()));
         Box::pin(async { done.ok_or_else(|| ConnectorError::new("down")) })
     }
 }
@@ -170,7 +164,7 @@ async fn a_damaged_blob_fails_its_message_and_keeps_the_order() {
     let (broker, blobs) = start(&setup);
     let messages = ["a", "large", "b"].map(|text| NewMessage { key: "k".into(), ..message(text) });
     broker.publish("t", messages.into(), setup.soon()).await.unwrap();
-    blobs.stored.lock().unwrap().values_mut().for_each(|data| *data = "lerge".into());
+    blobs.stored.lock().values_mut().for_each(|data| *data = "lerge".into());
     let batch = Some(Batch { max_messages: 3, max_wait: Duration::ZERO });
     let asked =
         SubscribeOptions { batch, dead_letter_topic: Some("dead".into()), ..options("t", "g") };

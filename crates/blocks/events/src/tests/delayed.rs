@@ -12,11 +12,8 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_keyspace::{Level, Record, Stamp, Write};
 use outrigger_sim::SimWorld;
 use outrigger_work::planted::{Bug, PLANTED};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -48,7 +45,7 @@ impl Remote {
     }
 
     pub(super) fn texts(&self) -> Vec<String> {
-        self.got.lock().unwrap().concat()
+        self.got.lock().concat()
     }
 }
 
@@ -62,7 +59,7 @@ impl ExternalBroker for Remote {
         Box::pin(async move {
             let text = |one: &NewMessage| String::from_utf8(one.data.to_vec()).unwrap();
             let texts: Vec<_> = messages.iter().map(text).collect();
-            let failing = *self.failing.lock().unwrap();
+            let failing = *self.failing.lock();
             if topic == "hangs" {
                 std::future::pending::<()>().await;
             } else if topic == failing {
@@ -70,7 +67,7 @@ impl ExternalBroker for Remote {
             } else if texts.iter().any(|text| text == failing) {
                 return Err(PublishError::External("it is refused".to_owned()));
             }
-            self.got.lock().unwrap().push(texts);
+            self.got.lock().push(texts);
             self.world.sleep(self.latency).await;
             Ok(())
         })
@@ -145,7 +142,7 @@ async fn a_message_does_not_overtake_those_of_its_key_that_are_due() {
 async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
-    *remote.failing.lock().unwrap() = "down";
+    *remote.failing.lock() = "down";
     let broker = remote.open(&setup);
     let start = setup.world.wall();
     let after = |seconds| Some(start.plus(seconds * SECOND));
@@ -157,7 +154,7 @@ async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
     assert_eq!(remote.texts(), ["other"]);
     setup.pass(40 * SECOND).await;
     publish(&setup, &broker, "down", vec![keyed("k", "2", after(20))]).await;
-    *remote.failing.lock().unwrap() = "nothing";
+    *remote.failing.lock() = "nothing";
     setup.pass(4 * SECOND).await;
     assert_eq!(remote.texts(), ["other", "0", "1", "2"]);
 }
@@ -167,7 +164,7 @@ async fn a_process_that_cannot_publish_to_a_topic_gives_way() {
     for cut_off in 0..2 {
         let setup = Setup::new();
         let remotes = [(); 2].map(|()| Remote::new(&setup, Duration::ZERO));
-        *remotes[cut_off].failing.lock().unwrap() = "t";
+        *remotes[cut_off].failing.lock() = "t";
         let brokers = [remotes[0].open(&setup), remotes[1].open(&setup)];
         let due = Some(setup.world.wall().plus(SECOND));
         publish(&setup, &brokers[0], "t", vec![keyed("k", "0", due), keyed("k", "1", due)]).await;
@@ -186,7 +183,7 @@ async fn a_process_that_cannot_publish_to_a_topic_gives_way() {
 async fn a_refused_message_delays_only_its_key() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
-    *remote.failing.lock().unwrap() = "bad";
+    *remote.failing.lock() = "bad";
     let broker = remote.open(&setup);
     let due = Some(setup.world.wall().plus(SECOND));
     let all = [("k", "bad"), ("k", "behind"), ("", "bad"), ("", "a"), ("j", "b"), ("l", "c")];
@@ -195,7 +192,7 @@ async fn a_refused_message_delays_only_its_key() {
     let mut passed = remote.texts();
     passed.sort();
     assert_eq!(passed, ["a", "b", "c"]);
-    *remote.failing.lock().unwrap() = "nothing";
+    *remote.failing.lock() = "nothing";
     setup.pass(4 * SECOND).await;
     assert_eq!(remote.texts().len(), all.len());
 }
@@ -231,7 +228,7 @@ async fn batches_are_bounded_by_bytes_and_waiting_costs_no_commit() {
     publish(&setup, &broker, "t", vec![keyed("", "last", Some(start.plus(LONG)))]).await;
     setup.pass(120 * SECOND).await;
     assert_eq!(remote.texts().len(), 8);
-    assert!(remote.got.lock().unwrap().iter().all(|batch| batch.len() <= 2));
+    assert!(remote.got.lock().iter().all(|batch| batch.len() <= 2));
     let revision = async || setup.space().snapshot(Level::Linearizable).await.unwrap().revision();
     let before = revision().await;
     setup.pass(LONG / 2).await;

@@ -15,14 +15,8 @@ use crate::{
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_sim::SimWorld;
 use outrigger_work::Streak;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio::sync::watch;
 
 /// A broker with this many lanes has readers that own them.
@@ -85,11 +79,11 @@ impl Log {
     }
 
     fn settled(&self, topic: &str) -> usize {
-        self.topics.lock().unwrap().get(topic).map_or(0, |topic| topic.settled.len())
+        self.topics.lock().get(topic).map_or(0, |topic| topic.settled.len())
     }
 
     fn texts(&self, topic: &str) -> Vec<String> {
-        let topics = self.topics.lock().unwrap();
+        let topics = self.topics.lock();
         let log = topics.get(topic).map(|topic| &topic.log[..]).unwrap_or_default();
         log.iter().map(|one| String::from_utf8(one.data.to_vec()).unwrap()).collect()
     }
@@ -119,12 +113,12 @@ impl ExternalBroker for Shared {
             };
             tokio::task::yield_now().await;
             let take = |one: NewMessage| {
-                if size(&one) > *self.0.bytes_max.lock().unwrap() {
+                if size(&one) > *self.0.bytes_max.lock() {
                     return Err(PublishError::Invalid("too large".to_owned()));
                 }
-                let mut room = self.0.room.lock().unwrap();
+                let mut room = self.0.room.lock();
                 *room = room.checked_sub(1).ok_or(PublishError::Full("no room".to_owned()))?;
-                self.0.topics.lock().unwrap().entry(topic.to_owned()).or_default().log.push(one);
+                self.0.topics.lock().entry(topic.to_owned()).or_default().log.push(one);
                 self.0.up.send_modify(|state| state.1 += 1);
                 Ok(())
             };
@@ -147,7 +141,7 @@ impl ExternalBroker for Shared {
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            *self.0.asked.lock().unwrap() += 1;
+            *self.0.asked.lock() += 1;
             if !self.0.is_up() {
                 return Err(SubscribeError::External("it is down".to_owned()));
             }
@@ -164,13 +158,13 @@ impl ExternalBroker for Shared {
 impl Hand {
     /// Releases this member's messages, so that they can be read again.
     fn release(&self) {
-        let mut topics = self.log.topics.lock().unwrap();
+        let mut topics = self.log.topics.lock();
         let topic = topics.entry(self.topic.clone()).or_default();
         topic.held.retain(|_, holder| *holder != self.member);
     }
 
     fn take(&self, max: usize) -> Vec<Received> {
-        let mut topics = self.log.topics.lock().unwrap();
+        let mut topics = self.log.topics.lock();
         let topic = topics.entry(self.topic.clone()).or_default();
         let free = (0..topic.log.len())
             .filter(|number| !topic.settled.contains(number) && !topic.held.contains_key(number));
@@ -192,7 +186,7 @@ impl Hand {
                 expires_at,
                 lane: (lanes > 0).then(|| number % lanes),
                 damage: None,
-                redelivery: self.log.redelivery.lock().unwrap().clone(),
+                redelivery: self.log.redelivery.lock().clone(),
             }
         });
         read.collect()
@@ -217,7 +211,7 @@ impl Reader for Hand {
     }
 
     fn stall(&self) -> Streak {
-        self.log.stall.lock().unwrap().clone()
+        self.log.stall.lock().clone()
     }
 
     fn limits_lanes(&self) -> bool {
@@ -225,7 +219,7 @@ impl Reader for Hand {
     }
 
     fn begin(&self, receipt: Receipt) -> bool {
-        let topics = self.log.topics.lock().unwrap();
+        let topics = self.log.topics.lock();
         let holder = topics[&self.topic].held.get(&usize::try_from(receipt.number).unwrap());
         holder.is_none_or(|holder| holder != "successor")
     }
@@ -237,7 +231,7 @@ impl Reader for Hand {
             if !self.log.is_up() {
                 return Err(ConnectorError::new("it is down"));
             }
-            let mut topics = self.log.topics.lock().unwrap();
+            let mut topics = self.log.topics.lock();
             let topic = topics.get_mut(&self.topic).unwrap();
             for receipt in receipts {
                 let number = usize::try_from(receipt.number).unwrap();
@@ -303,7 +297,7 @@ async fn every_message_is_handled_and_settled_once() {
         one.texts().iter().chain(&two.texts()).map(|text| text.parse().unwrap()).collect();
     seen.sort_unstable();
     assert_eq!(seen, (0..500).collect::<Vec<_>>());
-    assert_eq!((log.settled("t"), log.topics.lock().unwrap()["t"].faults.len()), (500, 0));
+    assert_eq!((log.settled("t"), log.topics.lock()["t"].faults.len()), (500, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -319,7 +313,7 @@ async fn nothing_of_a_revoked_lane_starts_until_it_is_read_again() {
     let handle = subscribe(&broker, wide, &recorder).await;
     publish(&setup, &broker, &numbers(3)).await;
     recorder.count(1).await;
-    let hold = |held| log.topics.lock().unwrap().get_mut("t").unwrap().held = held;
+    let hold = |held| log.topics.lock().get_mut("t").unwrap().held = held;
     hold((0..3).map(|number| (number, "successor".to_owned())).collect());
     setup.pass(Duration::from_secs(5)).await;
     assert_eq!((recorder.texts().len(), log.settled("t")), (1, 0));
@@ -340,7 +334,7 @@ async fn a_reader_that_limits_its_lanes_is_read_while_others_wait() {
     let narrow = SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
     let _handle = broker.subscribe(narrow, Arc::new(Stuck)).await.unwrap();
     setup.pass(Duration::from_secs(1)).await;
-    assert_eq!(log.topics.lock().unwrap()["t"].held.len(), 40);
+    assert_eq!(log.topics.lock()["t"].held.len(), 40);
 }
 
 /// A consumer that never answers.
@@ -377,7 +371,7 @@ async fn a_failing_message_is_retried_then_dead_lettered() {
         (log.settled("t"), log.texts("dead")),
         (4, vec!["unwanted".to_owned(), "late".to_owned(), "bad".to_owned()])
     );
-    let topics = log.topics.lock().unwrap();
+    let topics = log.topics.lock();
     let causes = topics["dead"].log.iter().map(|letter| &*letter.metadata[dead_letter::CAUSE]);
     assert_eq!(causes.collect::<Vec<_>>(), ["dropped", "expired", "exhausted"]);
     let notes = &topics["dead"].log[2].metadata;
@@ -440,7 +434,7 @@ async fn a_lane_keeps_its_order_during_retries() {
         recorder.count(before + 90 + 2 * 9).await;
         setup.pass(Duration::from_secs(1)).await;
         assert!(handle.stop(LONG).await.settled);
-        assert!(log.topics.lock().unwrap()["t"].faults.is_empty());
+        assert!(log.topics.lock()["t"].faults.is_empty());
         if batch.is_none() {
             let seen = recorder.attempts();
             for lane in 0..3 {
@@ -487,7 +481,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     recorder.count(25).await;
     log.set_up(false);
     setup.pass(Duration::from_secs(60)).await;
-    let asked = *log.asked.lock().unwrap();
+    let asked = *log.asked.lock();
     assert!((50..150).contains(&asked), "no busy loop, and no long pause: {asked}");
     let seen = recorder.texts().len();
     log.set_up(true);
@@ -535,14 +529,14 @@ async fn a_pause_keeps_a_message_that_the_broker_would_not_deliver_again() {
         let setup = Setup::new();
         let log = Log::new(&setup, 0);
         let redelivery = Redelivery { attempts_max: Some(1), is_last, ..Redelivery::default() };
-        *log.redelivery.lock().unwrap() = Some(redelivery);
+        *log.redelivery.lock() = Some(redelivery);
         let broker = external(&log);
         let handle = subscribe(&broker, options("t", "g"), &Recorder::acks(&setup)).await;
         setup.pass(Duration::from_secs(1)).await;
         handle.pause();
         publish(&setup, &broker, &numbers(1)).await;
         setup.pass(Duration::from_secs(30)).await;
-        assert_eq!(log.topics.lock().unwrap()["t"].held.len(), kept);
+        assert_eq!(log.topics.lock()["t"].held.len(), kept);
     }
 }
 
@@ -580,12 +574,12 @@ async fn a_refused_dead_letter_is_shortened_and_its_message_is_not_delivered_aga
         let log = Log::new(&setup, 1);
         let broker = external(&log);
         publish(&setup, &broker, &numbers(2)).await;
-        *log.bytes_max.lock().unwrap() = 0;
+        *log.bytes_max.lock() = 0;
         let recorder = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
         let asked =
             SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
         let _handle = subscribe(&broker, asked, &recorder).await;
-        let hold = |held| log.topics.lock().unwrap().get_mut("t").unwrap().held = held;
+        let hold = |held| log.topics.lock().get_mut("t").unwrap().held = held;
         // The reader is lost, and then the lane is revoked and comes back.
         for up in [false, true] {
             setup.pass(Duration::from_secs(12)).await;
@@ -598,11 +592,11 @@ async fn a_refused_dead_letter_is_shortened_and_its_message_is_not_delivered_aga
         log.set_up(true);
         setup.pass(Duration::from_secs(12)).await;
         assert_eq!((recorder.texts().len(), log.settled("t")), (1, 0));
-        *log.bytes_max.lock().unwrap() = bytes_max;
+        *log.bytes_max.lock() = bytes_max;
         setup.pass(Duration::from_secs(12)).await;
         assert_eq!((recorder.texts(), log.texts("dead")), (numbers(2), numbers(2)));
         assert_eq!(log.settled("t"), 2);
-        assert_eq!(log.topics.lock().unwrap()["dead"].log[0].metadata.len(), notes);
+        assert_eq!(log.topics.lock()["dead"].log[0].metadata.len(), notes);
     }
 }
 
@@ -717,7 +711,7 @@ async fn an_ordered_topic_waits_for_a_failed_message_and_leaves_its_backlog_in_t
     let narrow = SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
     let _handle = subscribe(&broker, narrow, &recorder).await;
     recorder.count(3).await;
-    assert_eq!(log.topics.lock().unwrap()["t"].held.len(), 2);
+    assert_eq!(log.topics.lock()["t"].held.len(), 2);
     recorder.count(7).await;
     assert_eq!(recorder.texts(), ["0", "1", "1", "1", "2", "3", "4"]);
 }
@@ -738,7 +732,7 @@ async fn a_bulk_that_is_taken_in_part_names_the_rest_and_remembers_the_ids_of_th
         ..message(id)
     };
     for (room, failed) in [(1, &[2, 3, 4][..]), (1, &[4]), (0, &[4]), (9, &[])] {
-        *log.room.lock().unwrap() = room;
+        *log.room.lock() = room;
         let all = ["later", "a", "b", "b", "c"].map(one).to_vec();
         let results = PublishError::each(broker.publish("t", all, setup.soon()).await, 5);
         assert_eq!((0..5).filter(|at| results[*at].is_err()).collect::<Vec<_>>(), failed);

@@ -7,11 +7,8 @@ use outrigger_keyspace::{
     Transaction, Watch,
 };
 use outrigger_sim::SimWorld;
-use std::{
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{path::Path, sync::Arc, time::Duration};
 
 /// The fault that the engine injects.
 #[derive(Clone, Debug)]
@@ -52,7 +49,7 @@ impl FaultyEngine {
     }
 
     pub(super) fn set(&self, fault: Fault) {
-        *self.fault.lock().unwrap() = fault;
+        *self.fault.lock() = fault;
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -60,7 +57,7 @@ impl FaultyEngine {
     }
 
     fn fault(&self) -> Fault {
-        self.fault.lock().unwrap().clone()
+        self.fault.lock().clone()
     }
 }
 

@@ -6,12 +6,8 @@ use crate::{Broker, BrokerSettings, Connection, NewMessage, Peers, serve_member}
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
 use outrigger_keyspace::{CommitError, KeySpace, Space, memory::Memory};
 use outrigger_sim::SimWorld;
-use std::{
-    collections::HashMap,
-    io,
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, io, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::watch;
 
 /// The processes of a machine.
@@ -59,33 +55,33 @@ impl Machine {
         let connections = Vec::new();
         let wires = Vec::new();
         let process = Process { broker: Arc::clone(&broker), engine, connections, wires };
-        self.processes.lock().unwrap().insert(name.to_owned(), process);
+        self.processes.lock().insert(name.to_owned(), process);
         broker
     }
 
     /// Kills a process; its broker has to be dropped as well.
     pub(crate) fn kill(&self, name: &str) {
-        let process = self.processes.lock().unwrap().remove(name).unwrap();
+        let process = self.processes.lock().remove(name).unwrap();
         process.connections.into_iter().for_each(TaskHandle::abort);
     }
 
     /// Freezes a process: it is isolated, and its commits hang.
     pub(crate) fn freeze(&self, name: &'static str) {
-        self.processes.lock().unwrap()[name].engine.set(Fault::Slow(Duration::from_secs(86_400)));
+        self.processes.lock()[name].engine.set(Fault::Slow(Duration::from_secs(86_400)));
         self.isolate(name);
     }
 
     /// Makes the reads of a process wait until `time` has passed.
     pub(crate) fn stall(&self, name: &str, time: Duration) {
         let fault = Fault::Stalled(self.world.mono().plus(time));
-        self.processes.lock().unwrap()[name].engine.set(fault);
+        self.processes.lock()[name].engine.set(fault);
     }
 
     /// Makes the store refuse the commits of a process, or take them again.
     pub(crate) fn set_refused(&self, name: &str, is_refused: bool) {
         let refusing = Fault::Refusing(CommitError::Unavailable("away".to_owned()));
         let fault = if is_refused { refusing } else { Fault::None };
-        self.processes.lock().unwrap()[name].engine.set(fault);
+        self.processes.lock()[name].engine.set(fault);
     }
 
     /// Cuts a process off from the others, but not from the store: its connections stay open, and they find it silent.
@@ -95,12 +91,12 @@ impl Machine {
 
     /// How many connections were ever made to `name`.
     pub(crate) fn connections_to(&self, name: &str) -> usize {
-        self.processes.lock().unwrap()[name].connections.len()
+        self.processes.lock()[name].connections.len()
     }
 
     /// Breaks every connection to `name`, at both ends.
     pub(crate) fn cut(&self, name: &str) {
-        let mut processes = self.processes.lock().unwrap();
+        let mut processes = self.processes.lock();
         processes.get_mut(name).unwrap().wires.drain(..).for_each(TaskHandle::abort);
     }
 
@@ -127,7 +123,7 @@ impl Peers for MachinePeers {
     }
 
     fn until_gone<'a>(&'a self, name: &'a str, _: bool) -> BoxFuture<'a, ()> {
-        let exists = |it: Arc<Machine>| it.processes.lock().unwrap().contains_key(name);
+        let exists = |it: Arc<Machine>| it.processes.lock().contains_key(name);
         match self.machine.upgrade().is_some_and(exists) {
             true => Box::pin(std::future::pending()),
             false => Box::pin(async {}),
@@ -137,7 +133,7 @@ impl Peers for MachinePeers {
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let machine = self.machine.upgrade().ok_or(io::ErrorKind::NotFound)?;
-            let mut processes = machine.processes.lock().unwrap();
+            let mut processes = machine.processes.lock();
             let process = processes.get_mut(name).ok_or(io::ErrorKind::ConnectionRefused)?;
             let (near, mut near_wire) = tokio::io::duplex(64 * 1024);
             let (mut far_wire, far) = tokio::io::duplex(64 * 1024);

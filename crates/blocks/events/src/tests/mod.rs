@@ -40,11 +40,8 @@ use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
 use outrigger_keyspace::{Direction, KeyRange, ReadError, Snapshot, Space, Stamp, memory::Memory};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
-use std::{
-    future::Future,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{future::Future, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// Longer than anything should take, in simulated time.
@@ -202,13 +199,13 @@ impl Recorder {
     }
 
     fn batches(&self) -> Vec<usize> {
-        self.batches.lock().unwrap().clone()
+        self.batches.lock().clone()
     }
 }
 
 impl Consumer for Recorder {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        self.batches.lock().unwrap().push(batch.len());
+        self.batches.lock().push(batch.len());
         let at = self.world.mono();
         let seen = batch.into_iter().map(|delivery| Seen {
             text: String::from_utf8(delivery.data.to_vec()).unwrap(),
@@ -226,7 +223,7 @@ impl Consumer for Recorder {
             let verdicts = futures_util::future::join_all(verdicts).await;
             let judged = texts.into_iter().zip(&verdicts);
             let now_acked = judged.filter(|(_, verdict)| **verdict == Verdict::Ack);
-            acked.lock().unwrap().extend(now_acked.map(|(text, _)| text));
+            acked.lock().extend(now_acked.map(|(text, _)| text));
             verdicts
         })
     }

@@ -30,11 +30,8 @@ use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{Direction, KeyRange, Level, ReadError, Space, TransactError, Tx, Write};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
 
 const MAX_RETRIES: u32 = 3;
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
@@ -96,7 +93,7 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let mut history = self.history.lock().unwrap();
+        let mut history = self.history.lock();
         for key in std::mem::take(&mut self.keys) {
             history.running.remove(&(self.dispatcher, key));
         }
@@ -164,7 +161,7 @@ impl Consumer for FlakyConsumer {
             let names: Vec<Name> = batch.iter().map(|delivery| name(&delivery.data)).collect();
             let history = Arc::clone(&self.history);
             let dispatcher = self.dispatcher;
-            history.lock().unwrap().begin(dispatcher, &names);
+            history.lock().begin(dispatcher, &names);
             let _running = Running { history, dispatcher, keys: keys(&names) };
             let mut verdicts = Vec::new();
             let mut left = BTreeSet::new();
@@ -180,7 +177,7 @@ impl Consumer for FlakyConsumer {
                     _ => true,
                 };
                 if given_up {
-                    self.history.lock().unwrap().done.insert(name);
+                    self.history.lock().done.insert(name);
                 }
                 verdicts.push(verdict);
             }
@@ -356,7 +353,7 @@ impl Simulation {
         self.join(3, false).await;
         self.join(1, false).await;
         self.setup.pass(Duration::from_secs(3_600)).await;
-        let mut wrong = std::mem::take(&mut self.history.lock().unwrap().wrong);
+        let mut wrong = std::mem::take(&mut self.history.lock().wrong);
         let broker = &self.processes[0].broker;
         let lag = self.setup.lag(broker, "t", "g").await.0;
         if lag > 0 {
@@ -386,7 +383,7 @@ impl Simulation {
     }
 
     fn judge(&self, done: &[Name], dead: &BTreeSet<Name>, wrong: &mut Vec<String>) {
-        let history = self.history.lock().unwrap();
+        let history = self.history.lock();
         for (key, count) in &self.published {
             let last = (0..*count).map(|number| history.last.get(&(key.clone(), number)));
             let last: Vec<_> = last.collect();

@@ -13,11 +13,8 @@ use super::{
 use crate::{Batch, Broker, NewMessage, SubscribeOptions, Verdict};
 use outrigger_resilience::{Backoff, Retry};
 use proptest::prelude::*;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
 
 /// One step of a simulation.
 #[derive(Clone, Debug)]
@@ -72,7 +69,7 @@ fn flaky(setup: &Setup, history: &Arc<Mutex<History>>, group: usize, seed: u64) 
     Recorder::slow(setup, move |seen| {
         let key = (group, seen.text.clone());
         {
-            let mut history = history.lock().unwrap();
+            let mut history = history.lock();
             *history.delivered.entry(key.clone()).or_default() += 1;
             if history.final_.contains(&key) {
                 history.wrong.push(format!("{key:?} was delivered after it was settled"));
@@ -151,10 +148,9 @@ async fn play(steps: Vec<Step>, seed: u64) {
                 if let Some((handle, group, consumer)) = handles.pop_front() {
                     assert!(handle.stop(Duration::from_secs(grace)).await.settled);
                     // Durable, so from here on no consumer of the group may see these again.
-                    let acked = consumer.acked.lock().unwrap().clone();
+                    let acked = consumer.acked.lock().clone();
                     history
                         .lock()
-                        .unwrap()
                         .final_
                         .extend(acked.into_iter().map(|text| (group, text)));
                 }
@@ -207,23 +203,23 @@ async fn settled(setup: &Setup, broker: &Broker, history: &Mutex<History>, publi
         );
         for number in 0..published {
             let key = (group, number.to_string());
-            let history = history.lock().unwrap();
+            let history = history.lock();
             assert!(history.delivered.contains_key(&key), "{key:?} was never delivered");
             if number % 17 == 3 {
                 assert!(unique.contains(&key.1), "{key:?} is not among the dead letters");
             }
         }
     }
-    let before = history.lock().unwrap().delivered.clone();
+    let before = history.lock().delivered.clone();
     // Everything is settled: a consumer that comes now gets nothing.
     for (group, name) in GROUPS.iter().enumerate() {
-        history.lock().unwrap().final_.extend((0..published).map(|n| (group, n.to_string())));
+        history.lock().final_.extend((0..published).map(|n| (group, n.to_string())));
         let consumer = flaky(setup, &Arc::new(Mutex::new(History::default())), group, 0);
         let _handle = subscribe(broker, asked(group, 5, false), &consumer).await;
         setup.pass(Duration::from_secs(60)).await;
         assert_eq!(consumer.texts(), Vec::<String>::new(), "{name}");
     }
-    let history = history.lock().unwrap();
+    let history = history.lock();
     assert_eq!(before, history.delivered);
     assert!(history.wrong.is_empty(), "{:?}", history.wrong);
 }

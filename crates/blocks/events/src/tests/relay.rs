@@ -8,10 +8,8 @@ use crate::{
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::Space;
 use outrigger_sim::SimWorld;
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 /// A broker with a different latency for each publish, which sometimes fails.
 struct Slow {
@@ -32,7 +30,7 @@ impl ExternalBroker for Slow {
                 return Err(PublishError::Unavailable("it is busy".to_owned()));
             }
             let text = |one: NewMessage| (one.key, String::from_utf8(one.data.to_vec()).unwrap());
-            self.got.lock().unwrap().extend(messages.into_iter().map(text));
+            self.got.lock().extend(messages.into_iter().map(text));
             Ok(())
         })
     }
@@ -70,11 +68,11 @@ async fn relayed_messages_arrive_in_order_with_their_keys() {
             setup.pass(Duration::from_millis(setup.world.random() % 50)).await;
         }
         let mut waited = 0;
-        while to.got.lock().unwrap().len() < sent.len() && waited < 1_000 {
+        while to.got.lock().len() < sent.len() && waited < 1_000 {
             setup.pass(Duration::from_millis(100)).await;
             waited += 1;
         }
-        assert_eq!(*to.got.lock().unwrap(), sent, "seed {seed}");
+        assert_eq!(*to.got.lock(), sent, "seed {seed}");
     }
 }
 
@@ -102,7 +100,7 @@ async fn another_process_takes_over_when_the_relaying_one_dies() {
     drop(first);
     commit(&second, &texts[10..]).await;
     world().sleep(Duration::from_secs(8)).await;
-    let got: Vec<String> = to.got.lock().unwrap().iter().map(|(_, text)| text.clone()).collect();
+    let got: Vec<String> = to.got.lock().iter().map(|(_, text)| text.clone()).collect();
     assert_eq!(got, texts);
 }
 
@@ -127,7 +125,7 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
         setup.pass(Duration::from_secs(10)).await;
     }
     let texts =
-        |slow: &Slow| slow.got.lock().unwrap().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
+        |slow: &Slow| slow.got.lock().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
     assert_eq!(texts(&of_prod), ["unscoped", "prod", "prod", "prod", "prod"]);
     assert_eq!(texts(&of_default), ["default"; 4]);
 }
@@ -136,7 +134,7 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
 async fn a_refused_message_holds_back_only_its_key() {
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
-    *remote.failing.lock().unwrap() = "bad";
+    *remote.failing.lock() = "bad";
     let to = AnyBroker::External(remote.open(&setup));
     let relay = Relay::start(setup.broker(), ("app", "t"), to).unwrap();
     let commit = async |key: &str, text: &str| {
@@ -156,7 +154,7 @@ async fn a_refused_message_holds_back_only_its_key() {
     }
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(remote.texts(), texts);
-    *remote.failing.lock().unwrap() = "nothing";
+    *remote.failing.lock() = "nothing";
     commit("k", "last").await;
     setup.pass(Duration::from_secs(4)).await;
     texts.extend([vec!["bad".to_owned()], behind, vec!["last".to_owned()]].concat());
@@ -174,7 +172,7 @@ async fn messages_reach_the_broker_of_their_app_also_after_its_topic_has_changed
     };
     let first = start(0, "t").await;
     let second = start(1, "t").await;
-    *remotes[1].failing.lock().unwrap() = "t";
+    *remotes[1].failing.lock() = "t";
     for (relay, text) in [(&first, "0"), (&second, "1")].repeat(3) {
         setup.space().write(relay.plan(vec![message(text)]).await.unwrap()).await.unwrap();
         setup.pass(Duration::from_secs(5)).await;
@@ -183,7 +181,7 @@ async fn messages_reach_the_broker_of_their_app_also_after_its_topic_has_changed
     let _second = start(1, "u").await;
     setup.pass(Duration::from_secs(5)).await;
     assert!(remotes[1].texts().is_empty());
-    *remotes[1].failing.lock().unwrap() = "nothing";
+    *remotes[1].failing.lock() = "nothing";
     setup.pass(Duration::from_secs(5)).await;
     assert_eq!([remotes[0].texts(), remotes[1].texts()], [["0"; 3], ["1"; 3]]);
 }
@@ -193,7 +191,7 @@ async fn a_message_that_stays_refused_becomes_a_dead_letter_that_can_be_edited()
     use crate::{DeadLetterAction, Filter, relay::REFUSED_TOPIC};
     let setup = Setup::new();
     let remote = Remote::new(&setup, Duration::ZERO);
-    *remote.failing.lock().unwrap() = "bad";
+    *remote.failing.lock() = "bad";
     let to = AnyBroker::External(remote.open(&setup));
     let relay = Relay::start(setup.broker(), ("app", "t"), to.clone()).unwrap();
     let both = ["bad", "behind"].map(|text| NewMessage { key: "k".to_owned(), ..message(text) });

@@ -29,7 +29,7 @@ struct Stalled {
 impl Stalled {
     async fn new() -> Self {
         let (stalled, recorder) = Self::by(Duration::ZERO, Verdict::retry("no")).await;
-        assert_eq!(*recorder.acked.lock().unwrap(), ["other"]);
+        assert_eq!(*recorder.acked.lock(), ["other"]);
         stalled
     }
 

@@ -9,10 +9,8 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, World};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -31,12 +29,12 @@ impl ExternalBroker for Vague {
         _: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
-            let failing = *self.failing.lock().unwrap();
+            let failing = *self.failing.lock();
             if messages.iter().any(|one| one.data.starts_with(failing.as_bytes())) {
                 return Err(self.error.clone());
             }
             let text = |one: NewMessage| String::from_utf8(one.data.to_vec()).unwrap();
-            self.got.lock().unwrap().extend(messages.into_iter().map(text));
+            self.got.lock().extend(messages.into_iter().map(text));
             Ok(())
         })
     }
@@ -113,7 +111,7 @@ impl Rig {
     /// What is published after `time` more.
     async fn after(&self, time: Duration) -> Vec<String> {
         self.setup.pass(time).await;
-        self.remote.got.lock().unwrap().clone()
+        self.remote.got.lock().clone()
     }
 
     async fn dead_letters(&self) -> usize {
@@ -122,7 +120,7 @@ impl Rig {
     }
 
     fn fail_for(&self, failing: &'static str) {
-        *self.remote.failing.lock().unwrap() = failing;
+        *self.remote.failing.lock() = failing;
     }
 }
 

@@ -10,10 +10,8 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_server::Blocks;
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
 /// The pause between two measurements: at least `least`, and `factor` times as long as the last one took.
@@ -156,7 +154,7 @@ impl Meter {
     }
 
     fn reading(&self) -> MutexGuard<'_, Reading> {
-        self.reading.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reading.lock()
     }
 }
 

@@ -25,12 +25,8 @@ use outrigger_keyspace::{
 };
 use outrigger_server::{Blocks, roles::Storage};
 use rate::Pacer;
-use std::{
-    collections::HashMap,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// Work in progress may pass the quota by as much again, and by at least this.
@@ -78,7 +74,7 @@ impl Account {
     async fn has_reserve(&self, quota: u64, makes_room: bool) -> bool {
         let limit = quota.saturating_add(reserve(quota));
         let bytes = self.meter.bytes_against(limit).await;
-        let mut overdrawn_at = self.overdrawn_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut overdrawn_at = self.overdrawn_at.lock();
         if bytes < limit {
             *overdrawn_at = None;
             return true;
@@ -116,7 +112,7 @@ impl Governor {
     }
 
     fn account(&self, range: u32) -> Arc<Account> {
-        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.accounts.lock();
         let new = || {
             let meter = Meter::new(range, Arc::clone(&self.catalog), self.blocks);
             Arc::new(Account {
@@ -170,7 +166,7 @@ impl Governor {
         if let Some(rate) = namespace.commit_rate_max {
             let world = self.catalog.store.world();
             let pacer = if transaction.makes_room { &account.upkeep } else { &account.commits };
-            let wait = pacer.lock().unwrap_or_else(PoisonError::into_inner).admit(
+            let wait = pacer.lock().admit(
                 bytes,
                 rate,
                 world.mono(),

@@ -38,11 +38,8 @@ use outrigger_server::{
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
 use outrigger_work::{Caller, NoAnswer, Unavailable};
-use std::{
-    borrow::Cow,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{borrow::Cow, sync::{Arc, OnceLock}, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 pub(super) const NO_STATUS: &str = "the app returned no status for it";
@@ -327,7 +324,7 @@ impl Context {
             return;
         }
         let now = self.world().mono();
-        let mut last = self.failure_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.failure_logged_at.lock();
         if last.is_none_or(|last| now.since(last) >= FAILURE_LOG_INTERVAL) {
             *last = Some(now);
             let pubsub = &self.pubsub;

@@ -25,7 +25,7 @@ use http::{
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
 use outrigger_calls::{AppChannel, body};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, whole_millis};
 use outrigger_resilience::{Class, Matching, header as context};
 use outrigger_server::{fresh_id, metrics::Served, names, trace::Started};
 use serde_json::{Map, Value};
@@ -84,7 +84,7 @@ impl Transport for HttpApp {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
         if let Some(left) = context.left(due) {
-            let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+            let left = whole_millis(left);
             headers.insert(TIMEOUT_MS, HeaderValue::from(left));
         }
         let failed = |reason: String| Ok(vec![Verdict::retry(reason); events.len()]);

@@ -6,11 +6,8 @@
 use crate::delivery::CRASHES_MAX;
 use foldhash::fast::RandomState;
 use outrigger_work::LoopBackoff;
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, time::Duration};
 
 /// From this many interruptions on, an event is a suspect: it is sent alone, after a pause.
 const SUSPECT_FROM: u32 = 2;
@@ -47,7 +44,7 @@ impl Interruptions {
     }
 
     fn counts(&self) -> MutexGuard<'_, HashMap<String, u32, RandomState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -14,14 +14,8 @@ use super::{
 use crate::{Consumer, Delivery, Verdict};
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, World, within};
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, HashMap}, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -317,6 +311,6 @@ impl Listeners {
     }
 
     fn done(&self) -> MutexGuard<'_, HashMap<String, Done>> {
-        self.done.lock().unwrap_or_else(PoisonError::into_inner)
+        self.done.lock()
     }
 }

@@ -16,11 +16,8 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use http::HeaderMap;
 use outrigger_kernel::Deadline;
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{self, Poll, Waker},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{HashMap, VecDeque}, sync::Arc, task::{self, Poll, Waker}};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -176,7 +173,7 @@ impl StreamChannel {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -25,6 +25,6 @@ async fn messages_that_fail_slowly_starve_no_later_ones() {
         publish(&setup, &broker, &vec!["bad".to_owned(); failing]).await;
         publish(&setup, &broker, &vec!["good".to_owned(); 20]).await;
         setup.pass(Duration::from_secs(seconds)).await;
-        assert_eq!(recorder.acked.lock().unwrap().len(), 20, "behind {failing}");
+        assert_eq!(recorder.acked.lock().len(), 20, "behind {failing}");
     }
 }

@@ -18,7 +18,7 @@ async fn after_a_pause_the_reader_has_time_to_notice_a_loss() {
     publish(&setup, &broker, &vec!["slow".to_owned(); 5]).await;
     let acked_after = async |time| {
         setup.pass(seconds(time)).await;
-        recorder.acked.lock().unwrap().len()
+        recorder.acked.lock().len()
     };
     assert_eq!(acked_after(21).await, 2, "a slow handler is no pause");
     tokio::time::advance(seconds(20)).await;

@@ -66,7 +66,7 @@ async fn a_reader_that_waits_out_failures_is_a_problem_while_they_last() {
     let recorder = Recorder::slow(&setup, |_| async { Verdict::Ack });
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
     for (seconds, causes) in [(35, ""), (5, "no schema"), (41, "")] {
-        log.stall.lock().unwrap().fail(setup.world.wall(), "no schema".to_owned());
+        log.stall.lock().fail(setup.world.wall(), "no schema".to_owned());
         setup.pass(Duration::from_secs(seconds)).await;
         let found =
             crate::api::external_problems::of_broker(&broker, "b", "shop", setup.world.wall());

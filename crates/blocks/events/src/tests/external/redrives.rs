@@ -45,7 +45,7 @@ async fn a_dead_letter_is_redriven_only_by_its_namespace_and_for_a_group_that_is
     }
     assert_eq!(settle(runtime(Some("prod"), "renamed"), &redrive).await, (0, 1, 1));
     assert_eq!(settle(runtime(Some("prod"), "g"), &redrive).await, (1, 0, 2));
-    let topics = log.topics.lock().unwrap();
+    let topics = log.topics.lock();
     assert!(topics["t"].log[1].metadata.keys().eq([dead_letter::REDRIVE_GROUP]));
 }
 
@@ -86,13 +86,13 @@ async fn a_redrive_fills_a_bounded_topic_once_and_leaves_a_refused_letter_listed
     }
     handle.stop(LONG).await;
 
-    (*log.room.lock().unwrap(), *log.bytes_max.lock().unwrap()) = (2, 100);
+    (*log.room.lock(), *log.bytes_max.lock()) = (2, 100);
     let all = Filter::default();
     let zero = Duration::ZERO;
     let redrive = DeadLetterAction::Redrive { delay: zero, pause: zero, data: None };
     let refused = broker.settle_dead_letters("dead", &all, 10, &redrive).await;
     for _ in 0..5 {
-        *log.room.lock().unwrap() = 2;
+        *log.room.lock() = 2;
         setup.pass(Duration::from_secs(5)).await;
     }
     let mut redriven = log.texts("t").split_off(8);
@@ -111,7 +111,7 @@ async fn a_dead_letter_that_the_broker_never_takes_is_set_aside_and_frees_its_pa
     let durable = FaultyEngine::over(&setup).space(&setup);
     let broker = AnyBroker::External(plain.with_store(durable, "app/b"));
     publish(&setup, &broker, &["too large".to_owned(), "next".to_owned()]).await;
-    *log.bytes_max.lock().unwrap() = 0;
+    *log.bytes_max.lock() = 0;
     let recorder = Recorder::new(&setup, |seen| match seen.text == "next" {
         true => Verdict::Ack,
         false => Verdict::drop("unwanted"),
@@ -127,7 +127,7 @@ async fn a_dead_letter_that_the_broker_never_takes_is_set_aside_and_frees_its_pa
     let store = broker.dead_letter_store().unwrap();
     assert_eq!(store.dead_letters("dead", &all, 9).await.unwrap().letters.len(), 1);
     assert!(store.dead_letters(REFUSED_TOPIC, &all, 9).await.unwrap().letters.is_empty());
-    *log.bytes_max.lock().unwrap() = 1_000;
+    *log.bytes_max.lock() = 1_000;
     setup.pass(Duration::from_secs(90)).await;
     assert!(log.texts("dead").is_empty());
 }
@@ -140,8 +140,8 @@ async fn a_dead_letter_that_has_waited_in_the_store_is_shortened_to_fit() {
     let durable = FaultyEngine::over(&setup).space(&setup);
     let broker = AnyBroker::External(plain.with_store(durable, "app/b"));
     publish(&setup, &broker, &numbers(2)).await;
-    *log.bytes_max.lock().unwrap() = 30;
-    *log.room.lock().unwrap() = 0;
+    *log.bytes_max.lock() = 30;
+    *log.room.lock() = 0;
     let recorder = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
     let asked =
         SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
@@ -149,9 +149,9 @@ async fn a_dead_letter_that_has_waited_in_the_store_is_shortened_to_fit() {
     setup.pass(Duration::from_secs(90)).await;
     assert_eq!(log.settled("t"), 2);
 
-    *log.room.lock().unwrap() = usize::MAX;
+    *log.room.lock() = usize::MAX;
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(log.texts("dead"), numbers(2));
-    let topics = log.topics.lock().unwrap();
+    let topics = log.topics.lock();
     assert!(topics["dead"].log.iter().all(|one| one.metadata.keys().eq([dead_letter::CAUSE])));
 }

@@ -37,12 +37,8 @@ use outrigger_server::{
     trace::{FinishedSpan, SamplingRate, TelemetrySink},
 };
 use outrigger_sim::SimWorld;
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 /// How long anything may take before a test has failed.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,7 +56,7 @@ struct Spans(Mutex<Vec<FinishedSpan>>);
 
 impl TelemetrySink for Spans {
     fn span(&self, span: FinishedSpan) {
-        self.0.lock().unwrap().push(span);
+        self.0.lock().push(span);
     }
 }
 

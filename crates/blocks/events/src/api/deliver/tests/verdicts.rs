@@ -95,7 +95,7 @@ async fn request_body_and_headers() {
     assert_eq!((call.header("pubsubname"), call.header("tracestate")), ("broker", "a=b"));
     let parent = call.header("traceparent");
     assert!(parent.starts_with(&super::PARENT[..36]) && parent != super::PARENT, "{parent}");
-    let spans = fixture.spans.0.lock().unwrap();
+    let spans = fixture.spans.0.lock();
     let span = spans.first().unwrap();
     assert_eq!((&*span.name, span.context.to_string().as_str()), ("pubsub/orders", parent));
     assert_eq!(span.parent, Some(0x00f0_67aa_0ba9_02b7));
@@ -108,7 +108,7 @@ async fn a_bulk_leaves_a_span_in_the_trace_of_its_event() {
     let mut app = fixture.http_app("/o", server.port);
     app.context.bulk = true;
     app.deliver(vec![fixture.delivery(0, event("1", "order"))]).await;
-    let spans = fixture.spans.0.lock().unwrap();
+    let spans = fixture.spans.0.lock();
     let span = spans.iter().find(|span| span.parent == Some(0x00f0_67aa_0ba9_02b7)).unwrap();
     assert!(format!("{:?}", span.status).contains("500"), "{span:?}");
 }
