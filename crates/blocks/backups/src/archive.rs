@@ -79,7 +79,7 @@ impl Archive {
     /// If it cannot be read.
     pub fn belongs_to(&self, id: u64) -> io::Result<bool> {
         let owner = self.location.client.get(&*self.location.objects, &OWNER.into())?;
-        Ok(owner.is_some_and(|it| it.starts_with(owner_line(id).as_bytes())))
+        Ok(owner.is_some_and(|owner| owner.starts_with(owner_line(id).as_bytes())))
     }
 
     /// Begins a generation for the store `id`, which is at `revision`.
@@ -147,7 +147,7 @@ impl Archive {
             let began = Wall(began.parse().ok()?);
             is_ours.then(|| self.generation(name.to_owned(), began))
         };
-        Ok(folders.iter().rev().filter_map(|it| generation(it.filename()?)).collect())
+        Ok(folders.iter().rev().filter_map(|folder| generation(folder.filename()?)).collect())
     }
 }
 

@@ -27,7 +27,7 @@ impl Keys {
     /// # Errors
     /// If one is not valid. The error does not repeat it, since it may be a private key.
     pub fn to_recipients(recipients: &[String]) -> io::Result<Self> {
-        let parsed: Option<_> = recipients.iter().map(|it| recipient(it.trim())).collect();
+        let parsed: Option<_> = recipients.iter().map(|text| recipient(text.trim())).collect();
         let malformed = || {
             io::Error::other(
                 "expected a public key that begins with age1, as `age-keygen` prints it",
@@ -58,7 +58,7 @@ impl Keys {
         if self.recipients.is_empty() {
             return Ok(Box::new(upload));
         }
-        let encryptor = Encryptor::with_recipients(self.recipients.iter().map(|it| &**it as _))
+        let encryptor = Encryptor::with_recipients(self.recipients.iter().map(|recipient| &**recipient as _))
             .map_err(io::Error::other)?;
         Ok(Box::new(encryptor.wrap_output(upload)?))
     }
@@ -70,7 +70,7 @@ impl Keys {
             ));
         }
         match Decryptor::new(download)
-            .and_then(|it| it.decrypt(self.identities.iter().map(|it| &**it as _)))
+            .and_then(|decryptor| decryptor.decrypt(self.identities.iter().map(|identity| &**identity as _)))
         {
             Ok(plain) => Ok(Box::new(plain)),
             Err(DecryptError::NoMatchingKeys) => {

@@ -120,7 +120,7 @@ impl Disk for Generation {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let listing = self.location.objects.list(Some(&self.name.as_str().into()));
-        let names = listing.map_ok(|it| it.location.filename().unwrap_or_default().to_owned());
+        let names = listing.map_ok(|object| object.location.filename().unwrap_or_default().to_owned());
         let mut names: Vec<_> = self.location.client.wait(names.try_collect())?;
         names.sort();
         Ok(names)

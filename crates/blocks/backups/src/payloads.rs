@@ -36,7 +36,7 @@ pub struct Missing {
 
 /// Names come from the store, where any runtime can write them, and must not lead to another file.
 fn checked(name: &str) -> io::Result<&str> {
-    let is_name = !name.is_empty() && name.bytes().all(|it| it.is_ascii_hexdigit());
+    let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_name.then_some(name).ok_or_else(|| io::Error::other("the name of a payload is damaged"))
 }
 
@@ -109,7 +109,7 @@ pub fn copy(client: &Client, wanted: &Payloads, backup: &dyn Disk) -> io::Result
         }
         let file = file_of(name)?;
         let source = sources.entry(location).or_insert_with(|| open(client, location));
-        match source.as_ref().map(|it| client.get(&**it, &name.as_str().into())) {
+        match source.as_ref().map(|source| client.get(&**source, &name.as_str().into())) {
             Ok(Ok(Some(data))) => {
                 write(backup, &file, &data)?;
                 listed.insert(name.clone(), checksum(&data));
@@ -139,7 +139,7 @@ pub fn copy(client: &Client, wanted: &Payloads, backup: &dyn Disk) -> io::Result
 /// If one is missing or damaged.
 pub fn verify(backup: &dyn Disk) -> io::Result<usize> {
     let listed = list(backup)?;
-    let count = listed.values().filter(|it| *it == MISSING).count();
+    let count = listed.values().filter(|checksum| *checksum == MISSING).count();
     if count > 0 {
         return Err(io::Error::other(Missing {
             count,
@@ -167,7 +167,7 @@ pub fn restore(
     for (name, location) in wanted {
         let checksum = listed
             .get(name)
-            .filter(|it| *it != MISSING)
+            .filter(|checksum| *checksum != MISSING)
             .ok_or_else(|| io::Error::new(NotFound, format!("such as {name}")));
         match checksum.and_then(|checksum| read_checked(backup, name, checksum)) {
             Ok(data) => put_back(client, location, name, data)
@@ -200,7 +200,7 @@ pub fn delete(client: &Client, payloads: &Payloads, location: &str) -> io::Resul
     let store = open(client, location)?;
     let mut deleted = 0;
     // A shorter name could be that of another program's file.
-    for name in payloads.keys().filter(|it| it.len() == NAME_BYTES) {
+    for name in payloads.keys().filter(|name| name.len() == NAME_BYTES) {
         let path = checked(name)?.into();
         // S3 does not tell whether a deletion has found anything.
         if if_found(client.wait(store.head(&path)))?.is_some() {

@@ -94,7 +94,7 @@ impl Source {
                 }
                 Err(BackupError::Absent { .. }) if may_come_closer => {
                     let name = generation.name().to_owned();
-                    if backup.disk().list()?.iter().any(|it| it.starts_with(INCREMENT_PREFIX)) {
+                    if backup.disk().list()?.iter().any(|file| file.starts_with(INCREMENT_PREFIX)) {
                         return Err(Error::ManifestLost(name));
                     }
                     skipped.push(name);
@@ -155,7 +155,7 @@ impl Source {
         local.close().await;
         let mut wanted = prepared?;
         if let Some(location) = &options.payloads_to {
-            wanted.values_mut().for_each(|it| it.clone_from(location));
+            wanted.values_mut().for_each(|source| source.clone_from(location));
         }
         staged.missing = blocking(move || {
             payloads::restore(&client, &wanted, backup.disk()).map_err(Error::Payloads)
@@ -206,7 +206,7 @@ impl Staged {
             repair_times(space, blocks).await?;
         }
         self.source_id = tables::remember_id(space).await?;
-        tables::update(space, &RESTORE, |it| it.is_held = options.holds).await?;
+        tables::update(space, &RESTORE, |restore| restore.is_held = options.holds).await?;
         // It gets a new id, and so needs a new location. Among the backups of the old store, which may still run or be restored again,
         // nobody could tell which history is the right one.
         let begin_anew = |status: &mut tables::Status| {

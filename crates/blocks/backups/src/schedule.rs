@@ -140,7 +140,7 @@ impl Schedule {
     }
 
     fn owns(slot: &Option<Slot>) -> bool {
-        slot.as_ref().is_some_and(|it| !it.draining.is_cancelled())
+        slot.as_ref().is_some_and(|slot| !slot.draining.is_cancelled())
     }
 
     async fn take_full_backups(&self) {
@@ -203,7 +203,7 @@ impl Schedule {
             );
             if !is_outage || generation.has_write_of_unknown_outcome() {
                 self.current.send_if_modified(|current| {
-                    current.take_if(|it| Arc::ptr_eq(it, &generation)).is_some()
+                    current.take_if(|current| Arc::ptr_eq(current, &generation)).is_some()
                 });
             }
         }
@@ -279,7 +279,7 @@ fn cutoff(begun: &[Wall], retention: Duration, gap_max: Duration) -> Option<Wall
 /// Deletes the generations that end before the [`cutoff`].
 fn prune(archive: &Archive, retention: Duration, gap_max: Duration) -> Result<(), Error> {
     let generations = archive.generations()?;
-    let begun = Vec::from_iter(generations.iter().map(|it| it.began()));
+    let begun = Vec::from_iter(generations.iter().map(|generation| generation.began()));
     let Some(cutoff) = cutoff(&begun, retention, gap_max) else { return Ok(()) };
     let mut kept = 0;
     for generation in generations {

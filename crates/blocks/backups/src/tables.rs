@@ -59,7 +59,7 @@ pub struct Restore {
 pub async fn read<V: Record>(space: &Space, table: &Table<(), V>) -> Result<Option<V>, StoreFault> {
     let key = table.key(&());
     let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
-    Ok(value.map(|it| table.decode(it.bytes)).transpose()?)
+    Ok(value.map(|value| table.decode(value.bytes)).transpose()?)
 }
 
 /// Changes that row, and returns it.

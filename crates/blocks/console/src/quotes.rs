@@ -77,5 +77,5 @@ fn erased(action: &Action, blocks: &'static Blocks) -> String {
 
 fn names_a_part(route: &Route, placeholder: &str) -> bool {
     PARTS.contains(&placeholder)
-        || placeholder == "name" && WITH_NAMED_PARTS.iter().any(|it| route.path.starts_with(it))
+        || placeholder == "name" && WITH_NAMED_PARTS.iter().any(|prefix| route.path.starts_with(prefix))
 }

@@ -119,7 +119,7 @@ impl Heir {
 
 /// `None` if it is damaged, or has its payload in a claim check, which only its own broker can read.
 fn movable_message(later: &Later) -> Option<Message> {
-    Message::decode_record(later.message.clone()).ok().filter(|it| it.blob.is_none())
+    Message::decode_record(later.message.clone()).ok().filter(|message| message.blob.is_none())
 }
 
 /// The delayed events of an embedded broker that an app has to care about before it replaces that broker.
@@ -146,7 +146,7 @@ impl DelayedEvents {
         app_ids: &BTreeSet<String>,
     ) -> Result<Self, StoreFault> {
         let groups = survey::groups(snapshot, Some(broker)).await?;
-        let subscribers = groups.iter().map(|it| AppName::from_storage_name(&it.claim.app).id());
+        let subscribers = groups.iter().map(|group| AppName::from_storage_name(&group.claim.app).id());
         let mut known = BTreeSet::from_iter(subscribers.filter(|id| !id.is_empty()));
         known.extend(app_ids.iter().map(String::as_str));
         let mut found = Self::default();

@@ -119,7 +119,7 @@ impl Lifecycle for EventsBlock {
         components
             .of::<api::PubsubComponent>()
             .values()
-            .any(|it| it.broker.is_storing_first_position())
+            .any(|component| component.broker.is_storing_first_position())
     }
 
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {

@@ -61,7 +61,7 @@ pub enum PublishError {
         why: String,
     },
     /// The messages fared differently: this has the result of each, in their order. See [`PublishError::of_each`].
-    #[error("{} of {} events failed: {}", .0.iter().filter(|it| it.is_err()).count(), .0.len(), gravest(.0).map(ToString::to_string).unwrap_or_default())]
+    #[error("{} of {} events failed: {}", .0.iter().filter(|result| result.is_err()).count(), .0.len(), gravest(.0).map(ToString::to_string).unwrap_or_default())]
     Partly(Vec<Result<(), PublishError>>),
     /// The deadline passed, or the store failed, during the commit: the messages may or may not be published.
     #[error("the outcome of the publish is unknown: {0}")]

@@ -44,7 +44,7 @@ impl Broker {
         marks: bool,
     ) -> Result<Vec<Write>, PublishError> {
         let world = &**self.space().world();
-        let plain = |it| NewMessage { expires_at: None, not_before: None, once: None, ..it };
+        let plain = |message| NewMessage { expires_at: None, not_before: None, once: None, ..message };
         let messages = messages.into_iter().map(plain).collect();
         let now = logical::stamp(world, world.wall());
         let mut prepared =
@@ -87,7 +87,7 @@ impl Broker {
                 ))
             };
             let message = Message::decode_record(
-                value.filter(|it| !it.bytes.is_empty()).ok_or_else(missing)?.bytes,
+                value.filter(|value| !value.bytes.is_empty()).ok_or_else(missing)?.bytes,
             )?;
             Ok(Delivery::of(message, &topic, *stamp, 1, Wall(0), Deadline(Mono(u64::MAX))))
         };

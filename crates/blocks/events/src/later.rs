@@ -153,7 +153,7 @@ impl Delayed {
         let world = &**self.space.world();
         loop {
             let pause = until_done(world, "delayed messages", || {
-                self.adopt_overdue(&from, |it| !it.is_scoped)
+                self.adopt_overdue(&from, |later| !later.is_scoped)
             })
             .await;
             world.sleep(pause).await;

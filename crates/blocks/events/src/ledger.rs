@@ -315,7 +315,7 @@ impl Ledger {
     pub(crate) fn peek(&self) -> Option<&Pending> {
         let (first, second) =
             if self.due_first { (&self.waiting, &self.due) } else { (&self.due, &self.waiting) };
-        [&self.urgent, first, second].into_iter().find_map(|it| it.messages.front())
+        [&self.urgent, first, second].into_iter().find_map(|queue| queue.messages.front())
     }
 
     /// Requeues messages that got no verdict, at the front.

@@ -60,6 +60,6 @@ pub fn ownership_of_topic(broker: &str, topic: &str) -> Ownership {
 }
 
 fn mobility(message: &Bytes) -> Mobility {
-    let has_payload = MESSAGES.decode(message.clone()).is_ok_and(|it| it.blob.is_some());
+    let has_payload = MESSAGES.decode(message.clone()).is_ok_and(|message| message.blob.is_some());
     if has_payload { Mobility::WithPayloads } else { Mobility::Free }
 }

@@ -163,7 +163,7 @@ impl Publisher {
         let announce = keys.is_none();
         let world = &**self.space.world();
         let mut threshold = self.claim_checks.threshold_bytes();
-        if threshold.is_some_and(|bytes| messages.iter().any(|it| it.data.len() > bytes))
+        if threshold.is_some_and(|bytes| messages.iter().any(|message| message.data.len() > bytes))
             && Box::pin(self.is_granted(topic, deadline)).await?
         {
             threshold = None;

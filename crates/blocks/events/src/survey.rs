@@ -106,8 +106,8 @@ pub async fn find_unread_topic(
     broker: &str,
 ) -> Result<Option<String>, StoreFault> {
     let groups = groups(snapshot, Some(broker)).await?;
-    let readers = groups.iter().filter(|it| !it.group.starts_with(TAIL_GROUP));
-    let read = BTreeSet::from_iter(readers.map(|it| &it.topic));
+    let readers = groups.iter().filter(|group| !group.group.starts_with(TAIL_GROUP));
+    let read = BTreeSet::from_iter(readers.map(|group| &group.topic));
     let mut topics =
         Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, Some(broker))).limit(NAMES_MAX);
     while let Some(Row { key: (_, topic), .. }) = topics.next().await? {
@@ -128,7 +128,7 @@ async fn has_events(
     let mut rows = Scan::new(snapshot, &STORED_MESSAGES, range).backward().limit(LETTERS_MAX);
     while let Some(row) = rows.next().await? {
         // A dead letter that was redriven or discarded leaves an empty row.
-        if Message::decode_record(row.value.0).is_ok_and(|it| it != Message::default()) {
+        if Message::decode_record(row.value.0).is_ok_and(|message| message != Message::default()) {
             return Ok(true);
         }
     }
@@ -173,7 +173,7 @@ impl Registered {
             KeyRange::prefix(GroupKeys::new(&self.broker, &self.topic, &self.group).parked);
         let first_parked = end_of(snapshot, &parked, Direction::Forward).await?;
         let first_unsettled = end_of(snapshot, &unsettled, Direction::Forward).await?;
-        Ok(first_parked.iter().chain(&first_unsettled).map(|it| Wall(it.published_at_ms)).min())
+        Ok(first_parked.iter().chain(&first_unsettled).map(|message| Wall(message.published_at_ms)).min())
     }
 
     pub(crate) fn lag<'a>(
@@ -192,7 +192,7 @@ impl Registered {
                 let after = Stamp::from(cursor.floor)
                     .max(read(snapshot, &TRIMS, &partition).await?.start().0);
                 let Group { reached, unreached_since_ms, .. } = self.record;
-                let unreached = reached.map(|it| (after.max(it.into()), Wall(unreached_since_ms)));
+                let unreached = reached.map(|stamp| (after.max(stamp.into()), Wall(unreached_since_ms)));
                 for (after, since) in
                     [(after, self.record.reads_since())].into_iter().chain(unreached)
                 {

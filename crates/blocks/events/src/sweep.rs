@@ -177,7 +177,7 @@ impl Sweeper {
         };
         let dead_letters = retentions.iter().filter_map(|one| one.dead_letters.as_ref());
         let kept = Retained {
-            dead_letters: dead_letters.map(|it| (it.group.clone(), before(it.time_ms))).collect(),
+            dead_letters: dead_letters.map(|retention| (retention.group.clone(), before(retention.time_ms))).collect(),
             has_copies: self.settings.copies_of.is_some(),
             awaits_subscribers: self.settings.keeps_without_subscribers,
             without_groups: before(millis(self.settings.retention)),

@@ -47,7 +47,7 @@ impl TopicLog {
     /// The log that a row is destined for, if the row is a delayed message.
     #[must_use]
     pub fn of_delayed(key: &[u8], value: &Bytes) -> Option<Self> {
-        let mut row = StoredRow::new(key, value).ok().filter(|it| it.table == LATER.number())?;
+        let mut row = StoredRow::new(key, value).ok().filter(|row| row.table == LATER.number())?;
         Some(Self::new(&row.text().ok()?, &LATER.decode(value.clone()).ok()?.topic))
     }
 
@@ -94,13 +94,13 @@ impl TopicLog {
     /// Whether the `value` at one of those keys is a message for this topic.
     #[must_use]
     pub fn has_delayed(&self, value: &Bytes) -> bool {
-        LATER.decode(value.clone()).is_ok_and(|it| it.topic == self.topic)
+        LATER.decode(value.clone()).is_ok_and(|later| later.topic == self.topic)
     }
 
     /// Whether a stored message can be copied. The payload of a claim check cannot: it is deleted with the original.
     #[must_use]
     pub fn can_copy(message: &Bytes) -> bool {
-        MESSAGES.decode(message.clone()).is_ok_and(|it| it.blob.is_none())
+        MESSAGES.decode(message.clone()).is_ok_and(|message| message.blob.is_none())
     }
 
     /// The stored `message` with the note that it comes from the namespace `sender`.
@@ -137,7 +137,7 @@ impl TopicLog {
 /// The topic to which a stamped write appends `message`, if `prefix` is that of a topic.
 pub(crate) fn appended_topic(prefix: &[u8], message: &Bytes) -> Option<String> {
     let mut row =
-        StoredRow::new(prefix, message).ok().filter(|it| it.table == MESSAGES.number())?;
+        StoredRow::new(prefix, message).ok().filter(|row| row.table == MESSAGES.number())?;
     let _broker = row.text().ok()?;
     row.text().ok()
 }

@@ -76,7 +76,7 @@ pub(crate) async fn grants_of<'a>(
 /// # Errors
 /// When the store cannot be read.
 pub async fn spaces(store: &Space) -> Result<Vec<Space>, StoreFault> {
-    let ranges = BTreeSet::from_iter(all(store).await?.values().map(|it| it.range).chain([COMMON]));
+    let ranges = BTreeSet::from_iter(all(store).await?.values().map(|namespace| namespace.range).chain([COMMON]));
     Ok(ranges.into_iter().map(|range| store.under(prefix_of(range))).collect())
 }
 
@@ -385,7 +385,7 @@ impl Draft {
             let grants = &mut self.row(side).grants;
             match (grants.contains(&grant), is_granted) {
                 (false, true) => grants.push(grant.clone()),
-                (true, false) => grants.retain(|it| *it != grant),
+                (true, false) => grants.retain(|other| *other != grant),
                 (false, false) => return Err(NamespaceError::NoGrant),
                 (true, true) => {}
             }
@@ -394,7 +394,7 @@ impl Draft {
             .row(from)
             .grants
             .iter()
-            .filter(|it| it.from == *from && it.granted == grant.granted);
+            .filter(|other| other.from == *from && other.granted == grant.granted);
         if grant.topic().is_some() && receivers.count() > RECEIVERS_MAX {
             return Err(NamespaceError::TooManyReceivers);
         }
@@ -411,7 +411,7 @@ impl Draft {
             }
             let mut row = row.clone();
             for grant in &mut row.grants {
-                grant.from_range = self.catalog.get(&grant.from).map_or(COMMON, |it| it.range);
+                grant.from_range = self.catalog.get(&grant.from).map_or(COMMON, |sender| sender.range);
             }
             if row == Namespace::default() {
                 tx.delete(&NAMESPACES, &(name.clone(),));

@@ -43,17 +43,17 @@ impl Rights {
         let row = known.catalog.get(namespace).filter(|row| row.range != COMMON);
         if let Some(row) = row {
             read_only.push(USAGE.range(&(row.range,)));
-            for grant in row.grants.iter().filter(|it| it.to == namespace && it.calls().is_some()) {
+            for grant in row.grants.iter().filter(|grant| grant.to == namespace && grant.calls().is_some()) {
                 let ranges = blocks.storage().flat_map(|block| block.read_by_callers(&grant.from));
                 read_only.extend(
                     ranges
                         .chain([Registry::range()])
-                        .map(|it| it.under(&prefix_of(grant.from_range))),
+                        .map(|range| range.under(&prefix_of(grant.from_range))),
                 );
             }
-            for grant in row.grants.iter().filter(|it| it.to == namespace) {
+            for grant in row.grants.iter().filter(|grant| grant.to == namespace) {
                 let steps = grant.bare_topic().map(outrigger_schemas::read_by_receivers);
-                read_only.extend(steps.map(|it| it.under(&prefix_of(grant.from_range))));
+                read_only.extend(steps.map(|range| range.under(&prefix_of(grant.from_range))));
             }
         }
         Self {
@@ -69,11 +69,11 @@ impl Rights {
     }
 
     fn may_get(&self, key: &[u8]) -> bool {
-        self.readable().any(|it| it.contains(key))
+        self.readable().any(|range| range.contains(key))
     }
 
     fn may_scan(&self, range: &KeyRange) -> bool {
-        range.is_empty() || self.readable().any(|it| covers(it, range))
+        range.is_empty() || self.readable().any(|readable| covers(readable, range))
     }
 
     fn may_write(&self, write: &Write) -> bool {
@@ -87,9 +87,9 @@ impl Rights {
 
     /// Its reads count too, since a conflict would tell that a key has changed.
     fn may_commit(&self, transaction: &Transaction) -> bool {
-        transaction.writes.iter().all(|it| self.may_write(it))
-            && transaction.read_keys.iter().all(|it| self.may_get(it))
-            && transaction.read_ranges.iter().all(|it| self.may_scan(it))
+        transaction.writes.iter().all(|write| self.may_write(write))
+            && transaction.read_keys.iter().all(|key| self.may_get(key))
+            && transaction.read_ranges.iter().all(|range| self.may_scan(range))
     }
 
     fn check(&self, is_allowed: bool) -> Result<(), ReadError> {
@@ -120,7 +120,7 @@ impl Confined {
 
     async fn rights(&self) -> Result<Arc<Rights>, ReadError> {
         let known = self.catalog.get(|_| true).await?;
-        if let Some(rights) = self.rights.load_full().filter(|it| Arc::ptr_eq(&it.known, &known)) {
+        if let Some(rights) = self.rights.load_full().filter(|rights| Arc::ptr_eq(&rights.known, &known)) {
             return Ok(rights);
         }
         let rights = Arc::new(Rights::new(known, &self.namespace, self.blocks));

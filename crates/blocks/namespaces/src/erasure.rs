@@ -61,7 +61,7 @@ pub async fn request(
 /// When the store cannot be read.
 pub async fn last_request(store: &Space, level: Level) -> Result<u64, StoreFault> {
     let request = store.snapshot(level).await?.get(&ERASURE_REQUEST.key(&())).await?;
-    Ok(request.map_or(0, |it| it.revision))
+    Ok(request.map_or(0, |request| request.revision))
 }
 
 /// Tells when there may be a new request.
@@ -79,7 +79,7 @@ pub async fn progress(store: &Space, request: u64) -> Result<BTreeMap<String, bo
     let reports =
         Scan::new(&*snapshot, &ERASURE_REPORTS, ERASURE_REPORTS.range(&())).rows().await?;
     let mut nodes = BTreeMap::new();
-    for report in reports.into_iter().filter(|it| it.value.revision >= request) {
+    for report in reports.into_iter().filter(|report| report.value.revision >= request) {
         for node in report.value.nodes {
             nodes.entry(node).or_default();
         }

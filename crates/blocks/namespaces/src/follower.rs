@@ -42,7 +42,7 @@ impl Known {
     fn new(catalog: Catalog) -> Self {
         let mut known = Self::default();
         for (name, row) in &catalog {
-            let ranges = row.next_range.into_iter().chain([row.range]).filter(|it| *it != COMMON);
+            let ranges = row.next_range.into_iter().chain([row.range]).filter(|range| *range != COMMON);
             known.names.extend(ranges.map(|range| (range, name.clone())));
             for grant in row.grants.iter().filter(|grant| grant.to == *name) {
                 known.add_receiver(grant, row.range);

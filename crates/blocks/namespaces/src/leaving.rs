@@ -24,7 +24,7 @@ impl Leaving {
         let mut staying = BTreeSet::new();
         if app_namespace(name) != name {
             let processes = Registry::new(store.clone()).processes().await.map_err(store_fault)?;
-            let on_nodes = processes.iter().filter(|it| !it.instance.node.is_empty());
+            let on_nodes = processes.iter().filter(|process| !process.instance.node.is_empty());
             staying.extend(on_nodes.flat_map(apps_of).map(AppName::storage_name));
         }
         Ok(Self { namespace: app_namespace(name).to_owned(), staying })

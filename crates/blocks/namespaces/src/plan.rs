@@ -193,21 +193,21 @@ impl Plan {
 
     /// A lone `*` decides only what is undecided. Other patterns overrule the traces too.
     fn apply(&mut self, choices: &[Choice]) -> Result<(), NamespaceError> {
-        let mut unused = Vec::from_iter(choices.iter().filter(|it| !it.is_for_the_rest()));
+        let mut unused = Vec::from_iter(choices.iter().filter(|choice| !choice.is_for_the_rest()));
         for (dataset, (extent, action)) in self.datasets.iter_mut().filter(|(it, _)| is_shared(it))
         {
             let name = dataset.to_string();
-            unused.retain(|it| it.closeness(&name).is_none());
+            unused.retain(|choice| choice.closeness(&name).is_none());
             // Waiting events are left behind only by name.
             let has_own_group = extent
                 .groups
                 .iter()
-                .any(|it| matches!(self.groups.get(it), Some(Users::Own | Users::Both)));
-            let leaves_the_rest = |it: &Choice| it.is_for_the_rest() && it.action == Action::Leave;
+                .any(|group| matches!(self.groups.get(group), Some(Users::Own | Users::Both)));
+            let leaves_the_rest = |choice: &Choice| choice.is_for_the_rest() && choice.action == Action::Leave;
             let closest = choices
                 .iter()
-                .filter(|it| !(has_own_group && leaves_the_rest(it)))
-                .filter_map(|it| Some((it.closeness(&name)?, it)))
+                .filter(|choice| !(has_own_group && leaves_the_rest(choice)))
+                .filter_map(|choice| Some((choice.closeness(&name)?, choice)))
                 .max_by_key(|(closeness, _)| *closeness);
             if let Some((_, choice)) = closest
                 && (*action == Action::Undecided || !choice.is_for_the_rest())
@@ -215,7 +215,7 @@ impl Plan {
                 *action = choice.action;
             }
         }
-        unused.first().map_or(Ok(()), |it| Err(NamespaceError::UnusedPattern(it.pattern.clone())))
+        unused.first().map_or(Ok(()), |choice| Err(NamespaceError::UnusedPattern(choice.pattern.clone())))
     }
 
     /// Checks that it can be carried out.
@@ -227,7 +227,7 @@ impl Plan {
         for (dataset, (extent, action)) in &self.datasets {
             if *action == Action::Move
                 && let Some(group) =
-                    extent.groups.iter().find(|it| self.is_group(dataset, it, Users::Others))
+                    extent.groups.iter().find(|group| self.is_group(dataset, group, Users::Others))
             {
                 return Err(NamespaceError::ForeignGroup {
                     topic: dataset.to_string(),
@@ -245,7 +245,7 @@ impl Plan {
                 _ => {}
             }
         }
-        let all = |action| with_payloads.values().all(|it| *it == action);
+        let all = |action| with_payloads.values().all(|chosen| *chosen == action);
         if all(Action::Move) || all(Action::Leave) {
             return Ok(());
         }
@@ -259,7 +259,7 @@ impl Plan {
     /// Whether the new range gets `row`. A group that nobody reads there would hold its topic's events for ever.
     pub(crate) fn takes(&self, row: &Ownership) -> bool {
         let is_foreign = self.knows_all_users
-            && row.group.as_ref().is_some_and(|it| self.is_group(&row.dataset, it, Users::Others));
+            && row.group.as_ref().is_some_and(|group| self.is_group(&row.dataset, group, Users::Others));
         row.mobility == Mobility::Annotation
             || self.action(&row.dataset) != Action::Leave && !is_foreign
     }
@@ -269,11 +269,11 @@ impl Plan {
         let mut names = Vec::new();
         for (dataset, (extent, action)) in &self.datasets {
             let own_groups =
-                extent.groups.iter().filter(|it| self.is_group(dataset, it, Users::Own));
+                extent.groups.iter().filter(|group| self.is_group(dataset, group, Users::Own));
             match action {
                 Action::Move => names.push(dataset.to_string()),
                 Action::Copy if self.knows_all_users => {
-                    names.extend(own_groups.map(|it| dataset.name_of_group(it)))
+                    names.extend(own_groups.map(|group| dataset.name_of_group(group)))
                 }
                 Action::Copy | Action::Leave | Action::Undecided => {}
             }
@@ -292,9 +292,9 @@ fn without_a_complete_record_only_a_prefix_that_names_the_namespace_moves() {
     let mut traces = Traces { namespace: "trial", own, others: Vec::new(), are_complete: false };
     let prefixes = ["shop", "any", "trial.shop"];
     assert_eq!(
-        prefixes.map(|it| traces.action_by_prefix(it)),
+        prefixes.map(|prefix| traces.action_by_prefix(prefix)),
         [Action::Undecided, Action::Undecided, Action::Move]
     );
     traces.are_complete = true;
-    assert_eq!(prefixes.map(|it| traces.action_by_prefix(it)), [Action::Move; 3]);
+    assert_eq!(prefixes.map(|prefix| traces.action_by_prefix(prefix)), [Action::Move; 3]);
 }

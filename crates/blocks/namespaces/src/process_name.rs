@@ -14,7 +14,7 @@ pub(crate) fn hash(namespace: &str) -> u64 {
 #[must_use]
 pub fn new(namespace: Option<&str>, random: u64) -> String {
     let number = namespace
-        .map_or(random, |it| hash(it) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS));
+        .map_or(random, |namespace| hash(namespace) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS));
     format!("{number:016x}")
 }
 

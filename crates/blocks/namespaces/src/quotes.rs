@@ -22,7 +22,7 @@ pub async fn erase(
 ) -> Result<(), NamespaceError> {
     catalog::drop_unfinished(store, may_cancel).await?;
     for range in catalog::spaces(store).await? {
-        for block in blocks.iter().filter(|it| !spared.contains(&it.describe().name)) {
+        for block in blocks.iter().filter(|block| !spared.contains(&block.describe().name)) {
             if let Some(erasure) = block.roles().erasure {
                 erasure.erase_quotes(&range, blocks).await?;
             }
@@ -90,5 +90,5 @@ async fn follow(range: Space, host: Weak<Host>) {
 /// The revision of the last erasure; 0 if there was none.
 async fn last_erasure(range: &Space) -> Result<u64, StoreFault> {
     let signal = range.snapshot(Level::Linearizable).await?.get(&QUOTES_ERASED.key(&())).await?;
-    Ok(signal.map_or(0, |it| it.revision))
+    Ok(signal.map_or(0, |signal| signal.revision))
 }

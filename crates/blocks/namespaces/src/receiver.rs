@@ -24,8 +24,8 @@ impl ReceivedTopics for ReceiverGrants {
     ) -> BoxFuture<'a, Result<Option<Space>, StoreFault>> {
         Box::pin(async move {
             let (receiver, grants) = catalog::grants_of(&self.store, &self.namespace).await?;
-            let grant = grants.iter().find(|it| {
-                it.from == sender && it.to == receiver && it.bare_topic() == Some(topic)
+            let grant = grants.iter().find(|grant| {
+                grant.from == sender && grant.to == receiver && grant.bare_topic() == Some(topic)
             });
             if let Some(grant) = grant {
                 return Ok(Some(self.store.under(prefix_of(grant.from_range))));
@@ -78,8 +78,8 @@ pub async fn check_no_duplicates(store: &Space, grant: &Grant) -> Result<(), Nam
         let page = receiver.scan(&rest, PAGE_ROWS, Direction::Forward).await?;
         let Some(last) = page.entries.last() else { return Ok(()) };
         rest = rest.after(&last.key);
-        let keys = Vec::from_iter(page.entries.into_iter().map(|it| it.key));
-        if sender.get_many(&keys).await?.iter().flatten().any(|it| log.has_delayed(&it.bytes)) {
+        let keys = Vec::from_iter(page.entries.into_iter().map(|entry| entry.key));
+        if sender.get_many(&keys).await?.iter().flatten().any(|value| log.has_delayed(&value.bytes)) {
             return Err(NamespaceError::Duplicates(name.clone()));
         }
     }

@@ -57,7 +57,7 @@ impl<'a> Removal<'a> {
     ) -> Result<Self, NamespaceError> {
         let catalog = catalog::all(store).await?;
         let range_of =
-            |name: &str| catalog.get(name).map_or(Ok(COMMON), |it| it.usable_range(name));
+            |name: &str| catalog.get(name).map_or(Ok(COMMON), |namespace| namespace.usable_range(name));
         let range = range_of(app.namespace())?;
         let namespace = crate::pods::app_namespace(app.namespace());
         if range == COMMON && namespace != app.namespace() {

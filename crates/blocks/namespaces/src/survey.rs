@@ -163,7 +163,7 @@ impl Survey {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.values().map(|it| it.bytes).sum()
+        self.0.values().map(|extent| extent.bytes).sum()
     }
 
     /// Stores it as the usage of `range`, which runtimes show, and returns that with all datasets.
@@ -175,7 +175,7 @@ impl Survey {
         let mut datasets = Vec::from_iter(
             self.0.iter().map(|(dataset, extent)| dataset_usage(dataset, extent, &before)),
         );
-        datasets.sort_by_key(|it| Reverse(it.bytes));
+        datasets.sort_by_key(|dataset| Reverse(dataset.bytes));
         let listed = datasets.iter().take(LISTED_MAX).cloned().collect();
         let usage = Usage { measured_ms: store.now().0, bytes: self.bytes(), datasets: listed };
         if usage.bytes != before.bytes {
@@ -216,7 +216,7 @@ fn dataset_usage(dataset: &Dataset, extent: &Extent, before: &Usage) -> DatasetU
     let grown_from_bytes = match before
         .datasets
         .iter()
-        .find(|it| it.kind == dataset.kind && it.name == dataset.name)
+        .find(|earlier| earlier.kind == dataset.kind && earlier.name == dataset.name)
     {
         Some(before) if extent.permanent_bytes < before.permanent_bytes => extent.permanent_bytes,
         Some(before) => before.grown_from_bytes,

@@ -67,7 +67,7 @@ pub(crate) async fn read<K: KeyTuple, V: Record + Default>(
 
 /// The sum in the row of a counter, or 0 without a row.
 pub(crate) fn count(counter: Option<Value>) -> i64 {
-    counter.and_then(|it| it.bytes.first_chunk().copied()).map_or(0, i64::from_le_bytes)
+    counter.and_then(|value| value.bytes.first_chunk().copied()).map_or(0, i64::from_le_bytes)
 }
 
 /// A namespace.

@@ -121,13 +121,13 @@ pub async fn delete_originals(
     let Some(Originals { revision, datasets }) = namespace.originals else { return Ok(()) };
     let datasets = BTreeSet::from_iter(datasets);
     let has_moved = |entry: &Entry, row: &Ownership| {
-        let group = row.group.as_ref().map(|it| row.dataset.name_of_group(it));
+        let group = row.group.as_ref().map(|group| row.dataset.name_of_group(group));
         let mut names = group.into_iter().chain([row.dataset.to_string()]);
-        entry.value.revision <= revision && names.any(|it| datasets.contains(&it))
+        entry.value.revision <= revision && names.any(|name| datasets.contains(&name))
     };
     delete_rows(store, COMMON, blocks, has_moved).await?;
     Survey::of(store, namespace.range, blocks).await?.record(store, namespace.range).await?;
-    catalog::update(store, name, |it| it.originals = None).await
+    catalog::update(store, name, |namespace| namespace.originals = None).await
 }
 
 /// Replaces the data of `name` in the whole `store` with what it has in the whole store `backup`. Returns the datasets that are left out.

@@ -38,7 +38,7 @@ impl Sharded {
     pub(crate) async fn has_actors(&self, shard: &str) -> Result<bool, GetError> {
         let mut walk = self.store(shard)?.walk(&self.prefix.0);
         while let Some(page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
-            if page.iter().any(|it| self.prefix.actor(&it.key).is_some() && !is_fence(&it.key)) {
+            if page.iter().any(|entry| self.prefix.actor(&entry.key).is_some() && !is_fence(&entry.key)) {
                 return Ok(true);
             }
         }
@@ -119,7 +119,7 @@ impl Sharded {
                     // Unless it has been copied before, nothing tells which of the two the actor has had last.
                     let there = self.store(home)?.get(&key).await?;
                     if !is_fence(&key)
-                        && !there.is_some_and(|it| Json::is_same(&it.data, &item.data))
+                        && !there.is_some_and(|copy| Json::is_same(&copy.data, &item.data))
                     {
                         return Err(unusable(format!(
                             "{source} and {home} have different values of the key {key:.200?}: delete the outdated one"

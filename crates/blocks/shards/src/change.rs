@@ -21,13 +21,13 @@ const PATTERN_BYTES_MAX: usize = 256;
 fn known(map: &Map, name: &str) -> Result<usize, GetError> {
     map.shards
         .iter()
-        .position(|it| it.name == name)
+        .position(|shard| shard.name == name)
         .ok_or_else(|| refused(format!("{name} is none of the shards")))
 }
 
 /// Refuses a split at a key that has nothing to do with its two shards.
 fn check_cut(map: &Map, (from, to): (&str, &str), at: Option<&str>) -> Result<(), GetError> {
-    let owner = at.map(|at| &*map.layout.range_at(at).shard).filter(|it| ![from, to].contains(it));
+    let owner = at.map(|at| &*map.layout.range_at(at).shard).filter(|owner| ![from, to].contains(owner));
     owner.map_or(Ok(()), |owner| {
         Err(refused(format!("that key is in a range of {owner}, not of {from}")))
     })
@@ -60,14 +60,14 @@ impl Sharded {
         };
         let survey = if needs_survey { Some(self.survey(map).await?) } else { None };
         let cut = if let MapChange::Split { at, .. } = change { at.as_deref() } else { None };
-        let mut units = Units::of(&map.layout, survey.as_ref().map(|it| &it.costs), cut);
+        let mut units = Units::of(&map.layout, survey.as_ref().map(|survey| &survey.costs), cut);
         match change {
             MapChange::Add { .. }
-                if next.shards.iter().map(|it| it.weight).filter(|it| *it > 0).eq(map
+                if next.shards.iter().map(|shard| shard.weight).filter(|weight| *weight > 0).eq(map
                     .shards
                     .iter()
-                    .map(|it| it.weight)
-                    .filter(|it| *it > 0)) => {}
+                    .map(|shard| shard.weight)
+                    .filter(|weight| *weight > 0)) => {}
             MapChange::Add { .. } | MapChange::Remove { .. } => units.balance(&next.shards, 0.0),
             MapChange::Rebalance => units.balance(&next.shards, TOLERANCE),
             MapChange::Split { from, to, .. } => units.split((from, to), cut),
@@ -80,7 +80,7 @@ impl Sharded {
                 .ranges
                 .iter_mut()
                 .chain(&mut next.layout.pins)
-                .for_each(|it| it.since = next.epoch);
+                .for_each(|place| place.since = next.epoch);
         }
         if next.layout.pins.len() > PLACES_MAX.0 || next.layout.ranges.len() > PLACES_MAX.1 {
             return Err(refused("a map has at most 1,000 pins and 4,096 ranges"));
@@ -88,14 +88,14 @@ impl Sharded {
         let described = |map: &Map| {
             map.shards
                 .iter()
-                .map(|it| (it.name.clone(), it.weight, it.is_leaving))
+                .map(|shard| (shard.name.clone(), shard.weight, shard.is_leaving))
                 .collect::<Vec<_>>()
         };
         let changes = !units.moves().is_empty()
             || next.layout.pins != map.layout.pins
             || described(&next) != described(map);
         next.layout.version = next.epoch;
-        for shard in next.shards.iter().filter(|it| map.shard(&it.name).is_none()) {
+        for shard in next.shards.iter().filter(|shard| map.shard(&shard.name).is_none()) {
             self.join(&shard.name, map, is_dry_run).await?;
         }
         let pinned =
@@ -142,7 +142,7 @@ impl Sharded {
                 shard.weight = weight.unwrap_or(of_setting);
             }
             MapChange::Remove { shard } => {
-                if let Some(pin) = next.layout.pins.iter().find(|it| it.shard == *shard) {
+                if let Some(pin) = next.layout.pins.iter().find(|pin| pin.shard == *shard) {
                     return Err(refused(format!(
                         "{} is pinned to {shard}: pin it elsewhere, or unpin it",
                         pin.keys
@@ -177,8 +177,8 @@ impl Sharded {
             }
             MapChange::Pin { pattern, shard } => {
                 self.listed(next, shard, Some(0))?;
-                if !next.layout.pins.iter().any(|it| it.keys == *pattern && it.shard == *shard) {
-                    next.layout.pins.retain(|it| it.keys != *pattern);
+                if !next.layout.pins.iter().any(|pin| pin.keys == *pattern && pin.shard == *shard) {
+                    next.layout.pins.retain(|pin| pin.keys != *pattern);
                     next.layout.pins.push(Place {
                         keys: pattern.clone(),
                         shard: shard.clone(),
@@ -187,14 +187,14 @@ impl Sharded {
                 }
             }
             MapChange::Unpin { pattern } => {
-                let at = next.layout.pins.iter().position(|it| it.keys == *pattern);
+                let at = next.layout.pins.iter().position(|pin| pin.keys == *pattern);
                 next.layout
                     .pins
                     .remove(at.ok_or_else(|| refused(format!("there is no pin {pattern:.300}")))?);
             }
             MapChange::Rebalance | MapChange::Accept { .. } => {}
         }
-        if next.shards.iter().all(|it| it.weight == 0) {
+        if next.shards.iter().all(|shard| shard.weight == 0) {
             Err(refused("one shard must have a weight above 0"))
         } else {
             Ok(())
@@ -225,7 +225,7 @@ impl Sharded {
         let of_setting = of_setting.ok_or_else(|| {
             refused(format!("first add {name:.100} to the setting shards of every runtime"))
         })?;
-        let at = next.shards.iter().position(|it| it.name == name).unwrap_or_else(|| {
+        let at = next.shards.iter().position(|shard| shard.name == name).unwrap_or_else(|| {
             let weight = weight.unwrap_or(of_setting);
             let epoch_min = next.epoch - 1;
             next.shards.push(Shard { name: name.to_owned(), weight, epoch_min, is_leaving: false });
@@ -260,7 +260,7 @@ impl Sharded {
         for shard in behind.iter().filter(|_| behind.len() > 1) {
             let owner = |key: &str| &map.layout.place(self.shard_key(key)).shard;
             if let Some(key) = self
-                .find(shard, |it| owner(&it.key) != *shard && behind.contains(&owner(&it.key)))
+                .find(shard, |entry| owner(&entry.key) != *shard && behind.contains(&owner(&entry.key)))
                 .await?
             {
                 return Err(refused(format!(
@@ -288,14 +288,14 @@ impl Sharded {
             self.check_last_copies(map).await?;
         }
         if changes && !is_dry_run {
-            let phase = Phase::Sweeping(map.shards.iter().map(|it| it.name.clone()).collect());
+            let phase = Phase::Sweeping(map.shards.iter().map(|shard| shard.name.clone()).collect());
             let first = &map.shards[0].name;
             let mut next = Map { epoch: map.epoch + 1, phase, ..map.clone() };
             // Only this store gets that epoch. So the one that it replaces is refused, if another runtime still reaches it.
             next.shards
                 .iter_mut()
-                .filter(|it| it.name == shard)
-                .for_each(|it| it.epoch_min = map.epoch + 1);
+                .filter(|stored| stored.name == shard)
+                .for_each(|stored| stored.epoch_min = map.epoch + 1);
             // Other shards may be waiting to be accepted, so only the first is asked.
             let is_next = match map.phase {
                 Phase::Moving(_) => false,
@@ -319,13 +319,13 @@ impl Sharded {
 fn plan(next: &Map, units: &Units, survey: Option<&Survey>, changes: bool) -> ShardPlan {
     let has_shares = survey.is_some() || next.layout.strategy == Strategy::Hash;
     let percent = |share: f64| has_shares.then_some((share * 1_000.0).round() / 10.0);
-    let shard = |it: &Shard| {
-        let (before, after) = units.shares(&it.name);
-        let size = survey.and_then(|survey| survey.sizes.get(&it.name));
+    let shard = |member: &Shard| {
+        let (before, after) = units.shares(&member.name);
+        let size = survey.and_then(|survey| survey.sizes.get(&member.name));
         PlannedShard {
-            shard: it.name.clone(),
-            keys: size.map(|it| it.0),
-            bytes: size.map(|it| it.1),
+            shard: member.name.clone(),
+            keys: size.map(|size| size.0),
+            bytes: size.map(|size| size.1),
             percent_before: percent(before),
             percent_after: percent(after),
         }

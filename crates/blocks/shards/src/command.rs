@@ -233,7 +233,7 @@ async fn status(
 /// Empty if no keys move.
 fn progress(status: &ShardStatus) -> String {
     let Some(moving) = &status.moving else { return String::new() };
-    match status.shards.iter().find(|it| !["ready", "leaving", "not added"].contains(&&*it.state)) {
+    match status.shards.iter().find(|shard| !["ready", "leaving", "not added"].contains(&&*shard.state)) {
         Some(it) => format!("the move waits for {}: {}", it.shard, it.state),
         None if let Some(why) = &moving.failure => format!("the move is held up: {why}"),
         None if moving.shard.is_empty() => format!("{} ...", moving.step),
@@ -265,7 +265,7 @@ fn print(format: OutputFormat, status: &ShardStatus) {
         output::line("");
         output::rows(format, &[Column(title, "keys"), Column("SHARD", "shard")], places);
     }
-    for it in status.shards.iter().filter_map(|it| Some((&it.shard, it.warning.as_ref()?))) {
+    for it in status.shards.iter().filter_map(|shard| Some((&shard.shard, shard.warning.as_ref()?))) {
         output::note(&format!("{} may lose keys: {}", it.0, it.1));
     }
     if status.moving.is_some() {

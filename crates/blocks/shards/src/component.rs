@@ -85,7 +85,7 @@ impl ShardedComponent {
         }
         let Some(map) = store.known_map() else { return all };
         let is_mapped = |keys: &str, shard: &str| {
-            map.layout.pins.iter().any(|it| it.keys == keys && it.shard == shard)
+            map.layout.pins.iter().any(|pin| pin.keys == keys && pin.shard == shard)
         };
         let pins = store
             .settings
@@ -120,7 +120,7 @@ async fn measure(store: &Sharded, name: &str, host: Weak<Host>) {
     let mut epoch = 0;
     while host.strong_count() > 0 {
         if let Some((map, host)) =
-            store.known_map().filter(|it| it.epoch != epoch).zip(host.upgrade())
+            store.known_map().filter(|map| map.epoch != epoch).zip(host.upgrade())
         {
             metrics::record(
                 &host.metrics,

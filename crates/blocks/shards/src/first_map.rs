@@ -38,7 +38,7 @@ impl Sharded {
         self.check_one_map(&all).await?;
         let all: Vec<_> = names
             .zip(all)
-            .map(|(name, found)| found?.map(|it| self.learn(name, it)).transpose())
+            .map(|(name, found)| found?.map(|guard| self.learn(name, guard)).transpose())
             .collect();
         if self.known_map().is_some() {
             Ok(true)

@@ -146,7 +146,7 @@ impl Sharded {
         let Some(item) = self.store(shard)?.get(&self.guard_key).await? else { return Ok(None) };
         let guard = serde_json::from_slice::<Guard<'_>>(&item.data).ok();
         let guard =
-            guard.filter(|it| !it.map.shards.is_empty() && !it.map.layout.ranges.is_empty());
+            guard.filter(|guard| !guard.map.shards.is_empty() && !guard.map.layout.ranges.is_empty());
         match guard.ok_or_else(|| {
             unusable(format!("the map in {shard} is damaged, or of a later release"))
         })? {
@@ -238,7 +238,7 @@ impl Sharded {
         self.store(shard)?;
         let _turn = self.turns[shard].lock().await;
         let mut failures = 0;
-        let epoch_min = map.shard(shard).map_or(0, |it| it.epoch_min);
+        let epoch_min = map.shard(shard).map_or(0, |shard| shard.epoch_min);
         loop {
             if let Some(etag) = self.known_guard(shard, map) {
                 return Ok(Some(etag));
@@ -295,7 +295,7 @@ impl Sharded {
 
     /// Brings `map` to all its shards. Returns `false` if there is a newer one.
     pub(crate) async fn spread(&self, map: &Map) -> Result<bool, GetError> {
-        Ok(try_join_all(map.shards.iter().map(|it| self.confirmed(&it.name, map)))
+        Ok(try_join_all(map.shards.iter().map(|shard| self.confirmed(&shard.name, map)))
             .await?
             .iter()
             .all(Option::is_some))

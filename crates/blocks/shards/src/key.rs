@@ -89,7 +89,7 @@ pub(crate) fn is_actor(text: &str) -> bool {
 
 #[test]
 fn what_belongs_to_a_key_has_its_shard_key() {
-    for prefix in ["shop||", ""].map(|it| Prefix(it.to_owned())) {
+    for prefix in ["shop||", ""].map(|text| Prefix(text.to_owned())) {
         let own = |key: &str| format!("{}{key}", prefix.0);
         for (key, expected) in [
             (own("a-7"), Some("a-7")),

@@ -81,9 +81,9 @@ impl Sharded {
         loop {
             let map = &self.map().await?;
             self.check_actors_placed(map, [&*prefix])?;
-            let names = || map.shards.iter().map(|it| &*it.name).filter(|it| !lost.contains(*it));
+            let names = || map.shards.iter().map(|shard| &*shard.name).filter(|name| !lost.contains(*name));
             // The shard of the token may have left the map.
-            let following = names().filter(|it| *it >= name).min();
+            let following = names().filter(|other| *other >= name).min();
             let shard = following.or(names().next()).unwrap_or(&map.shards[0].name);
             let pass = match map.phase {
                 Phase::Moving(_) if given.ends_with(SECOND_PASS) => SECOND_PASS,
@@ -106,7 +106,7 @@ impl Sharded {
                 return Ok(Listing { entries: Vec::new(), next: next_pass });
             }
             let following =
-                || names().filter(|it| *it > shard).min().map(|next| format!("{layout} {next}"));
+                || names().filter(|other| *other > shard).min().map(|next| format!("{layout} {next}"));
             return Ok(Listing {
                 entries,
                 next: page
@@ -152,12 +152,12 @@ impl Sharded {
                 .filter_map(|(key, item)| Some(Listed { key, item: item? })),
         );
         let old = self
-            .at_sources(map, &arrived.iter().map(|it| it.key.clone()).collect::<Vec<_>>())
+            .at_sources(map, &arrived.iter().map(|entry| entry.key.clone()).collect::<Vec<_>>())
             .await?;
-        entries.extend(arrived.into_iter().filter(|it| !old.contains_key(&it.key)));
+        entries.extend(arrived.into_iter().filter(|entry| !old.contains_key(&entry.key)));
         Ok(entries
             .into_iter()
-            .map(|it| Listed { key: self.prefix.physical(&it.key), ..it })
+            .map(|entry| Listed { key: self.prefix.physical(&entry.key), ..entry })
             .collect())
     }
 }

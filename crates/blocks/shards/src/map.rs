@@ -99,7 +99,7 @@ impl Layout {
     }
 
     pub(crate) fn range_at(&self, position: &str) -> &Place {
-        &self.ranges[self.ranges.partition_point(|it| *it.keys <= *position).saturating_sub(1)]
+        &self.ranges[self.ranges.partition_point(|range| *range.keys <= *position).saturating_sub(1)]
     }
 
     /// The pin of the key itself, or else that with the longest prefix.
@@ -117,15 +117,15 @@ impl Layout {
 
     /// The shards that may gain or lose keys between the two layouts.
     pub(crate) fn differing(&self, other: &Self) -> BTreeSet<String> {
-        let places = || [self, other].into_iter().flat_map(|it| it.ranges.iter().chain(&it.pins));
-        let pins = |it: &Self| {
-            it.pins.iter().map(|pin| (pin.keys.clone(), pin.shard.clone())).collect::<Vec<_>>()
+        let places = || [self, other].into_iter().flat_map(|layout| layout.ranges.iter().chain(&layout.pins));
+        let pins = |layout: &Self| {
+            layout.pins.iter().map(|pin| (pin.keys.clone(), pin.shard.clone())).collect::<Vec<_>>()
         };
         if pins(self) != pins(other) {
-            return places().map(|it| it.shard.clone()).collect();
+            return places().map(|place| place.shard.clone()).collect();
         }
         let owners =
-            places().map(|it| [self, other].map(|layout| &layout.range_at(&it.keys).shard));
+            places().map(|place| [self, other].map(|layout| &layout.range_at(&place.keys).shard));
         owners.filter(|[one, other]| one != other).flatten().cloned().collect()
     }
 
@@ -133,11 +133,11 @@ impl Layout {
     pub(crate) fn count(&self, shard: &str) -> usize {
         let is_own = |place: &Place| place.shard == shard;
         match self.strategy {
-            Strategy::Hash => (0..SLOTS).filter(|it| is_own(self.range_at(&slot(*it)))).count(),
+            Strategy::Hash => (0..SLOTS).filter(|number| is_own(self.range_at(&slot(*number)))).count(),
             Strategy::Range => self
                 .ranges
                 .chunk_by(|one, next| one.shard == next.shard)
-                .filter(|it| is_own(&it[0]))
+                .filter(|run| is_own(&run[0]))
                 .count(),
         }
     }
@@ -152,13 +152,13 @@ impl Map {
     }
 
     pub(crate) fn shard(&self, name: &str) -> Option<&Shard> {
-        self.shards.iter().find(|it| it.name == name)
+        self.shards.iter().find(|shard| shard.name == name)
     }
 
     /// The next map, once all shards have this one.
     pub(crate) fn followed_by(&self, phase: Phase) -> Self {
         let mut next = Self { epoch: self.epoch + 1, phase, ..self.clone() };
-        next.shards.iter_mut().for_each(|it| it.epoch_min = self.epoch);
+        next.shards.iter_mut().for_each(|shard| shard.epoch_min = self.epoch);
         next
     }
 }

@@ -51,8 +51,8 @@ impl Sharded {
     pub(crate) async fn progress(&self, map: &Map) -> Result<Option<Progress>, GetError> {
         let found = self.store(&map.shards[0].name)?.get(&self.progress_key()).await?;
         Ok(found
-            .and_then(|it| serde_json::from_slice::<Progress>(&it.data).ok())
-            .filter(|it| it.epoch == map.epoch))
+            .and_then(|item| serde_json::from_slice::<Progress>(&item.data).ok())
+            .filter(|progress| progress.epoch == map.epoch))
     }
 
     /// Follows the map, and moves keys whenever it says so and no other runtime does.
@@ -85,7 +85,7 @@ impl Sharded {
         let all = join_all(
             map.shards
                 .iter()
-                .map(|it| self.in_time(TIMEOUT, &it.name, self.confirmed(&it.name, map))),
+                .map(|shard| self.in_time(TIMEOUT, &shard.name, self.confirmed(&shard.name, map))),
         )
         .await;
         if all.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&None) {
@@ -105,7 +105,7 @@ impl Sharded {
             }
             Phase::Sweeping(shards) => {
                 let mut next = map.followed_by(Phase::Settled);
-                next.shards.retain(|it| !it.is_leaving);
+                next.shards.retain(|shard| !shard.is_leaving);
                 (shards.clone(), next)
             }
         };
@@ -113,7 +113,7 @@ impl Sharded {
         if stored != seen.0 {
             *seen = (stored.clone(), self.world.mono());
         }
-        if stored.as_ref().is_some_and(|it| it.mover != mover)
+        if stored.as_ref().is_some_and(|progress| progress.mover != mover)
             && self.world.mono().since(seen.1) < REPORTS.1
         {
             return Ok(false);
@@ -189,7 +189,7 @@ impl Run<'_> {
             self.progress.handled += if is_of_markers { 0 } else { count };
             self.progress.after = after.clone().filter(|_| !is_of_markers);
             if store.world.mono().since(self.reported) >= REPORTS.0 {
-                if store.progress(self.map).await?.is_none_or(|it| it.mover != self.progress.mover)
+                if store.progress(self.map).await?.is_none_or(|progress| progress.mover != self.progress.mover)
                 {
                     return Ok(None);
                 }
@@ -210,7 +210,7 @@ impl Run<'_> {
             if let Some(shard_key) = store
                 .prefix
                 .placed(&key, map.places_actors)
-                .filter(|it| map.source(it) == Some(source))
+                .filter(|shard_key| map.source(shard_key) == Some(source))
             {
                 groups.entry(&map.layout.place(shard_key).shard).or_default().push(key);
             }
@@ -228,17 +228,17 @@ impl Run<'_> {
         are_markers: bool,
     ) -> Result<Option<u64>, GetError> {
         let Self { store, map, .. } = self;
-        let has_left = |it: &Listed| {
-            !store.may_be_foreign(it)
+        let has_left = |entry: &Listed| {
+            !store.may_be_foreign(entry)
                 && store
                     .prefix
-                    .placed(&it.key, map.places_actors)
+                    .placed(&entry.key, map.places_actors)
                     .is_some_and(|key| map.layout.place(key).shard != shard)
         };
         let changes: Vec<_> = entries
             .into_iter()
-            .filter(|it| are_markers || has_left(it))
-            .map(|it| Change::Delete(Delete::new(it.key)))
+            .filter(|entry| are_markers || has_left(entry))
+            .map(|entry| Change::Delete(Delete::new(entry.key)))
             .collect();
         let count = changes.len() as u64;
         // While a shard is unavailable, the old keys may be the only ones that are left.

@@ -27,7 +27,7 @@ impl Units {
         cut: Option<&str>,
     ) -> Self {
         let mut starts: BTreeSet<_> =
-            layout.ranges.iter().map(|it| &*it.keys).chain(cut).map(str::to_owned).collect();
+            layout.ranges.iter().map(|range| &*range.keys).chain(cut).map(str::to_owned).collect();
         let all = costs.into_iter().flatten().map(|(_, cost)| cost).sum::<f64>();
         let mut part = 0.0;
         match layout.strategy {
@@ -52,27 +52,27 @@ impl Units {
         };
         let mut units: Vec<_> = starts.into_iter().map(unit).collect();
         for (position, cost) in costs.into_iter().flatten() {
-            let at = units.partition_point(|it| it.place.keys <= *position).saturating_sub(1);
+            let at = units.partition_point(|unit| unit.place.keys <= *position).saturating_sub(1);
             units[at].cost += cost;
         }
         Self(units)
     }
 
     fn cost(&self, is_counted: impl Fn(&Unit) -> bool) -> f64 {
-        self.0.iter().filter(|it| is_counted(it)).fold(0.0, |sum, it| sum + it.cost)
+        self.0.iter().filter(|unit| is_counted(unit)).fold(0.0, |sum, it| sum + it.cost)
     }
 
     /// The share of all costs that a shard has now, and the one that it is to have.
     pub(crate) fn shares(&self, shard: &str) -> (f64, f64) {
         let all = self.cost(|_| true).max(f64::MIN_POSITIVE);
-        (self.cost(|it| it.place.shard == shard) / all, self.cost(|it| it.shard == shard) / all)
+        (self.cost(|unit| unit.place.shard == shard) / all, self.cost(|unit| unit.shard == shard) / all)
     }
 
     /// The share of all costs that moves from one shard to another.
     pub(crate) fn moves(&self) -> BTreeMap<(String, String), f64> {
         let all = self.cost(|_| true).max(f64::MIN_POSITIVE);
         let mut moves = BTreeMap::new();
-        for unit in self.0.iter().filter(|it| it.shard != it.place.shard) {
+        for unit in self.0.iter().filter(|unit| unit.shard != unit.place.shard) {
             *moves.entry((unit.place.shard.clone(), unit.shard.clone())).or_default() +=
                 unit.cost / all;
         }
@@ -82,11 +82,11 @@ impl Units {
     /// Gives each shard the share of its weight, unless all are within `tolerance` of it. Only those that have too much give.
     pub(crate) fn balance(&mut self, shards: &[Shard], tolerance: f64) {
         let all = self.cost(|_| true);
-        let weights = shards.iter().map(|it| f64::from(it.weight)).sum::<f64>();
+        let weights = shards.iter().map(|shard| f64::from(shard.weight)).sum::<f64>();
         let goal = |shard: &Shard| all * f64::from(shard.weight) / weights;
         let mut lacks: Vec<_> = shards
             .iter()
-            .map(|shard| goal(shard) - self.cost(|it| it.shard == shard.name))
+            .map(|shard| goal(shard) - self.cost(|unit| unit.shard == shard.name))
             .collect();
         let is_fair = shards
             .iter()
@@ -98,8 +98,8 @@ impl Units {
         let mut to = 0;
         // First what brings both shards nearer to their goals, then what rounding has left.
         for is_strict in [true, false] {
-            for unit in self.0.iter_mut().rev().filter(|it| it.shard == it.place.shard) {
-                let Some(from) = shards.iter().position(|it| it.name == unit.shard) else {
+            for unit in self.0.iter_mut().rev().filter(|unit| unit.shard == unit.place.shard) {
+                let Some(from) = shards.iter().position(|shard| shard.name == unit.shard) else {
                     continue;
                 };
                 // A shard that takes goes on taking, so that ranges stay together.
@@ -130,8 +130,8 @@ impl Units {
 
     /// Gives `to` what `from` has from the position `cut` on, or else the upper half of it.
     pub(crate) fn split(&mut self, (from, to): (&str, &str), cut: Option<&str>) {
-        let mut left = self.cost(|it| it.shard == from) / 2.0;
-        for unit in self.0.iter_mut().rev().filter(|it| it.shard == from) {
+        let mut left = self.cost(|unit| unit.shard == from) / 2.0;
+        for unit in self.0.iter_mut().rev().filter(|unit| unit.shard == from) {
             if cut.map_or(left <= unit.cost / 2.0, |cut| *unit.place.keys < *cut) {
                 return;
             }

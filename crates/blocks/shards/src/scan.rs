@@ -31,7 +31,7 @@ impl Sharded {
         wanted: impl Fn(&Listed) -> bool,
     ) -> Result<Option<String>, GetError> {
         self.find_in_pages(shard, |page| {
-            std::future::ready(Ok(page.into_iter().find(&wanted).map(|it| it.key)))
+            std::future::ready(Ok(page.into_iter().find(&wanted).map(|entry| entry.key)))
         })
         .await
     }
@@ -39,7 +39,7 @@ impl Sharded {
     /// A key in a store that would move with the app's, and may belong to another program.
     pub(crate) async fn find_foreign(&self, shard: &str) -> Result<Option<String>, GetError> {
         let AnyStore::External(store) = self.store(shard)? else { return Ok(None) };
-        let select = async |page: Vec<Listed>| match page.iter().find(|it| self.may_be_foreign(it))
+        let select = async |page: Vec<Listed>| match page.iter().find(|entry| self.may_be_foreign(entry))
         {
             Some(plain) => Ok(Some(plain.key.clone())),
             None => store.find_foreign(&page).await,
@@ -57,7 +57,7 @@ impl Sharded {
             self.is_for_actors || self.known_map().is_some_and(|map| map.places_actors);
         let mut walk = self.store(shard)?.walk(&self.prefix.0);
         while let Some(mut page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
-            page.retain(|it| self.prefix.placed(&it.key, has_actors).is_some());
+            page.retain(|entry| self.prefix.placed(&entry.key, has_actors).is_some());
             if let Some(found) = select(page).await? {
                 return Ok(Some(found));
             }

@@ -46,7 +46,7 @@ impl Sharded {
             self.check_actors_placed(map, changes.iter().map(Change::key))
                 .map_err(|error| failed(error.before_write(), has_effect))?;
             if let Some(id) =
-                changes.iter().map(Change::key).find(|it| is_atomic && self.old_key(it).is_some())
+                changes.iter().map(Change::key).find(|key| is_atomic && self.old_key(key).is_some())
                 && self.old_id(id).await.map_err(GetError::before_write)?.is_some()
             {
                 return Err(ApplyError::EtagMismatch { key: id.to_owned() });
@@ -65,8 +65,8 @@ impl Sharded {
                 groups.iter().map(|(shard, changes)| self.write_at(map, shard, changes, deadline)),
             )
             .await;
-            has_effect |= all.iter().any(|it| {
-                it.as_ref().map_or_else(ApplyError::may_have_effect, |is_written| *is_written)
+            has_effect |= all.iter().any(|result| {
+                result.as_ref().map_or_else(ApplyError::may_have_effect, |is_written| *is_written)
             });
             for (group, is_written) in groups.into_values().zip(all) {
                 if !is_written.map_err(|error| failed(error, has_effect))? {
@@ -79,13 +79,13 @@ impl Sharded {
 
     /// Refuses a bulk save with an outdated etag before any shard has taken its part.
     async fn check_etags(&self, mut changes: Vec<&Change>) -> Result<(), ApplyError> {
-        changes.retain(|it| it.etag().is_some());
+        changes.retain(|change| change.etag().is_some());
         for some in changes.chunks(16) {
-            let keys: Vec<_> = some.iter().map(|it| it.key().to_owned()).collect();
+            let keys: Vec<_> = some.iter().map(|change| change.key().to_owned()).collect();
             for (change, found) in
                 some.iter().zip(self.read(&keys).await.map_err(GetError::before_write)?)
             {
-                if found.is_some_and(|it| Some(&*it.etag) != change.etag()) {
+                if found.is_some_and(|item| Some(&*item.etag) != change.etag()) {
                     return Err(ApplyError::EtagMismatch { key: change.key().to_owned() });
                 }
             }
@@ -118,7 +118,7 @@ impl Sharded {
         };
         let mut changes = changes.to_vec();
         for (key, etag) in changes.iter_mut().map(Change::key_and_etag) {
-            let Some(given) = etag.as_deref().filter(|it| !it.is_empty()) else { continue };
+            let Some(given) = etag.as_deref().filter(|etag| !etag.is_empty()) else { continue };
             let Some(own) = without_epoch(given, map.layout.place(self.shard_key(key))) else {
                 // The etag may be of a map that this runtime has not seen yet.
                 let is_current =
@@ -133,7 +133,7 @@ impl Sharded {
         }
         // Until keys have moved, runtimes may still use the store directly, and know an inbox id only by its old key.
         let is_shared = map.adopted_at_ms > 0 && map.layout.version == 0;
-        let twin = changes.iter().filter(|_| is_shared).find_map(|it| match it {
+        let twin = changes.iter().filter(|_| is_shared).find_map(|change| match change {
             Change::Set(set) => Some((
                 set.key.clone(),
                 Set { key: self.old_key(&set.key)?.to_owned(), ..set.clone() },
@@ -182,7 +182,7 @@ impl Sharded {
             *key = self.checked(key).map_err(GetError::before_write)?;
         }
         let is_immovable = |key: &str| key.len() > KEY_BYTES_MAX || key.contains('\0');
-        if changes.iter().any(|it| matches!(it, Change::Set(set) if is_immovable(&set.key))) {
+        if changes.iter().any(|change| matches!(change, Change::Set(set) if is_immovable(&set.key))) {
             let why = format!(
                 "a key must fit every kind of shard: it has at most {KEY_BYTES_MAX} bytes with its prefix, and no null character"
             );
@@ -191,7 +191,7 @@ impl Sharded {
         if let (true, Some((last, others))) = (is_atomic, changes.split_last()) {
             let one = self.shard_key(last.key());
             if let Some(other) =
-                others.iter().map(|it| self.shard_key(it.key())).find(|it| *it != one)
+                others.iter().map(|change| self.shard_key(change.key())).find(|shard_key| *shard_key != one)
             {
                 return Err(ApplyError::Refused(Refusal::unsupported(format!(
                     "a transaction has one shard key, and this has {other:.100?} and {one:.100?}: give its keys the same part in braces"
@@ -216,7 +216,7 @@ impl ExternalStore for Sharded {
             match (&keys[..], &items[..]) {
                 ([key], [None]) => Ok(vec![self.old_id(key).await?]),
                 ([_, _, ..], _)
-                    if items.iter().flatten().map(|it| it.data.len()).sum::<usize>()
+                    if items.iter().flatten().map(|item| item.data.len()).sum::<usize>()
                         > ANSWER_BYTES_MAX =>
                 {
                     Err(GetError::AnswerTooLarge)

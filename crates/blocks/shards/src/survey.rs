@@ -21,7 +21,7 @@ impl Sharded {
         let mut survey = Survey::default();
         let mut samples = Vec::new();
         let mut halvings = 0;
-        for shard in map.shards.iter().map(|it| &it.name) {
+        for shard in map.shards.iter().map(|shard| &shard.name) {
             let size = survey.sizes.entry(shard.clone()).or_default();
             let mut after = None;
             loop {

@@ -56,7 +56,7 @@ impl ComponentTypes for SitesBlock {
 impl Lifecycle for SitesBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         for ReplicatedComponent { shared, running, .. } in
-            host.components.load().of().values().map(|it| &**it)
+            host.components.load().of().values().map(|component| &**component)
         {
             running.get_or_init(|| {
                 drop(
@@ -75,11 +75,11 @@ impl Lifecycle for SitesBlock {
             .load()
             .of::<ReplicatedComponent>()
             .values()
-            .filter(|it| it.running.get().is_some())
-            .map(|it| Arc::clone(&it.shared))
+            .filter(|component| component.running.get().is_some())
+            .map(|component| Arc::clone(&component.shared))
             .collect();
-        all.iter().for_each(|it| it.stop.cancel());
-        let stopped = join_all(all.iter().map(|it| it.stopped.clone().cancelled_owned()));
+        all.iter().for_each(|shared| shared.stop.cancel());
+        let stopped = join_all(all.iter().map(|shared| shared.stopped.clone().cancelled_owned()));
         Box::pin(async {
             drop(within(&*host.world, Deadline::after(&*host.world, WATCHED_EVERY), stopped).await)
         })
@@ -102,7 +102,7 @@ impl Diagnostics for SitesBlock {
             .load()
             .of::<ReplicatedComponent>()
             .values()
-            .flat_map(|it| it.shared.problems(host))
+            .flat_map(|component| component.shared.problems(host))
             .collect()
     }
 }

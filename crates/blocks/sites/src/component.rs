@@ -134,11 +134,11 @@ impl Shared {
         let site = &self.site;
         let store = &self.site.settings.store;
         let former = Store::new(site.space.clone(), store).list(&self.prefix, None, 1).await;
-        if former.is_ok_and(|it| !it.entries.is_empty())
+        if former.is_ok_and(|page| !page.entries.is_empty())
             && site
                 .look()
                 .await
-                .is_ok_and(|it| it.vector.revisions.values().all(|revision| *revision == 0))
+                .is_ok_and(|view| view.vector.revisions.values().all(|revision| *revision == 0))
         {
             tracing::warn!(
                 target: "outrigger_sites::block", "{store} is empty, and the embedded store has keys under its name: outrigger state copy embedded:{store} {store} takes them over"
@@ -165,9 +165,9 @@ impl Shared {
             let members = slots.status().await.unwrap_or_default().members;
             let others = members
                 .iter()
-                .filter_map(|it| Some(it.name.split_once(' ')?.1))
-                .filter(|it| *it != own);
-            let found = others.filter_map(|it| it.split(' ').next()).max_by_key(|it| it != site).map(|other| match other == site {
+                .filter_map(|member| Some(member.name.split_once(' ')?.1))
+                .filter(|settings| *settings != own);
+            let found = others.filter_map(|settings| settings.split(' ').next()).max_by_key(|other| other != site).map(|other| match other == site {
                 true => format!("another runtime has other peers for {store}, and only one list is used"),
                 false => format!("another runtime calls this site {other} for {store}; both have the same data, writer and resets"),
             });
@@ -175,7 +175,7 @@ impl Shared {
                 &mut *self.disagreement.lock(),
                 found.clone(),
             );
-            if let Some(what) = found.filter(|it| known.as_ref() != Some(it)) {
+            if let Some(what) = found.filter(|mismatch| known.as_ref() != Some(mismatch)) {
                 tracing::warn!(target: "outrigger_sites::block", "{what}");
             }
             self.site.world().sleep(STARTUP_GRACE / 3).await;
@@ -199,7 +199,7 @@ impl Shared {
         let status = self.status.lock();
         let peers = status
             .iter()
-            .flat_map(|it| &it.peers)
+            .flat_map(|status| &status.peers)
             .filter(|_| host.world.mono().since(self.started) >= STARTUP_GRACE);
         let problems = peers.filter_map(|peer| {
             let problem = match (&peer.cause, Duration::from_millis(peer.lag_ms)) {

@@ -72,7 +72,7 @@ impl Site {
                     view.expect(id).and(self.read_log(&tx, id, span, BATCH.1).await)
                 })
                 .await?;
-            if batch.entries.iter().any(|it| it.jump.is_some()) {
+            if batch.entries.iter().any(|entry| entry.jump.is_some()) {
                 return Err(SiteError::link("the log has a gap since the copy began"));
             }
             position = batch.position;
@@ -94,9 +94,9 @@ impl Site {
         self.run(|tx, view| async move {
             let now = self.space.now();
             let mut state = view.state;
-            let is_running = |it: &&Copying| {
-                it.merging.is_some()
-                    || it.peer != peer && now.since(Wall(it.at_ms)) < ABANDONED_AFTER
+            let is_running = |copy: &&Copying| {
+                copy.merging.is_some()
+                    || copy.peer != peer && now.since(Wall(copy.at_ms)) < ABANDONED_AFTER
             };
             if let Some(other) = state.copy.as_ref().filter(is_running) {
                 return abort(SiteError::Link(format!(
@@ -132,7 +132,7 @@ impl Site {
         view.expect(id)?;
         let mut state = view.state;
         let now = self.space.now();
-        let Some(copy) = state.copy.as_mut().filter(|it| it.token == token && it.merging.is_none())
+        let Some(copy) = state.copy.as_mut().filter(|copy| copy.token == token && copy.merging.is_none())
         else {
             return abort(SiteError::link("another copy has begun"));
         };
@@ -146,11 +146,11 @@ impl Site {
                 }
             }
             Body::Entries(batch) => {
-                let changes = || batch.entries.iter().flat_map(|it| &it.changes);
-                let replaced = changes().flat_map(|it| it.replaced.revisions.keys().copied());
-                let origins = replaced.chain(batch.entries.iter().map(|it| it.origin.id)).collect();
+                let changes = || batch.entries.iter().flat_map(|entry| &entry.changes);
+                let replaced = changes().flat_map(|change| change.replaced.revisions.keys().copied());
+                let origins = replaced.chain(batch.entries.iter().map(|entry| entry.origin.id)).collect();
                 let mut rows = self
-                    .rows(&tx, &STAGED, changes().map(|it| it.row.clone()).collect(), &origins)
+                    .rows(&tx, &STAGED, changes().map(|change| change.row.clone()).collect(), &origins)
                     .await?;
                 batch.entries.iter().for_each(|entry| rows.apply(entry));
                 rows.write(&tx, None).await?;
@@ -181,7 +181,7 @@ impl Site {
         loop {
             // In a transaction of its own, since a scan conflicts with every write in its range.
             let found = self.run(|tx, view| async move {
-                let Some(copy) = view.state.copy.filter(|it| it.merging.is_some()) else {
+                let Some(copy) = view.state.copy.filter(|copy| copy.merging.is_some()) else {
                     return Ok(None);
                 };
                 let mut rows = Vec::new();
@@ -218,18 +218,18 @@ impl Site {
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
         let mut own = self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), origins).await?;
         for row in rows {
-            let is_staged = |version: &Stored| staged.of(row).any(|it| it.origin == version.origin);
+            let is_staged = |version: &Stored| staged.of(row).any(|other| other.origin == version.origin);
             let replaced = own
                 .of(row)
-                .filter(|it| theirs.vector.covers(&it.origin) && !is_staged(it) && !is_union);
+                .filter(|version| theirs.vector.covers(&version.origin) && !is_staged(version) && !is_union);
             replaced
-                .map(|it| it.origin.id)
+                .map(|version| version.origin.id)
                 .collect::<Vec<_>>()
                 .into_iter()
                 .for_each(|id| own.remove(row, id));
             let is_known = own.of(row).next().is_some();
-            let new: Vec<_> = staged.of(row).filter(|it| !view.vector.covers(&it.origin)).collect();
-            new.iter().for_each(|it| own.insert(row, it.origin.clone(), it.content.clone()));
+            let new: Vec<_> = staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();
+            new.iter().for_each(|version| own.insert(row, version.origin.clone(), version.content.clone()));
             if is_known && !new.is_empty() {
                 own.check(row);
             }

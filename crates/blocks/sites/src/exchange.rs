@@ -12,8 +12,8 @@ const PROTOCOL: u32 = 1;
 impl Site {
     fn hello(&self, view: &View, peer: &str, follows: bool) -> Body {
         let mut awaited = Vector::default();
-        let others = self.settings.peers.iter().filter(|it| *it != peer);
-        others.filter_map(|it| view.state.first_met.get(it)).for_each(|it| awaited.join(it));
+        let others = self.settings.peers.iter().filter(|other| *other != peer);
+        others.filter_map(|other| view.state.first_met.get(other)).for_each(|vector| awaited.join(vector));
         let store = self.settings.store.clone();
         let site = self.settings.site.clone();
         Body::Hello(Hello {
@@ -53,7 +53,7 @@ impl Site {
                 "{} is connected to the store {:.100}: each store has a port of its own",
                 own.store, peer.store
             )
-        } else if expected.is_some_and(|it| it != name) {
+        } else if expected.is_some_and(|expected| expected != name) {
             format!("the address of {} leads to the site {name:.100}", expected.unwrap_or_default())
         } else if !own.peers.contains(name) {
             format!("the site {name:.100} is none of the peers of {}", own.site)

@@ -46,7 +46,7 @@ impl Site {
             .positions
             .get(&peer.site)
             .copied()
-            .filter(|it| it.site == peer.id)
+            .filter(|position| position.site == peer.id)
             .unwrap_or_default();
         link.send(Body::Has(Floor { position, vector: view.vector })).await?;
         let mut acknowledged = world.mono();
@@ -96,7 +96,7 @@ impl Site {
 
     /// Ends a link if another store has been followed under the name of its peer since its last batch.
     async fn check_alone(&self, peer: &Hello) -> Result<(), SiteError> {
-        if self.look().await?.state.positions.get(&peer.site).is_none_or(|it| it.site == peer.id) {
+        if self.look().await?.state.positions.get(&peer.site).is_none_or(|position| position.site == peer.id) {
             return Ok(());
         }
         *self.shared_name.lock() =
@@ -126,7 +126,7 @@ impl Site {
             } else if entry
                 .jump
                 .as_ref()
-                .map_or(entry.origin.id == id, |it| it.get(id) > vector.get(id))
+                .map_or(entry.origin.id == id, |jump| jump.get(id) > vector.get(id))
             {
                 return abort(rolled_back(&self.settings.site));
             } else if entry.jump.is_some() {
@@ -138,7 +138,7 @@ impl Site {
         }
         let mut state = view.state.clone();
         let changed: BTreeSet<_> =
-            new.iter().flat_map(|it| &it.changes).map(|it| it.row.clone()).collect();
+            new.iter().flat_map(|entry| &entry.changes).map(|change| change.row.clone()).collect();
         if !new.is_empty() {
             let mut rows = self.rows(&tx, &VERSIONS, changed.clone(), &view.origins()).await?;
             for entry in new {
@@ -170,7 +170,7 @@ impl Site {
             }
             let mut found = self.rows(&tx, &VERSIONS, rows.clone(), &view.origins()).await?;
             for row in rows {
-                if found.of(row).any(|it| it.origin.id == view.id && it.origin.revision > seen) {
+                if found.of(row).any(|version| version.origin.id == view.id && version.origin.revision > seen) {
                     found.check(row);
                 }
             }

@@ -121,8 +121,8 @@ impl Network {
             let acknowledged = site
                 .run(|tx, _| async move { tx.peek(&ACKNOWLEDGED, &site.and(peer.clone())).await })
                 .await;
-            acknowledged.is_ok_and(|it| {
-                it.map(|it| Wall(it.at_ms))
+            acknowledged.is_ok_and(|acknowledged| {
+                acknowledged.map(|acknowledgement| Wall(acknowledgement.at_ms))
                     .is_some_and(|at| at > since && site.space.now().since(at) < SERVED_WITHIN)
             })
         };

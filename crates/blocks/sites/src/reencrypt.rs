@@ -39,14 +39,14 @@ impl Site {
             (VERSIONS.range(&self.name), &|found, each| version(&VERSIONS, found, each)),
             (LOG.range(&self.name), &|found, each| {
                 let mut entry = LOG.decode(found.value.bytes.clone())?;
-                entry.changes.iter_mut().for_each(|it| {
-                    it.content.iter_mut().for_each(|content| each(&it.row, content))
+                entry.changes.iter_mut().for_each(|change| {
+                    change.content.iter_mut().for_each(|content| each(&change.row, content))
                 });
                 Ok(entry.encode_record())
             }),
             (CONFLICTS.range(&self.name), &|found, each| {
                 let mut conflict = CONFLICTS.decode(found.value.bytes.clone())?;
-                conflict.versions.iter_mut().for_each(|it| each(&conflict.row, &mut it.content));
+                conflict.versions.iter_mut().for_each(|version| each(&conflict.row, &mut version.content));
                 Ok(conflict.encode_record())
             }),
         ];

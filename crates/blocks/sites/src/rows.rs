@@ -58,7 +58,7 @@ pub(crate) fn item(Stored { origin, content }: &Stored, etag: String) -> Item {
 pub(crate) fn etag(versions: &[Stored]) -> String {
     let dots: Vec<_> = versions
         .iter()
-        .flat_map(|it| [it.origin.id, it.origin.revision])
+        .flat_map(|version| [version.origin.id, version.origin.revision])
         .flat_map(u64::to_le_bytes)
         .collect();
     digest([&*dots])[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte)).to_string()
@@ -149,14 +149,14 @@ impl Site {
         self.settings
             .encryption
             .decrypt(item(version, String::new()))
-            .map_or_else(|_| version.content.data.clone(), |it| it.data)
+            .map_or_else(|_| version.content.data.clone(), |decrypted| decrypted.data)
     }
 
     /// `versions` without those whose value an earlier one has.
     pub(crate) fn distinct(&self, mut versions: Vec<Stored>) -> Vec<Stored> {
         if versions.len() > 1 {
             let mut seen = BTreeSet::new();
-            versions.retain(|it| seen.insert(self.plain(it)));
+            versions.retain(|version| seen.insert(self.plain(version)));
         }
         versions
     }
@@ -184,10 +184,10 @@ impl Site {
             .0
             .pop()
             .unwrap_or_default();
-        let version = |it: &Stored| Version {
-            dot: dot(it),
-            site: it.origin.site.clone(),
-            item: item(it, etag(&versions)),
+        let version = |stored: &Stored| Version {
+            dot: dot(stored),
+            site: stored.origin.site.clone(),
+            item: item(stored, etag(&versions)),
         };
         Ok(versions.iter().map(version).collect())
     }
@@ -206,9 +206,9 @@ impl Rows<'_> {
     /// The versions that have not expired, the latest first.
     pub(crate) fn live(&self, row: &Row) -> Vec<Stored> {
         let is_live =
-            |it: &&Stored| it.content.expires_at_ms.is_none_or(|at| at > self.site.space.now().0);
+            |version: &&Stored| version.content.expires_at_ms.is_none_or(|at| at > self.site.space.now().0);
         let mut versions: Vec<_> = self.of(row).filter(is_live).cloned().collect();
-        versions.sort_by_key(|it| std::cmp::Reverse((it.origin.stamp, it.origin.id)));
+        versions.sort_by_key(|version| std::cmp::Reverse((version.origin.stamp, version.origin.id)));
         versions
     }
 
@@ -235,8 +235,8 @@ impl Rows<'_> {
         if versions.len() > 1 {
             versions
                 .iter_mut()
-                .filter(|it| it.content.data.len() > REPORTED_BYTES_MAX)
-                .for_each(|it| it.content = Content::default());
+                .filter(|version| version.content.data.len() > REPORTED_BYTES_MAX)
+                .for_each(|version| version.content = Content::default());
             self.conflicts.push(Conflict {
                 row: row.clone(),
                 versions,
@@ -256,8 +256,8 @@ impl Rows<'_> {
             let lost = self.losers(&change.row);
             let replaced = self
                 .of(&change.row)
-                .filter(|it| change.replaced.covers(&it.origin))
-                .map(|it| it.origin.id);
+                .filter(|version| change.replaced.covers(&version.origin))
+                .map(|version| version.origin.id);
             replaced
                 .chain([origin.id])
                 .collect::<Vec<_>>()
@@ -268,12 +268,12 @@ impl Rows<'_> {
             }
             // A site that writes a key again and again has one conflict with each value that it has not seen.
             let kept: Vec<_> = self.of(&change.row).map(dot).collect();
-            let is_outdated = |it: &mut Conflict| {
-                it.row == change.row
-                    && it
+            let is_outdated = |conflict: &mut Conflict| {
+                conflict.row == change.row
+                    && conflict
                         .versions
                         .iter()
-                        .all(|it| it.origin.id == origin.id || kept.contains(&dot(it)))
+                        .all(|version| version.origin.id == origin.id || kept.contains(&dot(version)))
             };
             if self.conflicts.extract_if(.., is_outdated).count() > 0
                 || change.content.is_some() && !self.losers(&change.row).is_subset(&lost)

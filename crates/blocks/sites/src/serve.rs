@@ -30,7 +30,7 @@ impl Site {
             let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default().position;
             let found = tx.peek(&LOG, &self.and(given.stamp())).await?;
             let is_same = given.stamp() <= floor.stamp()
-                || found.is_some_and(|it| it.origin.stamp == given.check);
+                || found.is_some_and(|entry| entry.origin.stamp == given.check);
             Ok(is_same.then_some(given))
         })
         .await
@@ -77,8 +77,8 @@ impl Site {
             });
             let (mut batch, has_more) = reading.await?;
             position = batch.position;
-            batch.entries.retain(|it| {
-                (it.jump.is_some() || it.origin.id != peer.id) && !it.is_within(&has.vector)
+            batch.entries.retain(|entry| {
+                (entry.jump.is_some() || entry.origin.id != peer.id) && !entry.is_within(&has.vector)
             });
             if !batch.entries.is_empty()
                 || sent.is_none_or(|at| world.mono().since(at) >= HEARTBEAT)

@@ -188,12 +188,12 @@ impl Session {
     }
 
     pub(crate) async fn write(&self, edits: &[Edit], deadline: Deadline) -> Result<(), ApplyError> {
-        edits.iter().try_for_each(|it| self.check(&it.row)).map_err(ApplyError::Key)?;
+        edits.iter().try_for_each(|edit| self.check(&edit.row)).map_err(ApplyError::Key)?;
         if edits.len() > OPERATIONS_MAX {
             return Err(ApplyError::TooManyOperations { count: edits.len() });
         } else if edits
             .iter()
-            .map(|it| it.row.encoded_len() + it.content.as_ref().map_or(0, Message::encoded_len))
+            .map(|edit| edit.row.encoded_len() + edit.content.as_ref().map_or(0, Message::encoded_len))
             .sum::<usize>()
             > WRITE_BYTES_MAX
         {
@@ -240,7 +240,7 @@ impl ExternalStore for Session {
                 .map(|(row, versions)| self.value(row, &versions))
                 .collect();
             let fits =
-                items.iter().flatten().map(|it| it.data.len()).sum::<usize>() <= ANSWER_BYTES_MAX;
+                items.iter().flatten().map(|item| item.data.len()).sum::<usize>() <= ANSWER_BYTES_MAX;
             if fits { Ok(items) } else { Err(GetError::AnswerTooLarge) }
         })
     }

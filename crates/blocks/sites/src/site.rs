@@ -113,7 +113,7 @@ impl View {
     /// The writes that its rows may show: also those of a copy that is being merged.
     pub(crate) fn context(&self) -> Vector {
         let mut context = self.vector.clone();
-        self.state.copy.iter().flat_map(|it| &it.merging).for_each(|it| context.join(&it.vector));
+        self.state.copy.iter().flat_map(|copy| &copy.merging).for_each(|merging| context.join(&merging.vector));
         context
     }
 
@@ -145,7 +145,7 @@ impl View {
     }
 
     pub(crate) fn is_merging(&self) -> bool {
-        self.state.copy.as_ref().is_some_and(|it| it.merging.is_some())
+        self.state.copy.as_ref().is_some_and(|copy| copy.merging.is_some())
     }
 
     /// Ends a link that began with another identity, since what it has told its peer may no longer hold.
@@ -195,7 +195,7 @@ impl Site {
         let Some((Identity { id }, stored)) = identity? else { return Ok(None) };
         let state = state?.unwrap_or_default();
         let mut vector = state.applied.clone();
-        vector.add(id, last?.map_or(0, |it| it.revision));
+        vector.add(id, last?.map_or(0, |value| value.revision));
         Ok((tx.gaps_since(stored.revision) == 0).then_some(View { id, vector, state }))
     }
 
@@ -255,7 +255,7 @@ impl Site {
     /// # Errors
     /// When the key space fails.
     pub async fn seen(&self) -> Result<Option<(u64, Vector)>, SiteError> {
-        Ok(Some(self.look().await?).filter(|it| !it.is_merging()).map(|it| (it.id, it.vector)))
+        Ok(Some(self.look().await?).filter(|view| !view.is_merging()).map(|view| (view.id, view.vector)))
     }
 
     /// Deletes all that this site has. It is a new site then, and gets everything from its peers.

@@ -30,7 +30,7 @@ impl Site {
                     .state
                     .copy
                     .as_ref()
-                    .map(|it| &it.peer)
+                    .map(|copy| &copy.peer)
                     .or(view.behind(&self.settings.peers))
                     .cloned(),
                 conflicts: view.state.conflicts,
@@ -49,10 +49,10 @@ impl Site {
         let at_ms = heard.at_ms.min(acknowledged.at_ms);
         let position = if has.position.site == id { has.position } else { Position::default() };
         let (batch, _) = self.read_log(tx, id, (position, None), crate::log::BATCH.1).await?;
-        let oldest = batch.entries.iter().find(|it| !it.is_within(&has.vector));
+        let oldest = batch.entries.iter().find(|entry| !entry.is_within(&has.vector));
         // Of what is trimmed, only the time of the last acknowledgement is known.
         let since = oldest
-            .map(|it| Some(it.at_ms).filter(|at| *at > 0).unwrap_or(acknowledged.at_ms))
+            .map(|entry| Some(entry.at_ms).filter(|at| *at > 0).unwrap_or(acknowledged.at_ms))
             .filter(|at| *at > 0);
         let is_connected = now.since(Wall(at_ms)) < CONNECTED_WITHIN;
         let cause = match heard.cause {
@@ -82,7 +82,7 @@ impl Site {
             self.run(|tx, _| async move { Ok(tx.scan(range, limit, direction).await?) }).await?;
         page.entries
             .into_iter()
-            .map(|it| Ok((CONFLICTS.decode_key(&it.key)?.1, CONFLICTS.decode(it.value.bytes)?)))
+            .map(|entry| Ok((CONFLICTS.decode_key(&entry.key)?.1, CONFLICTS.decode(entry.value.bytes)?)))
             .collect()
     }
 
@@ -107,7 +107,7 @@ impl Site {
             field: (row.kind() == Row::MAP).then(|| row.member.clone()),
             seen_by: self.settings.site.clone(),
             seen_at: rfc3339(Wall(*at_ms)),
-            versions: versions.iter().map(|it| self.shown(it)).collect(),
+            versions: versions.iter().map(|version| self.shown(version)).collect(),
         }
     }
 }

@@ -71,7 +71,7 @@ impl Site {
                 entry.origin = entry.origin.stored_at(at.revision);
                 let age = now.since(Wall(entry.at_ms));
                 if age < self.settings.keep_log
-                    && (age < KEPT_AT_LEAST || !has.iter().all(|it| entry.is_within(it)))
+                    && (age < KEPT_AT_LEAST || !has.iter().all(|vector| entry.is_within(vector)))
                 {
                     return Ok((view.id, floor, false));
                 }
@@ -107,9 +107,9 @@ impl Site {
         self.run(|tx, View { mut state, .. }| async move {
             if state
                 .copy
-                .take_if(|it| {
-                    it.merging.is_none()
-                        && self.space.now().since(Wall(it.at_ms)) > 8 * ABANDONED_AFTER
+                .take_if(|copy| {
+                    copy.merging.is_none()
+                        && self.space.now().since(Wall(copy.at_ms)) > 8 * ABANDONED_AFTER
                 })
                 .is_some()
             {

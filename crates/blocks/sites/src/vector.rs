@@ -71,8 +71,8 @@ impl Vector {
     pub(crate) fn parse(tokens: &str, store: &str) -> Option<(Self, String)> {
         let mut all = Self::default();
         let mut others = String::new();
-        let tokens = Some(tokens).filter(|it| it.len() <= TOKEN_BYTES_MAX)?.split(',');
-        for token in tokens.map(str::trim).filter(|it| !it.is_empty()) {
+        let tokens = Some(tokens).filter(|tokens| tokens.len() <= TOKEN_BYTES_MAX)?.split(',');
+        for token in tokens.map(str::trim).filter(|token| !token.is_empty()) {
             let bytes = &*URL_SAFE_NO_PAD.decode(token.strip_prefix('1')?).ok()?;
             if [Owner::of(store), Owner::default()].contains(&Owner::decode(bytes).ok()?) {
                 all.join(&Self::decode(bytes).ok()?);

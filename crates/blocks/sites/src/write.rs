@@ -41,7 +41,7 @@ impl Site {
     ) -> Result<Vector, SiteError> {
         let body = |tx: Tx, view: View| async move {
             if let Some(writer) =
-                self.writer(&tx, &view).await?.filter(|it| *it != self.settings.site)
+                self.writer(&tx, &view).await?.filter(|writer| *writer != self.settings.site)
             {
                 let why = format!(
                     "the site {} is passive, and {writer} takes the writes",
@@ -95,13 +95,13 @@ impl Site {
     /// Adds edits to a transaction, as one entry of the log.
     pub(crate) async fn edit(&self, tx: &Tx, view: &View, edits: &[Edit]) -> Step<()> {
         // The write could get the dot of a lost one, and the reset that the site needs would delete it.
-        if self.settings.peers.iter().any(|it| view.state.lost_writes.get(it) == Some(&view.id)) {
+        if self.settings.peers.iter().any(|peer| view.state.lost_writes.get(peer) == Some(&view.id)) {
             let why = rolled_back(&self.settings.site).to_string();
             return abort(SiteError::Refused(Refusal(&codes::ROLLED_BACK, why)));
         }
         let origins = view.origins();
         let rows = self
-            .rows(tx, &VERSIONS, edits.iter().map(|it| it.row.clone()).collect(), &origins)
+            .rows(tx, &VERSIONS, edits.iter().map(|edit| edit.row.clone()).collect(), &origins)
             .await?;
         let mut changes = BTreeMap::new();
         let mut read = Vec::new();
@@ -117,11 +117,11 @@ impl Site {
                 content: content.clone(),
             };
             if let (true, Some(content)) = (row.is_counter(), &mut change.content) {
-                self.own_subtotal(content, live.iter().filter(|it| it.origin.id != view.id))?;
+                self.own_subtotal(content, live.iter().filter(|version| version.origin.id != view.id))?;
             } else {
                 rows.of(row)
-                    .filter(|it| it.origin.id != view.id)
-                    .for_each(|it| change.replaced.add(it.origin.id, it.origin.revision));
+                    .filter(|version| version.origin.id != view.id)
+                    .for_each(|version| change.replaced.add(version.origin.id, version.origin.revision));
             }
             // Without a condition, writes of one key at one site do not conflict.
             let checked = origins.iter().filter(|id| {
@@ -156,7 +156,7 @@ impl Site {
                 None => Write::Delete { key },
             });
         }
-        if changes.values().all(|it| it.content.is_none()) {
+        if changes.values().all(|change| change.content.is_none()) {
             tx.making_room();
         }
         self.append(

@@ -105,7 +105,7 @@ impl NewEvent<'_> {
         self.id.iter().try_for_each(|id| check_name("the id of an event", id))?;
         let is_attribute = |name: &str| {
             !name.is_empty()
-                && name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
+                && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
                 && !RESERVED.contains(&name)
         };
         match self.metadata.keys().find(|name| !is_attribute(name)) {
@@ -145,7 +145,7 @@ impl Stream {
     ) -> Result<Prepared, StreamError> {
         let mut ids = BTreeSet::new();
         if !(1..=EVENTS_MAX).contains(&events.len())
-            || !events.iter().flat_map(|it| &it.id).all(|id| ids.insert(id))
+            || !events.iter().flat_map(|event| &event.id).all(|id| ids.insert(id))
         {
             return Err(StreamError::Invalid(format!(
                 "an append has 1 to {EVENTS_MAX} events, with different ids"
@@ -202,7 +202,7 @@ impl Stream {
         let found = if keys.is_empty() { Vec::new() } else { view.get_many(&keys).await? };
         let found = found
             .into_iter()
-            .map(|it| it.map(|it| IDS.decode(it.bytes)).transpose())
+            .map(|row| row.map(|value| IDS.decode(value.bytes)).transpose())
             .collect::<Result<Vec<_>, _>>()?;
         let Some((id, known)) =
             named.iter().zip(&found).find_map(|((_, id, _), known)| Some((id, known.as_ref()?)))
@@ -250,7 +250,7 @@ impl Stream {
                 metadata: &event.metadata,
                 data: event.data,
             };
-            let mut data = Vec::with_capacity(512 + event.data.map_or(0, |it| it.get().len()));
+            let mut data = Vec::with_capacity(512 + event.data.map_or(0, |json| json.get().len()));
             serde_json::to_writer(&mut data, &cloud_event).unwrap_or_default();
             let schema = event.metadata.get_key_value(names::SCHEMA_VERSION);
             messages.push(NewMessage {
@@ -292,7 +292,7 @@ impl Append {
     pub fn writes(&mut self) -> Result<Vec<Write>, StreamError> {
         let Self { stream, head, unchanged: (key, revision), messages, .. } = self;
         let name = if Bug::StreamsWithoutOrder.is_planted() { "" } else { &stream.names.2 };
-        let keyed = |it| NewMessage { key: name.to_owned(), ..it };
+        let keyed = |message| NewMessage { key: name.to_owned(), ..message };
         let messages = std::mem::take(messages).into_iter().map(keyed).collect();
         let mut writes = stream
             .broker
@@ -319,7 +319,7 @@ impl Append {
         let is_deletion = self.head.is_deleted;
         let body = |tx: Tx| async move {
             let is_unchanged = Bug::AppendUnchecked.is_planted()
-                || tx.get_raw(key).await?.map(|it| it.revision) == *revision;
+                || tx.get_raw(key).await?.map(|value| value.revision) == *revision;
             if is_unchanged {
                 if is_deletion {
                     tx.making_room();

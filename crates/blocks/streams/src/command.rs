@@ -211,7 +211,7 @@ async fn append(
     event: StreamEvent<'_>,
     given: Option<&str>,
 ) -> Result<(), Failure> {
-    let given = given.map(data).transpose()?.map_or(Json::NULL, |it| Json::or_text(&it));
+    let given = given.map(data).transpose()?.map_or(Json::NULL, |text| Json::or_text(&text));
     let raw = serde_json::value::to_raw_value(&given).ok();
     let request = AppendRequest {
         expected_version,
@@ -284,7 +284,7 @@ async fn progress(
             details => details?,
         };
         let Some(name) = awaited else { break details };
-        let Some(group) = details.groups.iter().find(|it| it.group == name) else {
+        let Some(group) = details.groups.iter().find(|group| group.group == name) else {
             if line.is_empty() {
                 line = format!("the topic {} has no consumer group {name:?} yet", at.topic);
                 output::note(&line);
@@ -312,7 +312,7 @@ async fn progress(
         context.world.sleep(PAUSE).await;
     };
     let all = details.counts.published;
-    let rows = details.groups.iter().map(|it| json!({ "group": it.group, "handled": all.saturating_sub(it.lag), "lag": it.lag, "failed": it.failed, "paused": it.paused }));
+    let rows = details.groups.iter().map(|group| json!({ "group": group.group, "handled": all.saturating_sub(group.lag), "lag": group.lag, "failed": group.failed, "paused": group.paused }));
     let columns = [
         Column("GROUP", "group"),
         Column("HANDLED", "handled"),

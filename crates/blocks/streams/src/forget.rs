@@ -54,7 +54,7 @@ impl Stream {
         let stats = self.broker.topic_stats(self.topic()).await;
         let stats = stats.map_err(|error| StoreFault::Unavailable(error.to_string()))?;
         let now = Deadline(self.broker.space().world().mono());
-        for group in stats.into_iter().flat_map(|it| it.groups).map(|it| it.group) {
+        for group in stats.into_iter().flat_map(|topic| topic.groups).map(|stats| stats.group) {
             match self.broker.wait_for_group((self.topic(), &group), position, now).await? {
                 Handling::Behind | Handling::Failing => return Ok(Some(group)),
                 Handling::Done | Handling::NoGroup => {}

@@ -60,11 +60,11 @@ impl Stream {
         }
         let snapshot =
             if wanted.from.is_none() { self.snapshot(view, &wanted.schema).await? } else { None };
-        let snapshot = snapshot.filter(|it| it.version <= last);
+        let snapshot = snapshot.filter(|snapshot| snapshot.version <= last);
         let before = wanted
             .from
             .map(|from| from.saturating_sub(1))
-            .or(snapshot.as_ref().map(|it| it.version));
+            .or(snapshot.as_ref().map(|snapshot| snapshot.version));
         let before = before.unwrap_or(0).min(last);
         let count = wanted.limit.min(usize::try_from(last - before).unwrap_or(usize::MAX));
         let spans = self.spans(view, before + 1, count).await?;

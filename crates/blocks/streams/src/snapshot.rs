@@ -54,7 +54,7 @@ impl Stream {
     ) -> Result<Option<Snapshot>, StreamError> {
         check_schema(schema)?;
         let found = view.get(&SNAPSHOTS.key(&self.and(schema.to_owned()))).await?;
-        Ok(found.map(|it| SNAPSHOTS.decode(it.bytes)).transpose()?)
+        Ok(found.map(|value| SNAPSHOTS.decode(value.bytes)).transpose()?)
     }
 }
 

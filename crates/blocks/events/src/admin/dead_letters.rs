@@ -284,11 +284,11 @@ impl Broker {
     /// Removes the `letters` of groups that their app has replaced. Nobody would get those.
     async fn leave_out_replaced(&self, letters: &mut Vec<DeadLetter>) -> Result<(), StoreError> {
         let groups = BTreeSet::from_iter(
-            letters.iter().map(|it| (it.notes.topic.clone(), it.notes.group.clone())),
+            letters.iter().map(|letter| (letter.notes.topic.clone(), letter.notes.group.clone())),
         );
         for (topic, group) in groups {
             if self.is_replaced(&topic, &group).await? {
-                letters.retain(|it| it.notes.topic != topic || it.notes.group != group);
+                letters.retain(|letter| letter.notes.topic != topic || letter.notes.group != group);
             }
         }
         Ok(())
@@ -354,7 +354,7 @@ impl Broker {
                     // After a replay or a rename, the group may be retrying the event, and later ones of its key wait for that.
                     let pending = tx.get_raw(&stamped(&group.attempts, event)).await?;
                     let pending =
-                        pending.map(|it| Attempts::decode_record(it.bytes)).transpose()?;
+                        pending.map(|value| Attempts::decode_record(value.bytes)).transpose()?;
                     let attempts = pending.unwrap_or_else(|| untried(now, wait));
                     letter
                         .put_back(group, event, data.as_ref(), attempts)

@@ -40,7 +40,7 @@ impl Broker {
             let trim = tx
                 .get_raw(&of_topic.trim)
                 .await?
-                .map(|it| Trim::decode_record(it.bytes))
+                .map(|value| Trim::decode_record(value.bytes))
                 .transpose()?;
             let end = self
                 .end_of_history(&of_topic, trim.unwrap_or_default(), tx.read_revision(), since)
@@ -135,7 +135,7 @@ impl Broker {
         let tally = snapshot
             .get(&keys.tally)
             .await?
-            .map(|it| Tally::decode_record(it.bytes))
+            .map(|value| Tally::decode_record(value.bytes))
             .transpose()?;
         let floor = last.max(Stamp::from(trim.floor)).into();
         Ok(Some(Cursor { floor, settled: tally.unwrap_or_default().0, ..Cursor::default() }))

@@ -42,7 +42,7 @@ impl PubsubComponent {
     pub fn can_publish(&self, app_id: &str, topic: &str) -> bool {
         self.scopes.can_publish(app_id, topic)
             && self
-                .with_protection(topic, |it| it.publishers.iter().any(|id| id == app_id))
+                .with_protection(topic, |protection| protection.publishers.iter().any(|id| id == app_id))
                 .unwrap_or(true)
     }
 
@@ -51,7 +51,7 @@ impl PubsubComponent {
     pub fn can_subscribe(&self, app_id: &str, topic: &str) -> bool {
         self.scopes.can_subscribe(app_id, topic)
             && self
-                .with_protection(topic, |it| it.subscribers.iter().any(|id| id == app_id))
+                .with_protection(topic, |protection| protection.subscribers.iter().any(|id| id == app_id))
                 .unwrap_or(true)
     }
 
@@ -65,7 +65,7 @@ impl PubsubComponent {
     /// The end of a refusal's message, which names the owner if that is another app.
     pub(super) fn protected_by(&self, topic: &str) -> String {
         let owner =
-            self.with_protection(topic, |it| it.owner.clone()).filter(|owner| *owner != self.app);
+            self.with_protection(topic, |protection| protection.owner.clone()).filter(|owner| *owner != self.app);
         owner.map(|owner| format!(": the component of {owner} protects it")).unwrap_or_default()
     }
 

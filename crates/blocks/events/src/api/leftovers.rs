@@ -74,7 +74,7 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
 
 pub(crate) fn start_adoptions(host: &Host, components: &Components) {
     for (name, adoption) in components.of::<Adoption>() {
-        let own = components.of::<PubsubComponent>().get(name).and_then(|it| it.broker.delayed());
+        let own = components.of::<PubsubComponent>().get(name).and_then(|component| component.broker.delayed());
         let Some(own) = own.filter(|own| own.name != adoption.former.name) else { continue };
         adoption.running.get_or_init(|| {
             let own = Delayed::new(own.space.clone(), &own.name);
@@ -92,7 +92,7 @@ pub(crate) fn start_adoptions(host: &Host, components: &Components) {
 
 /// The broker of this stored name, if one of `components` adopts its events.
 fn adopted<'a>(components: &'a Components, stored_name: &str) -> Option<&'a Former> {
-    components.of::<Adoption>().values().map(|it| &it.former).find(|it| it.name == stored_name)
+    components.of::<Adoption>().values().map(|adoption| &adoption.former).find(|former| former.name == stored_name)
 }
 
 /// The name of the external broker whose delayed events the broker `component` adopts.
@@ -119,7 +119,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
     let app = search.app.storage_name();
     let mut names = BTreeSet::from_iter(stored_apps(&*snapshot, &LATER, |key| key.0).await?);
     names.extend(stored_apps(&*snapshot, &OUTGOING, |key| key.0).await?);
-    for served in brokers.values().filter_map(|it| it.broker.delayed()) {
+    for served in brokers.values().filter_map(|component| component.broker.delayed()) {
         if Arc::ptr_eq(served.space.engine(), space.engine()) {
             names.remove(&served.name);
         }
@@ -143,13 +143,13 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
         // An embedded broker is shared. Its other events concern the apps that have used it.
         let has_used = is_adopted
             || brokers.contains_key(stored)
-            || groups.iter().any(|it| readers.owner_of(it) == app);
+            || groups.iter().any(|group| readers.owner_of(group) == app);
         let now = space.world().wall();
         let remedy_for_others = others
             .iter()
             .find_map(|row| remedy_for_other(stored, &row.value, Wall(row.key.1), now));
         let (remedy, work) = if !is_adopted && (!adoptable.is_empty() || !owner.is_embedded) {
-            let work = if owner.is_embedded && groups.iter().any(|it| readers.owner_of(it) != app) {
+            let work = if owner.is_embedded && groups.iter().any(|group| readers.owner_of(group) != app) {
                 // The runtimes of that subscriber move the events into their topics.
                 Work::OfOtherApps
             } else {

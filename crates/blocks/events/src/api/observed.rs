@@ -16,7 +16,7 @@ pub(super) fn undelivered(metrics: &AppMetrics, topic: (&str, &str), data: &Byte
     let envelope = envelope.as_ref();
     metrics.observe(&Observation {
         operation: &envelope.map(event_types::of_envelope).unwrap_or_default(),
-        trace: envelope.and_then(|it| TraceContext::parse(&it.trace_parent()?)),
+        trace: envelope.and_then(|envelope| TraceContext::parse(&envelope.trace_parent()?)),
         subject: &envelope.map(Envelope::id).unwrap_or_default(),
         ..Observation::new(EdgeKind::Delivery, topic, Duration::ZERO, Outcome::Failed(&reason))
     });

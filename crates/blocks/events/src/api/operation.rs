@@ -49,7 +49,7 @@ const WAS_DATED: &str = "outrigger-dated";
 /// Whether a delayed event with this metadata is due at a date, and not after some time.
 pub(crate) fn has_date(metadata: &BTreeMap<String, String>) -> bool {
     metadata.contains_key(WAS_DATED)
-        || find_entry(metadata, names::DELIVER_AT).is_some_and(|it| !it.is_empty())
+        || find_entry(metadata, names::DELIVER_AT).is_some_and(|time| !time.is_empty())
 }
 
 /// A topic that the app may publish to.
@@ -613,7 +613,7 @@ impl<'a> Topic<'a> {
                     }
                     (broker, _) => broker.publish(name, open, due).await,
                 };
-                let is_open = |it| self.not_published(it).effect() == Some(Effect::Unknown);
+                let is_open = |error| self.not_published(error).effect() == Some(Effect::Unknown);
                 attempts.end(result.as_ref().err().is_none_or(is_open));
                 let mut all = results();
                 if all.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {

@@ -136,14 +136,14 @@ async fn exchange(
     is_reload: bool,
 ) -> Result<(), StoreFault> {
     let mut stored = read(broker).await?;
-    let setting = components.of::<StoresProtections>().get(&*component.name).map(|it| it.0);
+    let setting = components.of::<StoresProtections>().get(&*component.name).map(|setting| setting.0);
     let stores = setting.unwrap_or_else(|| Placement::of(host).borrow().is_isolated());
     for topic in BTreeSet::from_iter(stored.keys().chain(&component.scopes.protected).cloned()) {
         let declared =
             if stores { component.declared_protection(&host.app_id, &topic) } else { None };
         let before = stored.get(&topic);
         if before != declared.as_ref()
-            && before.is_none_or(|it| is_reload && it.owner == component.app)
+            && before.is_none_or(|before| is_reload && before.owner == component.app)
         {
             replace(broker, &topic, before, declared.as_ref()).await?;
             stored = read(broker).await?;

@@ -51,13 +51,13 @@ pub(super) fn gate(broker: &dyn ExternalBroker, delay: Option<Duration>) -> Gate
 #[must_use]
 pub fn awaits_subscribers(host: &Host, pubsub: &str) -> bool {
     let components = host.components.load();
-    components.of::<PubsubComponent>().get(pubsub).is_some_and(|it| it.broker.awaits_subscribers())
+    components.of::<PubsubComponent>().get(pubsub).is_some_and(|component| component.broker.awaits_subscribers())
 }
 
 /// Starts the wait for each broker of `components` that is new.
 pub(crate) fn start(host: &Arc<Host>, components: &Components) {
     let brokers = components.of::<PubsubComponent>().values();
-    for component in brokers.filter(|it| it.broker.awaits_subscribers()) {
+    for component in brokers.filter(|component| component.broker.awaits_subscribers()) {
         let AnyBroker::External(external) = &component.broker else { continue };
         external.gate.start.call_once(|| {
             let wait = Wait {
@@ -219,7 +219,7 @@ fn ask_other_instances(
     let ask = |process: &str| {
         let pubsub = Arc::clone(pubsub);
         let response = (registry.send)(process, request.clone());
-        response.map(move |it| it.is_ok_and(|it| has_subscribed(&it.body, &pubsub))).boxed()
+        response.map(move |it| it.is_ok_and(|response| has_subscribed(&response.body, &pubsub))).boxed()
     };
     nodes.iter().map(|node| ask(&node.instance.id)).collect()
 }
@@ -228,7 +228,7 @@ fn has_subscribed(metadata: &[u8], pubsub: &str) -> bool {
     let Ok(RuntimeMetadata { mut subscriptions, .. }) = serde_json::from_slice(metadata) else {
         return false;
     };
-    subscriptions.retain(|it| it.pubsubname == pubsub);
+    subscriptions.retain(|subscription| subscription.pubsubname == pubsub);
     !subscriptions.is_empty()
-        && subscriptions.iter().all(|it| !it.metadata.contains_key(NOT_SERVED))
+        && subscriptions.iter().all(|subscription| !subscription.metadata.contains_key(NOT_SERVED))
 }

@@ -283,7 +283,7 @@ async fn delete_group(
 /// The topic of each trigger on `pubsub`.
 fn trigger_topics(host: &Host, pubsub: &str) -> Vec<String> {
     let documents = &host.components.load().workflows;
-    let triggers = documents.iter().flat_map(|it| &it.triggers);
+    let triggers = documents.iter().flat_map(|document| &document.triggers);
     triggers
         .filter_map(|(_, trigger)| match trigger {
             Trigger::Topic { topic, .. } if topic.pubsub == pubsub => Some(topic.topic.clone()),
@@ -329,8 +329,8 @@ async fn delete_embedded_group(
     let lasting = groups.iter().filter(|one| !one.group.starts_with(TAIL_GROUP));
     let is_last = lasting.filter(|one| one.topic == topic).count() == 1;
     // The backlog of a last group stays in the topic, but not its spilled part. Redriven messages have failed before.
-    let is_only_here = |it: &Attempts| {
-        if it.is_spilled() { is_last } else { it.failed == 0 && it.first_failed_ms > 0 }
+    let is_only_here = |attempts: &Attempts| {
+        if attempts.is_spilled() { is_last } else { attempts.failed == 0 && attempts.first_failed_ms > 0 }
     };
     if !is_forced
         && broker

@@ -93,7 +93,7 @@ fn convert(subject: &Subject, delivery: &mut Delivery) -> Result<(), Mismatch> {
 /// If the schemas cannot be read, or one of the events cannot be upcast.
 pub async fn upcast_all(host: &Host, topic: &str, events: &mut [Delivery]) -> Result<(), Mismatch> {
     let Some(checker) =
-        Checker::of(host).filter(|it| it.may_upcast(topic) && events.iter().any(has_version))
+        Checker::of(host).filter(|checker| checker.may_upcast(topic) && events.iter().any(has_version))
     else {
         return Ok(());
     };

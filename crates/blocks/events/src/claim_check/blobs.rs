@@ -127,7 +127,7 @@ impl ClaimChecks {
         payloads: &[(String, Bytes)],
         deadline: Deadline,
     ) -> Result<(), PublishError> {
-        let location = self.store().map(|it| it.location()).unwrap_or_default();
+        let location = self.store().map(|store| store.location()).unwrap_or_default();
         let value = Upload { started_at_ms: self.space.now().0, location }.encode_record();
         let names = payloads.iter().map(|(name, _)| {
             let key = BLOBS.key(&(self.broker.to_string(), name.clone()));

@@ -58,7 +58,7 @@ pub(crate) async fn inline_dead_letters(claim_checks: &ClaimChecks, writes: &mut
     let granted =
         until_done(&**claim_checks.space.world(), "dead letters", || claim_checks.granted_topics())
             .await;
-    letters.retain(|it| granted.contains(&it.topic));
+    letters.retain(|letter| granted.contains(&letter.topic));
     for letter in letters {
         let Err(error) = letter.inline(claim_checks).await else { continue };
         tracing::warn!(%error, "a dead letter is stored, but not copied to other namespaces");

@@ -109,7 +109,7 @@ impl Consumers {
 
     /// Whether a closing dispatcher has to wait for a consumer.
     pub(crate) fn any_awaited(&self) -> bool {
-        let is_passed_on = |it: &Entry| self.passes_on_leaving && it.subscriber.process().is_some();
+        let is_passed_on = |entry: &Entry| self.passes_on_leaving && entry.subscriber.process().is_some();
         self.entries.iter().any(|entry| entry.leaving.is_some() && !is_passed_on(entry))
     }
 
@@ -177,7 +177,7 @@ impl Consumers {
         }
         let mut apps = self.entries.iter().map(|entry| &entry.subscriber);
         let split =
-            apps.find_map(|it| Some((split_of(&it.options.instance_of.0)?, Arc::clone(it))));
+            apps.find_map(|app| Some((split_of(&app.options.instance_of.0)?, Arc::clone(app))));
         let Some(((split, first), next)) = split.zip(next) else { return };
         // Other apps may share the group, and have no rank.
         let rank = |entry: &Entry, is_for_new| {

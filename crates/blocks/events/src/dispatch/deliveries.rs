@@ -79,7 +79,7 @@ impl Deliveries {
         let offer = survivor.offer();
         self.machine.consumers.pause(subscriber, offer.is_some());
         let reads_since = self.pass.reads_since;
-        match offer.filter(|it| it.reads_since == reads_since && !it.attempts.is_empty()) {
+        match offer.filter(|offer| offer.reads_since == reads_since && !offer.attempts.is_empty()) {
             Some(offer) => self.adoption.keep_offer(&mut self.machine.consumers, subscriber, offer),
             None => drop(survivor.adopt(reads_since, Vec::new())),
         }

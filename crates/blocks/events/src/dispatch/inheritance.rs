@@ -74,7 +74,7 @@ impl Heir<'_> {
             let (.., name) = row.key;
             let keys = GroupKeys::new(&context.broker, topic, &name);
             let claim = last_claim(&*snapshot, &keys).await?;
-            if *name != **group && claim.is_some_and(|it| it.app == self.app && !it.is_auxiliary) {
+            if *name != **group && claim.is_some_and(|claim| claim.app == self.app && !claim.is_auxiliary) {
                 former.push(keys);
             }
         }
@@ -107,7 +107,7 @@ impl Heir<'_> {
             if in_log.is_some() && stamp > Stamp::from(self.cursor.floor) {
                 continue;
             }
-            let Some(Ok(mut message)) = parked.map(|it| Message::decode_record(it.bytes)) else {
+            let Some(Ok(mut message)) = parked.map(|value| Message::decode_record(value.bytes)) else {
                 continue;
             };
             message.metadata.remove(FIRST_FAILURE);

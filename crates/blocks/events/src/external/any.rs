@@ -242,7 +242,7 @@ impl External {
     /// is the default namespace.
     #[must_use]
     pub fn with_store_in(self, space: Space, namespace: Option<&str>, name: &str) -> Self {
-        let scoped = namespace.map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
+        let scoped = namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
         let unscoped = namespace.map(|_| name.to_owned());
         let copies = format!("{name}/dead-letters");
         let copies_of = Some(namespace.unwrap_or(DEFAULT_NAMESPACE).to_owned());

@@ -18,7 +18,7 @@ impl External {
                 .then(|| subscriber.options.topic.clone())
         });
         for topic in declared {
-            let index = read.iter().position(|it| *it == topic);
+            let index = read.iter().position(|other| *other == topic);
             read.swap_remove(index.ok_or(DeleteGroupError::NotSubscribed(topic))?);
         }
         Ok(())

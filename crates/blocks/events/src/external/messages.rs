@@ -122,7 +122,7 @@ impl Messages {
         let id: Arc<str> = match &*message.id {
             "" => format!("#{}", self.count).into(),
             // A topic that was deleted and created again gives the same ids to other messages.
-            id if self.known.get(id).is_some_and(|it| it.fingerprint != fingerprint) => {
+            id if self.known.get(id).is_some_and(|held| held.fingerprint != fingerprint) => {
                 format!("{id}@{fingerprint:x}").into()
             }
             id => id.into(),

@@ -63,7 +63,7 @@ pub(crate) async fn last_claim(
     keys: &GroupKeys,
 ) -> Result<Option<Claim>, StoreError> {
     let found = snapshot.get_many(&[keys.claim.clone(), keys.ended_claim.clone()]).await?;
-    Ok(found.into_iter().flatten().next().map(|it| Claim::decode_record(it.bytes)).transpose()?)
+    Ok(found.into_iter().flatten().next().map(|value| Claim::decode_record(value.bytes)).transpose()?)
 }
 
 /// Challenges the dispatcher of `group`, and returns whether there is one that answers.

@@ -136,8 +136,8 @@ impl Changes {
                 break;
             };
             // A dead letter for a granted topic gets the payload of its claim check back.
-            let letter = change.heavy.as_ref().filter(|it| matches!(it.purpose, Purpose::GiveUp));
-            bytes += change.bytes.max(letter.map_or(0, |it| full_size(&it.message.value)));
+            let letter = change.heavy.as_ref().filter(|heavy| matches!(heavy.purpose, Purpose::GiveUp));
+            bytes += change.bytes.max(letter.map_or(0, |letter| full_size(&letter.message.value)));
             self.bytes -= change.bytes;
             plan.makes_room &= change.heavy.is_none();
             // A refused heavy change is rebuilt from its message; a light one keeps its writes.

@@ -142,8 +142,8 @@ impl Ledger {
     /// Notes in `messages` which of them were parked while they were in flight.
     pub(crate) fn note_parked(&self, messages: &mut [Pending]) {
         // A redriven copy has the stamp of its original, and is never parked in flight.
-        let originals = messages.iter_mut().filter(|it| it.deferred.is_none());
-        for message in originals.filter(|it| self.spill.unfailed.contains(&it.stamp)) {
+        let originals = messages.iter_mut().filter(|message| message.deferred.is_none());
+        for message in originals.filter(|message| self.spill.unfailed.contains(&message.stamp)) {
             message.ordinal = None;
         }
     }

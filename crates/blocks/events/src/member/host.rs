@@ -38,7 +38,7 @@ pub(crate) async fn serve(
     let broker = find(&join.broker);
     let process = &member.process;
     let survives = join.survivor.is_some();
-    let others = broker.as_ref().and_then(|it| Some((it.peers.clone()?, it.space.clone())));
+    let others = broker.as_ref().and_then(|broker| Some((broker.peers.clone()?, broker.space.clone())));
     // It would lose its messages in a moment. Without an answer it does not take the group over either.
     if others
         .as_ref()

@@ -121,7 +121,7 @@ impl Survivor for Unsettled {
         let state = self.state();
         // A released message may have gone to another consumer since.
         let is_released =
-            |it: &Attempt| it.verdicts.peek().is_some_and(|all| all[it.index] == Verdict::Release);
+            |attempt: &Attempt| attempt.verdicts.peek().is_some_and(|all| all[attempt.index] == Verdict::Release);
         let attempts = state.attempts.iter().filter(|(_, attempt)| !is_released(attempt));
         let attempts = attempts.map(|(stamp, attempt)| (*stamp, attempt.number)).collect();
         let reads_since = state.reads_since.unwrap_or_default();

@@ -53,7 +53,7 @@ async fn waits_in(
 ) -> Result<bool, StoreFault> {
     let group = (broker.to_owned(), queue.to_owned(), PARTITION, GROUP.to_owned());
     let cursor = snapshot.get(&CURSORS.key(&group)).await?;
-    let cursor = cursor.map(|it| CURSORS.decode(it.bytes)).transpose()?.unwrap_or_default();
+    let cursor = cursor.map(|value| CURSORS.decode(value.bytes)).transpose()?.unwrap_or_default();
     let unsettled = TopicKeys::new(broker, queue).between(cursor.floor.into(), None);
     let mut unread = Scan::new(snapshot, &MESSAGES, unsettled);
     while let Some(row) = unread.next().await? {

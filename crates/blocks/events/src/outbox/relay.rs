@@ -337,7 +337,7 @@ impl Forwarder {
         let result_of = |one: &NewMessage| {
             let result = is_free(&one).then(|| sent.next()).flatten();
             let result =
-                result.filter(|it| must_stay || !it.as_ref().is_err_and(PublishError::is_refusal));
+                result.filter(|result| must_stay || !result.as_ref().is_err_and(PublishError::is_refusal));
             aside.extend(result.is_none().then(|| one.clone()));
             result
         };

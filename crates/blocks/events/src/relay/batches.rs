@@ -63,7 +63,7 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
                 let gravest = error.gravest().clone();
                 let each = PublishError::each(Err(error), count);
                 let has_refusal =
-                    each.iter().any(|it| it.as_ref().is_err_and(|it| it.is_refusal()));
+                    each.iter().any(|result| result.as_ref().is_err_and(|error| error.is_refusal()));
                 let mut each = each.into_iter();
                 left.retain(|_| each.next() != Some(Ok(())));
                 // A refused message can take others down with it, which get through alone.

@@ -54,8 +54,8 @@ pub(crate) async fn gauges(host: &Host) -> Result<Vec<Sample>, StoreFault> {
     let mut samples = vec![sample(&BYTES, vec![name.clone()], bytes)];
     samples.extend(max_bytes.map(|quota| sample(&QUOTA, vec![name.clone()], quota)));
     samples.extend(
-        datasets.into_iter().map(|it| {
-            sample(&DATASET_BYTES, vec![name.clone(), it.kind, it.name, it.app], it.bytes)
+        datasets.into_iter().map(|dataset| {
+            sample(&DATASET_BYTES, vec![name.clone(), dataset.kind, dataset.name, dataset.app], dataset.bytes)
         }),
     );
     Ok(samples)
@@ -91,7 +91,7 @@ pub fn shared_ids(host: &Arc<Host>) -> Vec<ListedProblem> {
 
 pub(crate) async fn all(host: &Arc<Host>, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let mut problems = shared_ids(host);
-    problems.retain(|it| apps.contains(&it.app));
+    problems.retain(|problem| apps.contains(&problem.app));
     problems.extend(of_usage(&NamespaceStatus::of(host).await?));
     let name = &Placement::name_in_store(host);
     if name == DEFAULT_NAMESPACE {
@@ -109,7 +109,7 @@ async fn missed_events(
     namespace: &Namespace,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
     let mut problems = Vec::new();
-    for grant in namespace.grants.iter().filter(|it| it.to == name) {
+    for grant in namespace.grants.iter().filter(|grant| grant.to == name) {
         let Some((topic, _)) = grant.topic() else { continue };
         let count @ 1.. = missed(store, grant).await? else { continue };
         let what = format!("the namespace {name} has missed {count} of the events of {topic}");
@@ -122,7 +122,7 @@ async fn missed_events(
 
 /// Quotas and granted topics are applied by whichever runtime holds the store.
 async fn earlier_release(store: &Space, catalog: &Catalog) -> Option<ListedProblem> {
-    catalog.values().find(|it| it.phase() == Phase::Isolated)?;
+    catalog.values().find(|namespace| namespace.phase() == Phase::Isolated)?;
     let earlier = Registry::new(store.clone()).without_isolation().await.ok()?;
     let what = format!(
         "the store has isolated namespaces, but the release of {} of its runtimes does not know them",
@@ -177,7 +177,7 @@ fn of_usage(status: &NamespaceStatus) -> Vec<ListedProblem> {
     let growth_max = max_bytes.map_or(GROWTH_BYTES_MAX, |quota| GROWTH_BYTES_MAX.min(quota / 2));
     for dataset in datasets
         .iter()
-        .filter(|it| it.permanent_bytes.saturating_sub(it.grown_from_bytes) >= growth_max)
+        .filter(|dataset| dataset.permanent_bytes.saturating_sub(dataset.grown_from_bytes) >= growth_max)
     {
         let what = format!(
             "{}/{} has grown to {} in the namespace {name}, and no retention has removed any of it",

@@ -141,7 +141,7 @@ impl Meter {
             .known
             .load()
             .as_ref()
-            .and_then(|it| it.namespace_of(self.range)?.1.bytes_max);
+            .and_then(|catalog| catalog.namespace_of(self.range)?.1.bytes_max);
         {
             let mut reading = self.reading();
             reading.bytes = Some(survey.bytes());

@@ -193,7 +193,7 @@ impl Governor {
         let mut keys = Vec::new();
         for write in &transaction.writes {
             let table = split_key(write.start()).1.first_chunk().copied().map(u16::from_be_bytes);
-            if !table.is_some_and(|it| self.intake_tables.contains(&it)) {
+            if !table.is_some_and(|table| self.intake_tables.contains(&table)) {
                 continue;
             }
             match write {
@@ -222,7 +222,7 @@ impl Governor {
     ) -> Result<Committed, CommitError> {
         let known = self
             .catalog
-            .get(|it| range == COMMON || it.namespace_of(range).is_some())
+            .get(|catalog| range == COMMON || catalog.namespace_of(range).is_some())
             .await
             .map_err(CommitError::unreadable)?;
         let mut admitted = if range == COMMON {
@@ -300,7 +300,7 @@ fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = Stri
         .writes
         .iter()
         .filter_map(Registry::registered_namespace)
-        .filter(|it| namespace_or_default(it) != DEFAULT_NAMESPACE)
+        .filter(|namespace| namespace_or_default(namespace) != DEFAULT_NAMESPACE)
 }
 
 /// Releases before 0.4 know no isolation, and would run the apps of an isolated namespace without their data.

@@ -37,8 +37,8 @@ fn has_malformed_weight(item: &str) -> bool {
     }
     let is_number = |text: &str| {
         let digits = text.trim_start_matches('-').trim_matches(['x', 'X']);
-        digits.contains(|it: char| it.is_ascii_digit())
-            && digits.chars().all(|it| it.is_ascii_digit() || "./".contains(it))
+        digits.contains(|character: char| character.is_ascii_digit())
+            && digits.chars().all(|character| character.is_ascii_digit() || "./".contains(character))
     };
     region.contains(['%', '*', '(', ';'])
         || region.rsplit_once(':').is_some_and(|(_, last)| last.is_empty() || is_number(last))
@@ -158,7 +158,7 @@ impl StoreType for ShardedType {
         }
         check_equally_durable(assembly, settings, &stores)?;
         let strategy =
-            match settings.text("strategy").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
+            match settings.text("strategy").map(|text| text.trim().to_ascii_lowercase()).as_deref() {
                 None | Some("hash") => Strategy::Hash,
                 Some("range") => Strategy::Range,
                 Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
@@ -169,8 +169,8 @@ impl StoreType for ShardedType {
                 .built
                 .registered
                 .iter_mut()
-                .filter(|it| it.name == *shard)
-                .for_each(|it| it.capabilities = vec!["SHARD".to_owned()]);
+                .filter(|component| component.name == *shard)
+                .for_each(|component| component.capabilities = vec!["SHARD".to_owned()]);
         }
         let former = format!("{EMBEDDED}{name}");
         let former = match open_shard(assembly, settings, &former) {
@@ -219,7 +219,7 @@ pub(crate) fn check_shards_apart(assembly: &Assembly<'_>) -> Result<(), Failure>
     for (name, own) in sharded.iter().map(|(name, it)| (name, it.settings())) {
         for (other, found) in assembly.built.of::<StateComponent>() {
             let prefix = found.prefix.start(assembly.app_id, assembly.namespace, other);
-            let shards = sharded.get(other).into_iter().flat_map(|it| &it.settings().stores);
+            let shards = sharded.get(other).into_iter().flat_map(|store| &store.settings().stores);
             let places: Vec<_> = shards.map(|(.., store)| store).chain([&found.store]).collect();
             let shared = own
                 .stores

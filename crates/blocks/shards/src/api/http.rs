@@ -38,7 +38,7 @@ routes! {
 
 fn find(host: &Host, name: &str) -> Result<Arc<Sharded>, Fault> {
     let found =
-        host.components.load().of::<ShardedComponent>().get(name).map(|it| Arc::clone(&it.store));
+        host.components.load().of::<ShardedComponent>().get(name).map(|component| Arc::clone(&component.store));
     found.ok_or_else(|| {
         Fault::new(&codes::NOT_SHARDED, format!("the app has no sharded store {name}"))
     })
@@ -92,8 +92,8 @@ impl Sharded {
         let (map, states) = loop {
             let map = self.map().await?;
             let states =
-                join_all(map.shards.iter().map(|it| {
-                    self.in_time(STATUS_TIMEOUT, &it.name, self.confirmed(&it.name, &map))
+                join_all(map.shards.iter().map(|shard| {
+                    self.in_time(STATUS_TIMEOUT, &shard.name, self.confirmed(&shard.name, &map))
                 }))
                 .await;
             if !states.contains(&Ok(None)) {
@@ -131,7 +131,7 @@ impl Sharded {
             });
         }
         let moving = self.moving(&map).await;
-        let place = |it: &Place| ShardPlace { keys: it.keys.clone(), shard: it.shard.clone() };
+        let place = |place: &Place| ShardPlace { keys: place.keys.clone(), shard: place.shard.clone() };
         let ranges =
             map.layout.ranges.chunk_by(|one, next| one.shard == next.shard).filter(|_| !is_hashed);
         let stored = key.map(|key| format!("{}{key}", self.prefix.0));
@@ -142,7 +142,7 @@ impl Sharded {
             epoch: map.epoch,
             shards,
             pins: map.layout.pins.iter().map(place).collect(),
-            ranges: ranges.map(|it| place(&it[0])).collect(),
+            ranges: ranges.map(|run| place(&run[0])).collect(),
             moving,
             place: shard_key
                 .map(|key| ShardPlace { keys: key.to_owned(), ..place(map.layout.place(key)) }),

@@ -26,7 +26,7 @@ type Configs = (ClientConfig, ServerConfig);
 fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len())
         && text != "any"
-        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
 pub(crate) struct ReplicatedType;
@@ -41,12 +41,12 @@ impl StoreType for ReplicatedType {
         encryption: &Encryption,
     ) -> Result<AnyStore, Failure> {
         let Spec { name, ref settings, .. } = *spec;
-        let site = Some(settings.required("site")?.trim()).filter(|it| is_name(it));
+        let site = Some(settings.required("site")?.trim()).filter(|name| is_name(name));
         let site = site
             .ok_or_else(|| settings.malformed("site", "a name of letters, digits and hyphens"))?;
         let (peers, network) = peers(settings, site, assembly.service()?)?;
         let keeps_siblings =
-            match settings.text("conflicts").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
+            match settings.text("conflicts").map(|text| text.trim().to_ascii_lowercase()).as_deref() {
                 None | Some("last-write-wins") => false,
                 Some("siblings") => true,
                 Some(_) => {
@@ -56,15 +56,15 @@ impl StoreType for ReplicatedType {
                 }
             };
         let writer =
-            settings.text("writer").map(str::trim).filter(|it| !it.eq_ignore_ascii_case("any"));
-        if writer.is_some_and(|it| !is_name(it)) {
+            settings.text("writer").map(str::trim).filter(|name| !name.eq_ignore_ascii_case("any"));
+        if writer.is_some_and(|name| !is_name(name)) {
             return Err(settings.malformed("writer", "any, or the name of a site").into());
         }
         let keep_log = settings
             .text("keepLog")
             .map_or(Ok(KEEP_LOG), spellings::duration)
             .ok()
-            .filter(|it| (1..=366 * 86_400).contains(&it.as_secs()));
+            .filter(|duration| (1..=366 * 86_400).contains(&duration.as_secs()));
         let topic = settings.text("conflictTopic").map(|text| {
             let parts = text
                 .trim()

@@ -68,7 +68,7 @@ fn find(host: &Host, name: &str) -> Result<Arc<Shared>, Fault> {
         .load()
         .of::<ReplicatedComponent>()
         .get(name)
-        .map(|it| Arc::clone(&it.shared));
+        .map(|component| Arc::clone(&component.shared));
     found.ok_or_else(|| {
         Fault::new(&codes::NOT_REPLICATED, format!("the app has no replicated store {name}"))
     })
@@ -81,7 +81,7 @@ pub(super) fn open(x: &Exchange<'_>, store: &str, key: &str) -> Result<(Session,
         return Err(malformed("a key is not empty, and has no ||"));
     }
     let context =
-        String::from_utf8_lossy(x.parts.headers.get(CONTEXT).map_or(&b""[..], |it| it.as_bytes()));
+        String::from_utf8_lossy(x.parts.headers.get(CONTEXT).map_or(&b""[..], |value| value.as_bytes()));
     Ok((Session::new(Arc::clone(&shared.site), &context), format!("{}{key}", shared.prefix)))
 }
 
@@ -198,6 +198,6 @@ async fn siblings(
         session.read(&[Row::state(&key)]).await.map_err(unread)?.pop().unwrap_or_default();
     let etag = (!versions.is_empty()).then(|| etag(&versions));
     let siblings =
-        session.site.distinct(versions).iter().map(|it| session.site.shown(it)).collect();
+        session.site.distinct(versions).iter().map(|version| session.site.shown(version)).collect();
     Ok(in_context(&session, Json(Siblings { etag, siblings })))
 }

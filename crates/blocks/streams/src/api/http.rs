@@ -146,7 +146,7 @@ fn number(given: &Parameter<u64>, name: &str) -> Result<Option<u64>, Fault> {
 fn limit(given: &Parameter<u64>) -> Result<usize, Fault> {
     let limit = given
         .get()
-        .map_or(Some(1_000), |text| text.parse().ok().filter(|it| (1..=10_000).contains(it)));
+        .map_or(Some(1_000), |text| text.parse().ok().filter(|limit| (1..=10_000).contains(limit)));
     limit.ok_or_else(|| malformed("limit is a number from 1 to 10000"))
 }
 
@@ -258,10 +258,10 @@ async fn read(
     let what = format!("read the stream {name}");
     let stream = Stream::new(&readable(x.host, &pubsub, &topic).await?.broker, &topic, &name);
     let mut history = stream
-        .map_err(|it| fault(&what, it))?
+        .map_err(|error| fault(&what, error))?
         .read(&wanted)
         .await
-        .map_err(|it| fault(&what, it))?;
+        .map_err(|error| fault(&what, error))?;
     let damaged =
         |why: &dyn std::fmt::Display| Fault::new(&codes::STORE, format!("could not {what}: {why}"));
     upcast_all(x.host, &topic, &mut history.events).await.map_err(|why| damaged(&why))?;
@@ -353,7 +353,7 @@ async fn list(
 ) -> Result<Json<StreamList>, Fault> {
     let [pubsub, topic] = request.path()?;
     let query = request.query();
-    let [prefix, after] = [&query.prefix, &query.after].map(|it| it.get().unwrap_or_default());
+    let [prefix, after] = [&query.prefix, &query.after].map(|parameter| parameter.get().unwrap_or_default());
     if prefix.len().max(after.len()) > crate::stream::NAME_BYTES_MAX {
         return Err(malformed("prefix and after have at most 255 bytes"));
     }

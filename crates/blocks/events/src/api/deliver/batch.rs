@@ -43,10 +43,10 @@ pub(super) async fn deliver(
                 break;
             }
             let sizes =
-                run.iter().map(|it| entry_bytes(&it.event) + transport.extra_bytes(&it.event));
+                run.iter().map(|entry| entry_bytes(&entry.event) + transport.extra_bytes(&entry.event));
             let part = run.drain(..fitting(sizes));
             let (places, events): (Vec<_>, Vec<_>) =
-                part.map(|it| ((it.index, it.key), it.event)).unzip();
+                part.map(|entry| ((entry.index, entry.key), entry.event)).unzip();
             let mut answers = context.request(transport, &events).await.into_iter();
             for (index, key) in places {
                 let verdict = answers.next().unwrap_or_else(|| Verdict::retry(NO_STATUS));
@@ -74,7 +74,7 @@ fn open(context: &Context, batch: Vec<Delivery>, verdicts: &mut [Verdict]) -> Ve
             Ok(event) => entries.push(Entry { index, key: key_of(&event), event }),
             Err(verdict) => {
                 let is_of_stream =
-                    || Envelope::parse(&data).is_ok_and(|it| stream_of(&it).is_some());
+                    || Envelope::parse(&data).is_ok_and(|envelope| stream_of(&envelope).is_some());
                 let may_come_again =
                     verdict.is_failure() || (verdict != Verdict::Ack && is_of_stream());
                 verdicts[index] = verdict;

@@ -242,7 +242,7 @@ impl Context {
                 self.attempt(transport, events, headers, due).await.or_else(|NotSent(why)| {
                     let waited =
                         world.mono().since(*unreachable_since.get_or_init(|| world.mono()));
-                    let gives_way = self.absence.as_ref().is_some_and(|it| it.gives_way(waited));
+                    let gives_way = self.absence.as_ref().is_some_and(|absence| absence.gives_way(waited));
                     gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Unavailable(why))
                 })
             }
@@ -388,7 +388,7 @@ impl Context {
             let outcome = observation::Outcome::of(reason.as_ref());
             let own_trace =
                 self.bulk.then(|| TraceContext::parse(&envelope.trace_parent()?)).flatten();
-            if let Some(parent) = own_trace.filter(|it| it.sampled) {
+            if let Some(parent) = own_trace.filter(|trace| trace.sampled) {
                 let ids = (parent.child(self.world()), Some(parent.span_id));
                 self.export(
                     ids,

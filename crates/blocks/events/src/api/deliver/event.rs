@@ -218,7 +218,7 @@ impl EventReader {
             metadata.iter().filter_map(|(name, text)| Some((name.strip_prefix("ce_")?, text)));
         let attributes = attributes.filter(|(name, _)| !matches!(*name, "data" | "data_base64"));
         let is_bytes =
-            content_type.is_some_and(|it| envelope::is_content_type(it, names::OCTET_STREAM));
+            content_type.is_some_and(|content_type| envelope::is_content_type(content_type, names::OCTET_STREAM));
         if !is_bytes && let Ok((json, mut envelope)) = parse(data) {
             for (name, text) in attributes {
                 if !envelope.has(name) {
@@ -228,7 +228,7 @@ impl EventReader {
             return Ok((json, envelope));
         }
         let (_, mut envelope) = self.wrap(delivery)?;
-        let attributes = attributes.chain(content_type.map(|it| ("datacontenttype", it)));
+        let attributes = attributes.chain(content_type.map(|value| ("datacontenttype", value)));
         attributes.for_each(|(name, text)| envelope.set_text(name, text));
         Ok((envelope.to_json(), envelope))
     }

@@ -218,7 +218,7 @@ impl Reconciler {
         if *self.shared.target.standby.borrow() {
             // See the module `standby`.
             let components = desired.components.of::<PubsubComponent>();
-            served.retain(|one| components.get(&*one.pubsub).is_none_or(|it| is_embedded(it)));
+            served.retain(|one| components.get(&*one.pubsub).is_none_or(|component| is_embedded(component)));
             self.end_external();
         }
         let mut failed = false;
@@ -622,7 +622,7 @@ async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
 
 /// Waits until a request has come through a gateway.
 async fn until_exposed(shared: &Shared) {
-    drop(shared.is_exposed.subscribe().wait_for(|it| *it).await.map(drop));
+    drop(shared.is_exposed.subscribe().wait_for(|is_exposed| *is_exposed).await.map(drop));
 }
 
 fn is_embedded(component: &PubsubComponent) -> bool {

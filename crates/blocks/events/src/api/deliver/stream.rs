@@ -82,7 +82,7 @@ pub(super) async fn begin_stream(
 
 /// Keeps the streams of `topic` open and idle while the store is on hold. Not every SDK would retry a refused opening.
 async fn serve_once_released(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
-    if let Some(store) = guard.streams.store.get().filter(|it| it.hold() == Hold::Held) {
+    if let Some(store) = guard.streams.store.get().filter(|store| store.hold() == Hold::Held) {
         topic.opened.send_replace(Some(Ok(())));
         tokio::select! {
             () = store.until_released() => {}

@@ -198,13 +198,13 @@ impl State {
     fn is_reserved(&self, queued: &Queued) -> bool {
         self.overdue
             .get(&queued.id)
-            .is_some_and(|it| it.fingerprint != fingerprint(&queued.awaited.json))
+            .is_some_and(|overdue| overdue.fingerprint != fingerprint(&queued.awaited.json))
     }
 
     /// Removes the events for whose verdicts nobody waits any longer.
     fn remove_timed_out(&mut self) {
         let has_waited_in_vain =
-            |it: &Queued| it.awaited.verdict.is_closed() && self.is_reserved(it);
+            |queued: &Queued| queued.awaited.verdict.is_closed() && self.is_reserved(queued);
         self.is_clogged |=
             self.queued.iter().any(has_waited_in_vain) || self.overdue.len() >= OVERDUE_MAX;
         self.queued.retain(|queued| !queued.awaited.verdict.is_closed());

@@ -171,8 +171,8 @@ impl Subscriptions {
         }
         let listed =
             self.shared.is_complete.load(Ordering::Acquire).then(|| self.shared.listed.load())?;
-        let mut rules = listed.iter().flat_map(|it| &it.rules).flat_map(|it| &it.rules);
-        Some(rules.any(|it| !it.path.is_empty() && path.is(&it.path)))
+        let mut rules = listed.iter().flat_map(|subscription| &subscription.rules).flat_map(|routes| &routes.rules);
+        Some(rules.any(|rule| !rule.path.is_empty() && path.is(&rule.path)))
     }
 
     /// Whether requests from a gateway are refused because the app's subscriptions are not known.

@@ -51,7 +51,7 @@ impl TopicConsumer {
     async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
         let _open = batch
             .first()
-            .filter(|it| it.attempt <= 1)
+            .filter(|delivery| delivery.attempt <= 1)
             .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
         if let Some(route) = &self.route
             && !self.streams.ever_opened.load(Ordering::Acquire)

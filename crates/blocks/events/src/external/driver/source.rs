@@ -160,7 +160,7 @@ impl Source for ReaderSource {
         let is_overdue = item
             .dead_letter_failed_at
             .is_some_and(|at| self.world.mono().since(at) >= DEAD_LETTER_STORED_AFTER);
-        let fallback = self.outgoing.clone().filter(|it| is_overdue && it.is_durable());
+        let fallback = self.outgoing.clone().filter(|outgoing| is_overdue && outgoing.is_durable());
         self.dead_lettering.push(Box::pin(async move {
             let due = Deadline::after(&*world, DEAD_LETTER_WITHIN);
             let publishing = publish_fitting(&*broker, &dead_letters, &dead_letter, due);
