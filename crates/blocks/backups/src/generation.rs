@@ -14,7 +14,7 @@ use outrigger_kernel::{
     Wall,
     disk::{Disk, DiskFile, Room},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{fmt, io::{self, ErrorKind::Unsupported, SeekFrom}, sync::{Arc, atomic::{AtomicBool, Ordering::Relaxed}}};
 
 /// Files whose names begin so hold no data. They are not encrypted, since a store has to read them without the private key.
@@ -143,15 +143,11 @@ enum Stream {
     Closed,
 }
 
-impl File {
-    fn stream(&self) -> MutexGuard<'_, Stream> {
-        self.0.lock()
-    }
-}
+
 
 impl DiskFile for File {
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<()> {
-        let Stream::Reading { input, position } = &mut *self.stream() else {
+        let Stream::Reading { input, position } = &mut *self.0.lock() else {
             return Err(Unsupported.into());
         };
         // A seek decrypts a chunk again.
@@ -164,7 +160,7 @@ impl DiskFile for File {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        match &mut *self.stream() {
+        match &mut *self.0.lock() {
             Stream::Writing { output, length, .. } if *length == at => {
                 *length += bytes.len() as u64;
                 output.write_all(bytes)
@@ -175,7 +171,7 @@ impl DiskFile for File {
 
     fn sync(&self) -> io::Result<()> {
         let Stream::Writing { output, is_writing, .. } =
-            std::mem::replace(&mut *self.stream(), Stream::Closed)
+            std::mem::replace(&mut *self.0.lock(), Stream::Closed)
         else {
             return Err(Unsupported.into());
         };
@@ -185,7 +181,7 @@ impl DiskFile for File {
     }
 
     fn length(&self) -> io::Result<u64> {
-        let Stream::Reading { input, position } = &mut *self.stream() else {
+        let Stream::Reading { input, position } = &mut *self.0.lock() else {
             return Err(Unsupported.into());
         };
         *position = None;

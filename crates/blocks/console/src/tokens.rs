@@ -6,7 +6,7 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError};
 use outrigger_work::{Scan, until_done};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
 
 /// The most tokens of a store.
@@ -121,13 +121,13 @@ impl Tokens {
                 self.remember(hash, &token);
                 Ok(Some(token))
             }
-            Ok(_) => Ok(lock(&self.last_known).remove(&hash).and(None)),
+            Ok(_) => Ok(self.last_known.lock().remove(&hash).and(None)),
             Err(error) => self.valid_in_outage(&hash).map(Some).ok_or(error),
         }
     }
 
     fn remember(&self, hash: Bytes, token: &Token) {
-        let mut last_known = lock(&self.last_known);
+        let mut last_known = self.last_known.lock();
         last_known.retain(|_, known| self.is_current(&known.token));
         last_known.entry(hash).or_insert_with_key(|hash| {
             let known = Arc::downgrade(&self.last_known);
@@ -139,7 +139,7 @@ impl Tokens {
 
     /// The token with this hash, if it is accepted while the store is unavailable.
     pub(crate) fn valid_in_outage(&self, hash: &Bytes) -> Option<Token> {
-        let token = lock(&self.last_known).get(hash)?.token.clone();
+        let token = self.last_known.lock().get(hash)?.token.clone();
         self.is_current(&token).then_some(token)
     }
 
@@ -169,10 +169,8 @@ async fn forget_when_revoked(space: Space, hash: Bytes, known: Weak<Mutex<KnownT
         changes.changed().await;
     }
     if let Some(known) = known.upgrade() {
-        lock(&known).remove(&hash);
+        known.lock().remove(&hash);
     }
 }
 
-fn lock(known: &Mutex<KnownTokens>) -> MutexGuard<'_, KnownTokens> {
-    known.lock()
-}
+

@@ -8,7 +8,7 @@ use crate::{
     delivery::{Command, CommandSender, SETTLING_MAX, commands},
 };
 use outrigger_kernel::{Deadline, TaskHandle, World, within};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::HashMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio::sync::{mpsc::UnboundedReceiver, oneshot};
 
@@ -48,7 +48,7 @@ impl Dispatchers {
         command: Command,
         spawn: impl FnOnce(CommandSender, UnboundedReceiver<Command>, Arc<Counters>) -> TaskHandle,
     ) -> Option<CommandSender> {
-        let mut all = self.running();
+        let mut all = self.running.lock();
         if self.is_closed() {
             return None;
         }
@@ -71,13 +71,13 @@ impl Dispatchers {
 
     /// The queue of the dispatcher of `name`, if there is one.
     pub(crate) fn commands(&self, name: &GroupName) -> Option<CommandSender> {
-        let commands = self.running().get(name).map(|running| running.commands.clone());
+        let commands = self.running.lock().get(name).map(|running| running.commands.clone());
         commands.filter(|commands| !commands.is_closed())
     }
 
     /// Closes the queue of a finished dispatcher, unless it holds commands. Returns whether it was closed.
     pub(crate) fn close_if_empty(&self, inbox: &mut UnboundedReceiver<Command>) -> bool {
-        let _running = self.running();
+        let _running = self.running.lock();
         let done = inbox.is_empty();
         if done {
             inbox.close();
@@ -88,7 +88,7 @@ impl Dispatchers {
     /// The counters of the dispatcher of a group, if there is one.
     pub(crate) fn counters(&self, topic: &str, group: &str) -> Option<Arc<Counters>> {
         let name = (Arc::from(topic), Arc::from(group));
-        let all = self.running();
+        let all = self.running.lock();
         let running = all.get(&name).filter(|running| !running.commands.is_closed());
         running.map(|running| Arc::clone(&running.counters))
     }
@@ -98,7 +98,7 @@ impl Dispatchers {
         let subscribes = |((one, _), running): (&GroupName, &RunningDispatcher)| {
             **one == *topic && !running.commands.is_closed()
         };
-        self.keeps_without_subscribers || self.running().iter().any(subscribes)
+        self.keeps_without_subscribers || self.running.lock().iter().any(subscribes)
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -109,7 +109,7 @@ impl Dispatchers {
     /// committed.
     pub(crate) async fn close(&self, world: &dyn World, grace: Duration) -> bool {
         let dispatchers: Vec<CommandSender> = {
-            let all = self.running();
+            let all = self.running.lock();
             self.closed.store(true, Ordering::Relaxed);
             all.values().map(|running| running.commands.clone()).collect()
         };
@@ -134,13 +134,9 @@ impl Dispatchers {
     /// Stops all dispatchers at once, like a crash.
     pub(crate) fn abort(&self) {
         self.closed.store(true, Ordering::Relaxed);
-        let all = std::mem::take(&mut *self.running());
+        let all = std::mem::take(&mut *self.running.lock());
         for running in all.into_values() {
             running.task.abort();
         }
-    }
-
-    fn running(&self) -> MutexGuard<'_, HashMap<GroupName, RunningDispatcher>> {
-        self.running.lock()
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::{HashMap, VecDeque}, fmt, sync::{Arc, Weak}, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
@@ -168,7 +168,7 @@ impl Puller {
     /// Gives the verdict on a message. Returns whether it was still leased.
     pub fn settle(&self, receipt: &str, verdict: Verdict) -> bool {
         let Some(number) = self.number(receipt) else { return false };
-        let mut state = self.leases.state();
+        let mut state = self.leases.state.lock();
         let Some(leased) = state.leased.remove(&number) else { return false };
         state.last_used = self.leases.world.mono();
         state.update_limit();
@@ -178,7 +178,7 @@ impl Puller {
     /// Makes a message's lease end `lease` from now. Returns whether it was still leased.
     pub fn extend(&self, receipt: &str, lease: Duration) -> bool {
         let Some(number) = self.number(receipt) else { return false };
-        let mut state = self.leases.state();
+        let mut state = self.leases.state.lock();
         let leased = state.leased.get_mut(&number);
         leased.map(|leased| leased.until = self.leases.world.mono().plus(lease)).is_some()
     }
@@ -186,7 +186,7 @@ impl Puller {
     /// Whether no message is leased or requested, and none has been for a minute.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let state = self.leases.state();
+        let state = self.leases.state.lock();
         let used = !state.leased.is_empty() || !state.receiving.is_empty();
         !used && state.last_used.plus(IDLE_TIMEOUT) <= self.leases.world.mono()
     }
@@ -206,7 +206,7 @@ impl Puller {
         let consumer = Arc::clone(&self.consumer);
         let handle = Arc::new(self.broker.subscribe(self.options.clone(), consumer).await?);
         {
-            let mut state = self.leases.state();
+            let mut state = self.leases.state.lock();
             state.subscription = Arc::downgrade(&handle);
             state.update_limit();
         }
@@ -248,13 +248,10 @@ impl LeaseState {
 }
 
 impl Leases {
-    fn state(&self) -> MutexGuard<'_, LeaseState> {
-        self.state.lock()
-    }
 
     /// Leases a message to the first receive that wants more.
     fn lend(&self, delivery: Delivery) -> Option<(u64, oneshot::Receiver<Verdict>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let LeaseState { leased, receiving, count, .. } = &mut *state;
         let receive = receiving.iter_mut().find(|receive| receive.wants > 0)?;
         *count += 1;
@@ -273,7 +270,7 @@ impl Leases {
         let Some((number, mut receiver)) = self.lend(delivery) else { return Verdict::Release };
         let _returned = LeaseGuard { leases: self, number };
         let lease = || {
-            let until = self.state().leased.get(&number).map(|leased| leased.until);
+            let until = self.state.lock().leased.get(&number).map(|leased| leased.until);
             until.filter(|until| *until > self.world.mono())
         };
         while let Some(until) = lease() {
@@ -299,7 +296,7 @@ struct LeaseGuard<'a> {
 
 impl Drop for LeaseGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.leases.state();
+        let mut state = self.leases.state.lock();
         if state.leased.remove(&self.number).is_some() {
             state.update_limit();
         }
@@ -317,7 +314,7 @@ struct ReceiveGuard<'a> {
 impl<'a> ReceiveGuard<'a> {
     fn new(leases: &'a Leases, wants: usize, lease: Duration) -> Self {
         let (send, channel) = mpsc::channel(wants.max(1));
-        let mut state = leases.state();
+        let mut state = leases.state.lock();
         state.count += 1;
         let number = state.count;
         state.receiving.push_back(PendingReceive { number, wants, lease, channel: send });
@@ -333,7 +330,7 @@ impl<'a> ReceiveGuard<'a> {
     }
 
     fn end(&mut self) {
-        let mut state = self.leases.state();
+        let mut state = self.leases.state.lock();
         state.receiving.retain(|receive| receive.number != self.number);
         state.last_used = self.leases.world.mono();
         state.update_limit();
@@ -347,7 +344,7 @@ impl<'a> ReceiveGuard<'a> {
 impl Drop for ReceiveGuard<'_> {
     fn drop(&mut self) {
         self.end();
-        let mut state = self.leases.state();
+        let mut state = self.leases.state.lock();
         let received = self.received.iter();
         let back: Vec<Lease> =
             received.filter_map(|(number, _)| state.leased.remove(number)).collect();

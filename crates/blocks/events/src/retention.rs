@@ -3,10 +3,11 @@
 //! Every process sweeps every topic, but each app has its own component file. So the apps' settings are stored, and a message stays
 //! as long as one of them keeps it.
 
-use crate::tables::{DeadLetterLimit, RETENTIONS, Retention, millis};
+use outrigger_kernel::whole_millis;
+use crate::tables::{DeadLetterLimit, RETENTIONS, Retention};
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_work::{Scan, once::remember};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
 
 /// How long the settings of an app apply after it has last run.
@@ -35,7 +36,7 @@ impl Retentions {
     pub(crate) fn set(&self, app: &str, kept: KeepHandled) -> bool {
         let KeepHandled { time, messages, bytes, newest_of } = kept;
         self.change(app, |own| {
-            own.time_ms = millis(time);
+            own.time_ms = whole_millis(time);
             own.messages = messages;
             own.bytes = bytes;
             own.newest_of = Vec::from_iter(newest_of);
@@ -49,12 +50,12 @@ impl Retentions {
         group: &str,
         time: Option<Duration>,
     ) -> bool {
-        let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: millis(time) };
+        let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: whole_millis(time) };
         self.change(app, |own| own.dead_letters = time.map(limit))
     }
 
     fn change(&self, app: &str, change: impl FnOnce(&mut Retention)) -> bool {
-        let mut all = self.own();
+        let mut all = self.0.lock();
         let own = all.entry(app.to_owned()).or_default();
         let before = own.clone();
         change(own);
@@ -62,7 +63,7 @@ impl Retentions {
     }
 
     pub(crate) fn is_compacted(&self, topic: &str) -> bool {
-        self.own().values().any(|one| one.compacts(topic))
+        self.0.lock().values().any(|one| one.compacts(topic))
     }
 
     /// Stores these settings where they differ, or with `renew` in any case. Returns those of all apps of `broker`.
@@ -78,7 +79,7 @@ impl Retentions {
             .await?;
         let mut all: BTreeMap<_, _> = rows.into_iter().map(|row| (row.key.1, row.value)).collect();
         let mut writes = Vec::new();
-        for (app, own) in self.own().iter() {
+        for (app, own) in self.0.lock().iter() {
             let key = RETENTIONS.key(&(broker.to_owned(), app.clone()));
             let stored = all.insert(app.clone(), own.clone());
             if *own == Retention::default() {
@@ -94,10 +95,6 @@ impl Retentions {
             tracing::warn!(broker, %error, "the retention was not stored for the other runtimes");
         }
         Ok(all.into_values().collect())
-    }
-
-    fn own(&self) -> MutexGuard<'_, BTreeMap<String, Retention>> {
-        self.0.lock()
     }
 }
 

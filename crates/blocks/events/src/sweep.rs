@@ -9,21 +9,9 @@
 //! Each commit conflicts with changes to the list of groups: a group that registers concurrently either sees the
 //! messages, or their deletion was committed before it registered.
 
-use crate::{
-    compaction,
-    dead_letter::Notes,
-    error::StoreError,
-    limits::COMMIT_WITHIN,
-    names::TAIL_GROUP,
-    retention::{KeepHandled, Retentions},
-    settings::BrokerSettings,
-    tables::{
-        CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
-        TopicKeys, Trim, full_size, millis, stamp_of,
-    },
-};
+use crate::{compaction, dead_letter::Notes, error::StoreError, limits::COMMIT_WITHIN, names::TAIL_GROUP, retention::{KeepHandled, Retentions}, settings::BrokerSettings, tables::{CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim, full_size, stamp_of}};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, Wall, whole_millis};
 use outrigger_keyspace::{
     Direction, Entry, KeyRange, Level, Record, Snapshot, Space, Stamp, TransactError, Tx, Write,
 };
@@ -180,7 +168,7 @@ impl Sweeper {
             dead_letters: dead_letters.map(|retention| (retention.group.clone(), before(retention.time_ms))).collect(),
             has_copies: self.settings.copies_of.is_some(),
             awaits_subscribers: self.settings.keeps_without_subscribers,
-            without_groups: before(millis(self.settings.retention)),
+            without_groups: before(whole_millis(self.settings.retention)),
             handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
             newest: retentions.iter().any(|one| one.compacts(topic)),
         };

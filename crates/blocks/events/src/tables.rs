@@ -39,10 +39,10 @@
 
 use crate::message::NewMessage;
 use bytes::Bytes;
-use outrigger_kernel::{Wall, logical::HybridStamp, whole_millis};
+use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
 use prost::encoding;
-use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
+use std::{collections::BTreeMap, sync::LazyLock};
 
 pub(crate) const TOPICS: Table<(String, String), Topic> = Table::new(0x0200);
 pub(crate) const MESSAGES: Table<(String, String, u32, Stamp), Message> = Table::new(0x0201);
@@ -753,7 +753,4 @@ impl From<StoredStamp> for Stamp {
 #[cfg(test)]
 mod tests;
 
-/// A duration as the records store it.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    whole_millis(duration)
-}
+

@@ -14,7 +14,7 @@ use outrigger_state::{
 };
 use outrigger_work::{Streak, planted::Bug};
 use serde::{Deserialize, Serialize};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::{Arc, OnceLock}, time::Duration};
 
 /// The timeout of a request to a shard that no app waits for.
@@ -133,12 +133,8 @@ impl Sharded {
         within(&*self.world, Deadline::after(&*self.world, time), work).await.unwrap_or_else(late)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock()
-    }
-
     pub(crate) fn known_map(&self) -> Option<Arc<Map>> {
-        self.known().map.clone()
+        self.known.lock().map.clone()
     }
 
     /// The map in a shard's guard, and its etag.
@@ -162,7 +158,7 @@ impl Sharded {
         shard: &str,
         (map, etag): (Map, String),
     ) -> Result<(u64, Arc<str>), GetError> {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let guard = (map.epoch, Arc::<str>::from(etag));
         match &known.map {
             Some(own) if own.id != map.id => {
@@ -206,7 +202,7 @@ impl Sharded {
                 self.store(shard)?.apply(changes, Vec::new(), self.deadline()).await
             }
         };
-        self.known().guards.remove(shard);
+        self.known.lock().guards.remove(shard);
         match written {
             Err(ApplyError::EtagMismatch { .. }) => Ok(false),
             written => written.map(|()| true).map_err(unwritten),
@@ -215,11 +211,11 @@ impl Sharded {
 
     /// Notes that a shard's guard no longer has this etag.
     pub(crate) fn forget(&self, shard: &str, etag: &str) {
-        self.known().guards.retain(|name, (_, known)| name != shard || **known != *etag);
+        self.known.lock().guards.retain(|name, (_, known)| name != shard || **known != *etag);
     }
 
     fn known_guard(&self, shard: &str, map: &Map) -> Option<Arc<str>> {
-        self.known()
+        self.known.lock()
             .guards
             .get(shard)
             .filter(|(epoch, _)| *epoch == map.epoch)

@@ -15,7 +15,7 @@ use outrigger_state::{
     expiry,
 };
 use prost::Message;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 
 /// The header with the number of a key's siblings.
@@ -50,13 +50,9 @@ impl Session {
         Self { site, wanted, of_others: of_others.unwrap_or_default(), seen: Mutex::default() }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Option<(Vector, usize)>> {
-        self.seen.lock()
-    }
-
     async fn note(&self, context: Vector, siblings: usize) {
         let context = self.site.shorten(context).await;
-        *self.seen() = Some((context, siblings));
+        *self.seen.lock() = Some((context, siblings));
     }
 
     /// Waits until the site has all that the client has seen.
@@ -311,7 +307,7 @@ impl ExternalStore for Session {
     }
 
     fn response_headers(&self) -> Vec<(&'static str, String)> {
-        let Some((context, siblings)) = &*self.seen() else { return Vec::new() };
+        let Some((context, siblings)) = &*self.seen.lock() else { return Vec::new() };
         [(CONTEXT, context.token(&self.site.settings.store) + &self.of_others)]
             .into_iter()
             .chain((*siblings > 1).then(|| (SIBLINGS, siblings.to_string())))

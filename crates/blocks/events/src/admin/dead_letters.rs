@@ -8,25 +8,9 @@
 //! A moved dead letter leaves a row with an empty value, which consumers skip, so that offsets and group statistics do
 //! not change.
 
-use crate::{
-    broker::Broker,
-    claim_check::BlobError,
-    dead_letter::{NAMESPACE, Notes},
-    error::{IllegalName, StoreError},
-    groups::{
-        claim::{is_answered, last_claim},
-        notice,
-    },
-    limits::COMMIT_WITHIN,
-    names::check_name,
-    tables::{
-        Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, millis,
-        parse_id, stamped,
-    },
-    writes::referrers,
-};
+use crate::{broker::Broker, claim_check::BlobError, dead_letter::{NAMESPACE, Notes}, error::{IllegalName, StoreError}, groups::{claim::{is_answered, last_claim}, notice}, limits::COMMIT_WITHIN, names::check_name, tables::{Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, parse_id, stamped}, writes::referrers};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, Wall, whole_millis};
 use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
 use outrigger_work::{Limit, Scan};
 use std::{
@@ -435,7 +419,7 @@ impl DeadLetter {
 fn untried(now: Wall, wait: Duration) -> Attempts {
     Attempts {
         not_before_ms: now.plus(wait).0,
-        pause_ms: millis(wait),
+        pause_ms: whole_millis(wait),
         first_failed_ms: now.0,
         ..Attempts::default()
     }

@@ -18,7 +18,7 @@ use outrigger_server::{
     http::{Exchange, Request, answer::Json, json::parse_object},
     routes,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -92,12 +92,8 @@ impl Pullers {
     /// Hands out no more events, and gives those that are leased `grace` to be settled.
     pub(crate) async fn stop(&self, grace: Duration) {
         self.stopping.cancel();
-        let pullers: Vec<_> = self.all().iter().map(|(_, puller)| Arc::clone(puller)).collect();
+        let pullers: Vec<_> = self.all.lock().iter().map(|(_, puller)| Arc::clone(puller)).collect();
         join_all(pullers.iter().map(|puller| puller.stop(grace))).await;
-    }
-
-    fn all(&self) -> MutexGuard<'_, Vec<(PullSource, Arc<Puller>)>> {
-        self.all.lock()
     }
 
     fn get_or_insert(
@@ -105,7 +101,7 @@ impl Pullers {
         source: PullSource,
         make: impl FnOnce(&PullSource) -> Arc<Puller>,
     ) -> Arc<Puller> {
-        let mut all = self.all();
+        let mut all = self.all.lock();
         if let Some((_, puller)) = all.iter().find(|(known, _)| known.is(&source)) {
             return Arc::clone(puller);
         }
@@ -127,7 +123,7 @@ impl Pullers {
         receipts: Vec<String>,
         done: impl Fn(&Puller, &str) -> bool,
     ) -> Vec<String> {
-        let all = self.all();
+        let all = self.all.lock();
         let of_topic = |source: &PullSource| source.topic == topic && *source.pubsub == *pubsub;
         let pullers: Vec<_> = all.iter().filter(|(source, _)| of_topic(source)).collect();
         let unknown = |receipt: &String| !pullers.iter().any(|(_, one)| done(one, receipt));
@@ -137,7 +133,7 @@ impl Pullers {
 
 impl fmt::Debug for Pullers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Pullers({})", self.all().len())
+        write!(f, "Pullers({})", self.all.lock().len())
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{Record, Space, StoreFault, Write};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::{BTreeMap, BTreeSet}, fmt, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -95,7 +95,7 @@ impl ClaimChecks {
     }
 
     pub(crate) fn set(&self, app: &str, settings: Option<ClaimCheck>) {
-        let mut configured = self.configured();
+        let mut configured = self.configured.lock();
         configured.thresholds.remove(app);
         if let Some(ClaimCheck { store, threshold_bytes }) = settings {
             configured.store = Some(store);
@@ -104,17 +104,17 @@ impl ClaimChecks {
     }
 
     pub(crate) fn set_grants(&self, grants: Arc<dyn TopicGrants>) {
-        self.configured().grants = Some(grants);
+        self.configured.lock().grants = Some(grants);
     }
 
     /// Payloads of more bytes are uploaded; `None` if none are.
     pub(crate) fn threshold_bytes(&self) -> Option<usize> {
-        self.configured().thresholds.values().min().copied()
+        self.configured.lock().thresholds.values().min().copied()
     }
 
     /// The topics whose payloads are never uploaded; see `granted.rs`.
     pub(crate) async fn granted_topics(&self) -> Result<BTreeSet<String>, StoreFault> {
-        let grants = self.configured().grants.clone();
+        let grants = self.configured.lock().grants.clone();
         match grants {
             Some(grants) => grants.topics_of(&self.broker).await,
             None => Ok(BTreeSet::new()),
@@ -161,11 +161,7 @@ impl ClaimChecks {
     }
 
     pub(super) fn store(&self) -> Result<Arc<dyn BlobStore>, BlobError> {
-        let store = self.configured().store.clone();
+        let store = self.configured.lock().store.clone();
         store.ok_or_else(|| BlobError::Unavailable("this runtime has none configured".to_owned()))
-    }
-
-    fn configured(&self) -> MutexGuard<'_, Configured> {
-        self.configured.lock()
     }
 }

@@ -1,17 +1,8 @@
 //! A topic of the embedded broker as a [`Source`]: what becomes of a message goes into the ledger, and so into the next commit.
 
 use super::assignment::Assignment;
-use crate::{
-    claim_check::Download,
-    consumer::Delivery,
-    dead_letter::{self, Cause, Provenance, clipped},
-    delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable},
-    identity,
-    ledger::{Ledger, Pending},
-    tables::{Attempts, Group, Message, full_size, id, millis},
-    writes,
-};
-use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time};
+use crate::{claim_check::Download, consumer::Delivery, dead_letter::{self, Cause, Provenance, clipped}, delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable}, identity, ledger::{Ledger, Pending}, tables::{Attempts, Group, Message, full_size, id}, writes};
+use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time, whole_millis};
 use outrigger_keyspace::{Record, Stamp};
 use std::{
     collections::BTreeMap,
@@ -95,7 +86,7 @@ impl<'a> LogSource<'a> {
         let record = Attempts {
             failed,
             not_before_ms: now.plus(pause).0,
-            pause_ms: millis(pause),
+            pause_ms: whole_millis(pause),
             reason: clipped(&reason).to_owned(),
             first_failed_ms: now.0,
             ..Attempts::default()

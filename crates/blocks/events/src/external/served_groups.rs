@@ -1,6 +1,6 @@
 //! The groups that this runtime reads as at an external broker. Only their dead letters are redriven.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc};
 
 /// How many groups are remembered as served, beside the component's own.
@@ -17,7 +17,7 @@ pub(super) struct ServedGroups {
 
 impl ServedGroups {
     pub(super) fn add(&self, group: &str) {
-        let mut all = self.subscribed();
+        let mut all = self.subscribed.lock();
         all.retain(|known| known != group);
         if all.len() == GROUPS_MAX {
             all.pop_front();
@@ -26,10 +26,6 @@ impl ServedGroups {
     }
 
     pub(super) fn contains(&self, group: &str) -> bool {
-        self.own.as_deref() == Some(group) || self.subscribed().iter().any(|known| known == group)
-    }
-
-    fn subscribed(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.subscribed.lock()
+        self.own.as_deref() == Some(group) || self.subscribed.lock().iter().any(|known| known == group)
     }
 }

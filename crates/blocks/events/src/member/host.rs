@@ -12,7 +12,7 @@ use crate::{
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, future::select};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Stamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::HashMap, future::pending, io, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -174,19 +174,15 @@ impl Member {
     fn register_delivery(&self) -> (u64, impl Future<Output = Vec<Verdict>> + use<>) {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let (judge, verdicts) = oneshot::channel();
-        self.pending().insert(number, judge);
+        self.pending.lock().insert(number, judge);
         (number, async move {
             let Ok(verdicts) = verdicts.await else { return pending().await };
             verdicts
         })
     }
 
-    fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Vec<Verdict>>>> {
-        self.pending.lock()
-    }
-
     fn judged(&self, judged: Verdicts) {
-        let waiting = self.pending().remove(&judged.number);
+        let waiting = self.pending.lock().remove(&judged.number);
         if let Some(waiting) = waiting {
             // A late verdict is ignored.
             drop(waiting.send(judged.verdicts()));
@@ -250,6 +246,6 @@ struct PendingGuard<'a> {
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        drop(self.member.pending().remove(&self.number));
+        drop(self.member.pending.lock().remove(&self.number));
     }
 }

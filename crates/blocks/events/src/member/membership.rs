@@ -11,7 +11,7 @@ use crate::{
     tables::GroupKeys,
 };
 use outrigger_kernel::{Deadline, within};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -74,7 +74,7 @@ pub(crate) async fn subscribe(
                 Err(left) => {
                     this.unsettled.clear();
                     subscriber.ended.cancel();
-                    let replies = this.state().leaving.take().unwrap_or_default();
+                    let replies = this.state.lock().leaving.take().unwrap_or_default();
                     // The callers may have stopped waiting.
                     return replies.into_iter().for_each(|reply| _ = reply.send(left));
                 }
@@ -86,9 +86,6 @@ pub(crate) async fn subscribe(
 }
 
 impl Membership {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
 
     /// Passes a command on at once, so that it stays ahead of later verdicts, and remembers it for the next dispatcher.
     fn command(&self, command: Command) {
@@ -100,7 +97,7 @@ impl Membership {
         if is_leaving && self.unsettled.is_empty() {
             self.given_up.cancel();
         }
-        let State { current, left, paused, in_flight_limit, leaving } = &mut *self.state();
+        let State { current, left, paused, in_flight_limit, leaving } = &mut *self.state.lock();
         match command {
             Command::Pause { paused: now, .. } => {
                 *paused = now;
@@ -123,7 +120,7 @@ impl Membership {
 
     /// Makes `next` the current subscription, and repeats the last commands there. Returns the signal of its end.
     fn attach(&self, next: SubscriptionHandle) -> CancellationToken {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.left = state.leaving.is_some().then(|| next.leave());
         if let Some(messages) = state.in_flight_limit {
             next.set_in_flight_limit(messages);
@@ -135,7 +132,7 @@ impl Membership {
     /// After the end of the current subscription: the next one, or how the consumer has left.
     async fn move_on(&self, options: &SubscribeOptions) -> Result<SubscriptionHandle, Left> {
         let left = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.current = None;
             state.left.take()
         };

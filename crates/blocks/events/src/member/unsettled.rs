@@ -12,7 +12,7 @@ use futures_util::{
 };
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::Stamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -52,17 +52,13 @@ impl Unsettled {
         Self { id: world.random(), consumer, timeout, world, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(super) fn is_empty(&self) -> bool {
-        self.state().attempts.is_empty()
+        self.state.lock().attempts.is_empty()
     }
 
     /// Runs the deliveries, whose dispatcher has ended, until the next one answers the offer.
     pub(super) fn carry_on(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let answered = CancellationToken::new();
         let all = join_all(state.attempts.values().map(|attempt| attempt.verdicts.clone()));
         state.carrying = Some(answered.clone().drop_guard());
@@ -72,7 +68,7 @@ impl Unsettled {
 
     /// Gives up all deliveries, and keeps no more until the next dispatcher.
     pub(super) fn clear(&self) {
-        let _cancelled = std::mem::take(&mut *self.state());
+        let _cancelled = std::mem::take(&mut *self.state.lock());
     }
 }
 
@@ -90,7 +86,7 @@ impl Consumer for Unsettled {
             outcome_of(&*world, &*consumer, timeout, deadline, batch).await.verdicts(count).into()
         };
         let verdicts = work.boxed().shared();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.reads_since.is_some() {
             for (index, (stamp, number)) in attempts.into_iter().enumerate() {
                 state.attempts.insert(stamp, Attempt { number, verdicts: verdicts.clone(), index });
@@ -118,7 +114,7 @@ impl Survivor for Unsettled {
     }
 
     fn offer(&self) -> Option<Offer> {
-        let state = self.state();
+        let state = self.state.lock();
         // A released message may have gone to another consumer since.
         let is_released =
             |attempt: &Attempt| attempt.verdicts.peek().is_some_and(|all| all[attempt.index] == Verdict::Release);
@@ -129,8 +125,8 @@ impl Survivor for Unsettled {
     }
 
     fn adopt(&self, reads_since: Wall, stamps: Vec<Stamp>) -> Vec<BoxFuture<'static, Verdict>> {
-        let mut offered = std::mem::take(&mut *self.state());
-        let mut state = self.state();
+        let mut offered = std::mem::take(&mut *self.state.lock());
+        let mut state = self.state.lock();
         state.reads_since = Some(reads_since);
         let verdict = |stamp| {
             let Some(attempt) = offered.attempts.remove(&stamp) else {
@@ -145,7 +141,7 @@ impl Survivor for Unsettled {
     }
 
     fn forget(&self, stamps: Vec<Stamp>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let _over: Vec<_> = stamps.iter().map(|stamp| state.attempts.remove(stamp)).collect();
         drop(state);
     }

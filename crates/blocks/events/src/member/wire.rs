@@ -200,12 +200,12 @@ impl Join {
             group: options.group.clone(),
             max_in_flight: options.max_in_flight,
             batch_messages: options.batch.map_or(0, |batch| batch.max_messages.max(1)),
-            batch_wait_ns: options.batch.map_or(0, |batch| nanos(batch.max_wait)),
+            batch_wait_ns: options.batch.map_or(0, |batch| whole_nanos(batch.max_wait)),
             max_retries: options.retry.max_retries,
             backoff,
             backoff_numbers,
             dead_letter_topic: options.dead_letter_topic.clone(),
-            delivery_timeout_ns: nanos(timeout),
+            delivery_timeout_ns: whole_nanos(timeout),
             survivor: Some(survivor.id()),
             app: options.instance_of.0.clone(),
             version: options.instance_of.1.clone(),
@@ -273,7 +273,7 @@ impl Deliver {
             },
         };
         let messages = batch.into_iter().map(attempt).collect();
-        Self { number, timeout_ns: nanos(left.unwrap_or_default()), messages }
+        Self { number, timeout_ns: whole_nanos(left.unwrap_or_default()), messages }
     }
 
     pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> Vec<Delivery> {
@@ -311,9 +311,7 @@ impl Verdicts {
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
-    whole_nanos(duration)
-}
+
 
 /// The codec of the frames.
 pub(super) struct Frames(LengthDelimitedCodec);

@@ -12,7 +12,7 @@
 use super::batches::size;
 use crate::{error::PublishError, identity::fingerprint, message::NewMessage};
 use outrigger_kernel::{Mono, World};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::{BTreeSet, HashMap}, sync::Arc, time::Duration};
 
 /// How long an event fails before it is suspected. Most outages are over by then.
@@ -96,7 +96,7 @@ impl Stalls {
     /// Whether one of `messages` has failed for so long that they are to be sent one by one, to see which it is.
     pub(super) fn has_suspect(&self, topic: &str, messages: &[NewMessage]) -> bool {
         let now = self.world.mono();
-        let state = self.state();
+        let state = self.state.lock();
         let Some(stalled) = state.topics.get(topic) else { return false };
         let mut failing =
             messages.iter().filter_map(|one| stalled.events.get(&fingerprint(&one.data)));
@@ -112,7 +112,7 @@ impl Stalls {
         result: Result<(), PublishError>,
     ) -> Result<(), PublishError> {
         let now = self.world.mono();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.forget_old(now);
         let mut first_failure = None;
         for (message, result) in batch.iter().zip(PublishError::each(result.clone(), batch.len())) {
@@ -146,7 +146,7 @@ impl Stalls {
         let Some(first) = (0..messages.len()).find(is_stuck) else { return Step::Wait };
         let message = &messages[first];
         let now = self.world.mono();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_large = size(message) > state.accepted_bytes.max(LARGE_BYTES);
         let Some(stalled) = state.topics.get_mut(topic) else { return Step::Wait };
         let Some(event) = stalled.events.get_mut(&fingerprint(&message.data)) else {
@@ -185,7 +185,7 @@ impl Stalls {
 
     /// Whether `message` only counts as refused, and that is not yet certain enough to make it a dead letter.
     pub(super) fn is_uncertain(&self, topic: &str, message: &NewMessage) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let Some(stalled) = state.topics.get(topic) else { return false };
         match stalled.events.get(&fingerprint(&message.data)).map(|event| event.standing) {
             None | Some(Standing::Ahead) => false,
@@ -198,11 +198,7 @@ impl Stalls {
 
     /// Whether an event of `topic` is failing, and nothing shows that the broker takes others.
     pub(crate) fn may_be_down(&self, topic: &str) -> bool {
-        self.state().topics.get(topic).is_some_and(|stalled| stalled.may_be_down)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+        self.state.lock().topics.get(topic).is_some_and(|stalled| stalled.may_be_down)
     }
 }
 

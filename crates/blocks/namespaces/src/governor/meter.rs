@@ -10,7 +10,7 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_server::Blocks;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
@@ -71,7 +71,7 @@ impl Meter {
 
     /// Notes a commit that writes `bytes`.
     pub(super) fn note(self: &Arc<Self>, bytes: u64) {
-        let mut reading = self.reading();
+        let mut reading = self.reading.lock();
         reading.written += bytes;
         reading.is_touched = true;
         if !std::mem::replace(&mut reading.is_running, true) {
@@ -87,13 +87,13 @@ impl Meter {
 
     /// The size of the range, measured anew if it may be on the other side of `limit` by now.
     pub(super) async fn bytes_against(self: &Arc<Self>, limit: u64) -> u64 {
-        if self.reading().bytes.is_none() {
+        if self.reading.lock().bytes.is_none() {
             let stored =
                 Box::pin(last_usage(&self.catalog.store, self.range)).await.unwrap_or_default();
-            self.reading().bytes.get_or_insert(stored.bytes);
+            self.reading.lock().bytes.get_or_insert(stored.bytes);
         }
         let measured = self.measured.notified();
-        let is_uncertain = self.reading().is_uncertain(limit);
+        let is_uncertain = self.reading.lock().is_uncertain(limit);
         self.keep_measuring();
         if is_uncertain {
             self.urgent.notify_one();
@@ -102,7 +102,7 @@ impl Meter {
                 .await
                 .unwrap_or_default();
         }
-        self.reading().bytes.unwrap_or_default()
+        self.reading.lock().bytes.unwrap_or_default()
     }
 
     async fn run(self: Arc<Self>) {
@@ -111,7 +111,7 @@ impl Meter {
             let due = Deadline::after(world, self.pause());
             within(world, due, self.urgent.notified()).await.unwrap_or_default();
             self.measure().await;
-            let mut reading = self.reading();
+            let mut reading = self.reading.lock();
             reading.is_running = reading.is_touched;
             if !reading.is_running {
                 return;
@@ -120,7 +120,7 @@ impl Meter {
     }
 
     fn pause(&self) -> Duration {
-        let reading = self.reading();
+        let reading = self.reading.lock();
         let pause = match self.range {
             COMMON => OF_COMMON_RANGE,
             _ if reading.is_at_quota => AT_QUOTA,
@@ -132,8 +132,8 @@ impl Meter {
     async fn measure(&self) {
         let store = &self.catalog.store;
         let began = store.world().mono();
-        let written = self.reading().written;
-        self.reading().is_touched = false;
+        let written = self.reading.lock().written;
+        self.reading.lock().is_touched = false;
         // The next commit has it tried again.
         let Ok(survey) = Survey::of(store, self.range, self.blocks).await else { return };
         let quota = self
@@ -143,7 +143,7 @@ impl Meter {
             .as_ref()
             .and_then(|catalog| catalog.namespace_of(self.range)?.1.bytes_max);
         {
-            let mut reading = self.reading();
+            let mut reading = self.reading.lock();
             reading.bytes = Some(survey.bytes());
             reading.written -= written;
             reading.is_at_quota = quota.is_some_and(|quota| survey.bytes() >= quota);
@@ -151,10 +151,6 @@ impl Meter {
         }
         self.measured.notify_waiters();
         drop(survey.record(store, self.range).await);
-    }
-
-    fn reading(&self) -> MutexGuard<'_, Reading> {
-        self.reading.lock()
     }
 }
 

@@ -84,8 +84,7 @@ impl Transport for HttpApp {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
         if let Some(left) = context.left(due) {
-            let left = whole_millis(left);
-            headers.insert(TIMEOUT_MS, HeaderValue::from(left));
+            headers.insert(TIMEOUT_MS, HeaderValue::from(whole_millis(left)));
         }
         let failed = |reason: String| Ok(vec![Verdict::retry(reason); events.len()]);
         let response = match self.0.send_admitted(request, due).await {

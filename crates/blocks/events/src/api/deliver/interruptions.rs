@@ -6,7 +6,7 @@
 use crate::delivery::CRASHES_MAX;
 use foldhash::fast::RandomState;
 use outrigger_work::LoopBackoff;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::HashMap, time::Duration};
 
 /// From this many interruptions on, an event is a suspect: it is sent alone, after a pause.
@@ -27,7 +27,7 @@ pub(super) struct Suspect(u32);
 impl Interruptions {
     /// Counts one interruption of each of the events `ids`.
     pub(super) fn add(&self, ids: impl Iterator<Item = String>) {
-        let mut counts = self.counts();
+        let mut counts = self.0.lock();
         if counts.len() >= REMEMBERED_MAX {
             counts.clear();
         }
@@ -35,16 +35,12 @@ impl Interruptions {
     }
 
     pub(super) fn suspect(&self, id: &str) -> Option<Suspect> {
-        self.counts().get(id).copied().filter(|times| *times >= SUSPECT_FROM).map(Suspect)
+        self.0.lock().get(id).copied().filter(|times| *times >= SUSPECT_FROM).map(Suspect)
     }
 
     /// Forgets an event for which the app has given a verdict.
     pub(super) fn forget(&self, id: &str) {
-        self.counts().remove(id);
-    }
-
-    fn counts(&self) -> MutexGuard<'_, HashMap<String, u32, RandomState>> {
-        self.0.lock()
+        self.0.lock().remove(id);
     }
 }
 

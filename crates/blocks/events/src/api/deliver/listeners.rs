@@ -14,7 +14,7 @@ use super::{
 use crate::{Consumer, Delivery, Verdict};
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, World, within};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::{BTreeMap, HashMap}, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -176,7 +176,7 @@ impl Listeners {
 
     fn only_stream(&self) -> Option<Arc<StreamListener>> {
         let present = self.present.borrow();
-        if present.len() > 1 || !self.done().is_empty() {
+        if present.len() > 1 || !self.done.lock().is_empty() {
             return None;
         }
         present.values().next().cloned()
@@ -272,7 +272,7 @@ impl Listeners {
 
     /// The events that listener `number` has not finished, and their indexes.
     fn unfinished(&self, number: u64, batch: &[Delivery]) -> (Vec<usize>, Vec<Delivery>) {
-        let done = self.done();
+        let done = self.done.lock();
         let is_done = |id: &str| done.get(id).is_some_and(|done| done.by.contains(&number));
         let unfinished = batch.iter().enumerate().filter(|(_, event)| !is_done(&event.id));
         unfinished.map(|(place, event)| (place, event.clone())).unzip()
@@ -283,7 +283,7 @@ impl Listeners {
         if verdict.is_failure() || *verdict == Verdict::Release {
             return;
         }
-        let mut done = self.done();
+        let mut done = self.done.lock();
         if done.len() >= REMEMBERED_MAX && !done.contains_key(id) {
             // Some listeners will get an event twice.
             done.clear();
@@ -303,14 +303,10 @@ impl Listeners {
         if is_one_missing || verdicts.contains(&Verdict::Release) {
             return Verdict::Release;
         }
-        match self.done().remove(id) {
+        match self.done.lock().remove(id) {
             Some(Done { dropped: Some(reason), .. }) => Verdict::Drop { reason },
             Some(_) => Verdict::Ack,
             None => verdicts.into_iter().next().unwrap_or(Verdict::Release),
         }
-    }
-
-    fn done(&self) -> MutexGuard<'_, HashMap<String, Done>> {
-        self.done.lock()
     }
 }

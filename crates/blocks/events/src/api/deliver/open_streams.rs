@@ -16,7 +16,7 @@ use crate::{
 use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_server::Components;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::BTreeMap, fmt, sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering}}, time::Duration};
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
@@ -103,7 +103,7 @@ impl StreamingSubscriptions {
         component: Arc<PubsubComponent>,
         spawn: impl FnOnce(TopicGuard, Arc<StreamTopic>),
     ) -> Result<(Arc<StreamTopic>, Membership), StreamRefused> {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         if open.closed {
             return Err(StreamRefused::Stopping);
         }
@@ -149,7 +149,7 @@ impl StreamingSubscriptions {
 
     /// The subscriptions of all streams.
     pub(crate) fn list(&self) -> Vec<Arc<Subscription>> {
-        self.open().topics.values().flat_map(|topic| topic.listeners.subscriptions()).collect()
+        self.open.lock().topics.values().flat_map(|topic| topic.listeners.subscriptions()).collect()
     }
 
     /// Updates the app's active routes.
@@ -164,14 +164,14 @@ impl StreamingSubscriptions {
 
     /// The streams subscribed to a topic.
     pub(super) fn listeners(&self, key: &Key) -> Option<Arc<Listeners>> {
-        let open = self.open();
+        let open = self.open.lock();
         let topic = open.topics.values().find(|topic| topic.is_subscribed_to(key))?;
         (topic.listeners.count() > 0).then(|| Arc::clone(&topic.listeners))
     }
 
     /// Moves streams to the brokers of their components in `now`, and ends those whose component has changed otherwise.
     pub(crate) fn follow(&self, now: &Components) {
-        for topic in self.open().topics.values() {
+        for topic in self.open.lock().topics.values() {
             let old = Arc::clone(&topic.component.borrow());
             let app_id = AppName::from_storage_name(&old.app).id();
             let is_reserved =
@@ -194,18 +194,18 @@ impl StreamingSubscriptions {
 
     /// Whether the runtime is stopping.
     pub(crate) fn is_closed(&self) -> bool {
-        self.open().closed
+        self.open.lock().closed
     }
 
     /// Accepts new streams again.
     pub(crate) fn reopen(&self) {
-        self.open().closed = false;
+        self.open.lock().closed = false;
         self.tasks.reopen();
     }
 
     /// Ends all streams and refuses new ones. The app has `grace` to settle its events in flight.
     pub(crate) fn begin_close(&self, grace: Duration) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         open.closed = true;
         for topic in open.topics.values() {
             topic.stop.send_replace(Some(grace));
@@ -218,15 +218,11 @@ impl StreamingSubscriptions {
         self.tasks.close();
         self.tasks.wait().await;
     }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock()
-    }
 }
 
 impl fmt::Debug for StreamingSubscriptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.open().fmt(f)
+        self.open.lock().fmt(f)
     }
 }
 
@@ -257,7 +253,7 @@ pub(super) struct TopicGuard {
 impl TopicGuard {
     /// Removes the topic, so that no more streams join it, unless it has a stream. Returns whether it was removed.
     pub(super) fn close_if_empty(&self, listeners: &Listeners) -> bool {
-        let mut open = self.streams.open();
+        let mut open = self.streams.open.lock();
         let empty = listeners.count() == 0;
         if empty {
             open.topics.remove(&self.number);
@@ -268,6 +264,6 @@ impl TopicGuard {
 
 impl Drop for TopicGuard {
     fn drop(&mut self) {
-        self.streams.open().topics.remove(&self.number);
+        self.streams.open.lock().topics.remove(&self.number);
     }
 }

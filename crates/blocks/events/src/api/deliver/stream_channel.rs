@@ -16,7 +16,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use http::HeaderMap;
 use outrigger_kernel::Deadline;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::{HashMap, VecDeque}, sync::Arc, task::{self, Poll, Waker}};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -103,7 +103,7 @@ impl StreamChannel {
     /// Moves on to `stage`, and releases the events that can no longer get a verdict.
     pub(super) fn advance_to(&self, stage: Stage) {
         self.leaving.cancel();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.stage = state.stage.max(stage);
         state.queued.clear();
         if state.stage == Stage::Ended {
@@ -114,7 +114,7 @@ impl StreamChannel {
 
     /// Ends it because one of its directions was dropped. If the app has done that, the events that it has count as interrupted.
     pub(super) fn hang_up(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // Otherwise the runtime has ended the stream.
         if std::mem::replace(&mut state.stage, Stage::Ended) == Stage::Open {
             self.interruptions.add(state.sent.values().map(|awaited| awaited.delivery_id.clone()));
@@ -125,7 +125,7 @@ impl StreamChannel {
 
     /// The next event to send to the app; `None` once the stream is over.
     pub(super) fn poll_next(&self, context: &task::Context<'_>) -> Poll<Option<Bytes>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_over() {
             return Poll::Ready(None);
         }
@@ -138,7 +138,7 @@ impl StreamChannel {
 
     /// Settles the event `id` with a gRPC status. Returns false if no such event is pending, as after its timeout.
     pub(super) fn settle(&self, id: &str, status: i32) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let awaited = state.sent.remove(id);
         if awaited.is_none() {
             state.count_late_verdict(id);
@@ -149,14 +149,14 @@ impl StreamChannel {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.state().stage == Stage::Ended
+        self.state.lock().stage == Stage::Ended
     }
 
     /// Queues an event, and waits for its verdict.
     async fn verdict_on(&self, event: &Event, message: Bytes, is_suspect: bool) -> Option<Verdict> {
         let (verdict, answer) = oneshot::channel();
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if state.stage != Stage::Open {
                 return None;
             }
@@ -170,10 +170,6 @@ impl StreamChannel {
         }
         let mut waiting = Waiting { channel: self, answer };
         (&mut waiting.answer).await.ok()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -245,7 +241,7 @@ impl Drop for Waiting<'_> {
             return;
         }
         self.answer.close();
-        let mut state = self.channel.state();
+        let mut state = self.channel.state.lock();
         state.remove_timed_out();
         state.wake_sender();
     }
