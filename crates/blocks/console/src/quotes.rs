@@ -36,20 +36,46 @@ pub(crate) async fn erase(space: &Space, blocks: &'static Blocks) -> Result<(), 
     quotes::erase_in(space, &AUDIT, AUDIT.range(&()), erase, |_, _| None).await
 }
 
+/// How an action was asked for. The trail stores only the text of its request, so the kind is read from that.
+enum Request<'a> {
+    /// A command that rules on restored work. Of the commands, only these name an id.
+    Ruling,
+    /// Another command, or a gRPC call, whose body is not recorded.
+    WithoutQuotes,
+    Http {
+        /// The method, which may have the name of an operator in front.
+        head: &'a str,
+        path: &'a str,
+    },
+}
+
+impl<'a> Request<'a> {
+    fn of(action: &'a Action) -> Self {
+        let text = &action.request;
+        let is_command = text.starts_with("outrigger ");
+        if is_command && action.operation.ends_with("Restored") {
+            return Self::Ruling;
+        }
+        if is_command || text.starts_with("gRPC ") {
+            return Self::WithoutQuotes;
+        }
+        let Some((head, _)) = text.split_once(" /") else { return Self::WithoutQuotes };
+        let path = text[head.len() + 1..].split('?').next().unwrap_or_default();
+        Self::Http { head, path }
+    }
+}
+
 /// The request of `action` without its quotes.
 fn erased(action: &Action, blocks: &'static Blocks) -> String {
-    let request = &action.request;
-    // Of the commands, only the rulings on restored work name an id. The body of a gRPC call is not recorded.
-    if request.starts_with("outrigger ") && action.operation.ends_with("Restored") {
-        return format!("outrigger restored {ERASED}");
+    match Request::of(action) {
+        Request::Ruling => format!("outrigger restored {ERASED}"),
+        Request::WithoutQuotes => action.request.clone(),
+        Request::Http { head, path } => erased_http(head, path, blocks),
     }
-    if request.starts_with("outrigger ") || request.starts_with("gRPC ") {
-        return request.clone();
-    }
-    // The method may have the name of an operator in front.
-    let Some((head, _)) = request.split_once(" /") else { return request.clone() };
+}
+
+fn erased_http(head: &str, path: &str, blocks: &'static Blocks) -> String {
     let method = head.rsplit(' ').next().unwrap_or_default();
-    let path = request[head.len() + 1..].split('?').next().unwrap_or_default();
     let matched = method.parse().ok().and_then(|method| blocks.routes().find(&method, path));
     let Some(matched) = matched else { return format!("{head} {ERASED}") };
 

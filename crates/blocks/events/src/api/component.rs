@@ -36,6 +36,15 @@ pub struct PubsubComponent {
     pub deduplication_window: Duration,
 }
 
+/// The topic that is meant to take dead letters holds event streams.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the dead-letter topic {topic} holds event streams, which only appends may write to: name another"
+)]
+pub struct DeadLetterTopicHoldsStreams {
+    topic: String,
+}
+
 impl PubsubComponent {
     /// Whether its scopes and the topic's stored protection let the app `app_id` publish.
     #[must_use]
@@ -60,6 +69,17 @@ impl PubsubComponent {
         let AnyBroker::Embedded(broker) = &self.broker else { return std::future::pending().await };
         let mut changes = broker.protections.subscribe();
         while self.can_subscribe(app_id, topic) && changes.changed().await.is_ok() {}
+    }
+
+    /// Checks that `topic` can take dead letters.
+    ///
+    /// # Errors
+    /// When it holds event streams.
+    pub fn check_dead_letter_topic(&self, topic: Option<&str>) -> Result<(), DeadLetterTopicHoldsStreams> {
+match topic {
+Some(topic) if self.streams.contains(topic) => Err(DeadLetterTopicHoldsStreams { topic: topic.to_owned() }),
+_ => Ok(()),
+}
     }
 
     /// The end of a refusal's message, which names the owner if that is another app.

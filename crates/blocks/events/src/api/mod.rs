@@ -29,7 +29,7 @@ pub(crate) mod subscriber_wait;
 pub mod topics;
 mod upcast;
 
-pub use component::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
+pub use component::{CAPABILITIES as PUBSUB_CAPABILITIES, DeadLetterTopicHoldsStreams, PubsubComponent};
 pub use deliver::attach;
 pub use deliver::{DeliveryTarget, HandledBy, Subscriptions, in_process, retry_policy};
 pub use event_types::EventTypes;

@@ -161,8 +161,7 @@ async fn receive(
     })?;
     let lease = lease(wanted.lease_in_seconds)?;
     component
-        .check_dead_letter_topic(wanted.dead_letter_topic.as_deref())
-        .map_err(|why| malformed(&why))?;
+        .check_dead_letter_topic(wanted.dead_letter_topic.as_deref()).map_err(|error| malformed(&error.to_string()))?;
     let source = PullSource {
         pubsub: Arc::clone(&component.name),
         broker: component.broker.clone(),

@@ -5,11 +5,7 @@
 //! is given up, the reason names the remedy.
 
 use super::subscription::Subscription;
-use crate::{
-    Delivery, Verdict, dead_letter,
-    envelope::{self, Envelope},
-    routes::Routes,
-};
+use crate::{Delivery, Verdict, dead_letter, envelope::{self, Envelope}, routes::Routes, api::DeadLetterTopicHoldsStreams};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue,
@@ -122,9 +118,8 @@ pub(crate) enum InvalidSubscription {
     Path { path: String, error: InvalidUri },
     #[error(transparent)]
     Condition(#[from] ConditionError),
-    /// See [`crate::api::PubsubComponent::check_dead_letter_topic`].
-    #[error("{0}")]
-    DeadLetterTopic(String),
+    #[error(transparent)]
+    DeadLetterTopic(DeadLetterTopicHoldsStreams),
 }
 
 impl EventReader {

@@ -217,21 +217,6 @@ pub(crate) fn in_flight(component: &PubsubComponent) -> u32 {
     }
 }
 
-impl PubsubComponent {
-    /// Checks that `topic` can take dead letters.
-    ///
-    /// # Errors
-    /// The reason why it cannot.
-    pub fn check_dead_letter_topic(&self, topic: Option<&str>) -> Result<(), String> {
-        match topic.filter(|topic| self.streams.iter().any(|one| one == topic)) {
-            Some(topic) => Err(format!(
-                "the dead-letter topic {topic} holds event streams, which only appends may write to: name another"
-            )),
-            None => Ok(()),
-        }
-    }
-}
-
 /// The retry policy for events of `component`. The default is a few retries with `dead_letters` or a broker that has dead
 /// letters of its own, and unlimited otherwise.
 #[must_use]
