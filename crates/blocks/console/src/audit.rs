@@ -4,7 +4,7 @@
 //! the record: an operator must be able to open a breaker in an outage.
 
 use crate::tables::{AUDIT, Action};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, StorageName};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError};
 use outrigger_work::{Limit, Scan};
 use std::time::Duration;
@@ -22,14 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn record_action(
     space: &Space,
     name: &str,
-    app: String,
+    app: StorageName,
     operation: &str,
     request: String,
 ) {
     let action = Action {
         time_ms: space.now().0,
-        name: name.to_owned(),
-        app,
+        name: name.to_owned(), app: app.into(),
         operation: operation.to_owned(),
         request,
         status: 0,

@@ -9,7 +9,7 @@ use crate::{
     survey,
     tables::{LATER, Later, Message, OUTGOING},
 };
-use outrigger_kernel::{AppName, Deadline, Wall};
+use outrigger_kernel::{AppName, Deadline, Wall, StorageName};
 use outrigger_keyspace::{Level, Record, Snapshot, StoreFault, TransactError, Tx};
 use outrigger_work::{Row, Scan, until_done};
 use std::{collections::BTreeSet, time::Duration};
@@ -71,8 +71,8 @@ impl Delayed {
 pub(crate) struct Former {
     /// The name under which they are stored.
     pub(crate) name: String,
-    /// The storage name of the adopting app, if the broker is one that apps share.
-    pub(crate) app: Option<String>,
+    /// The adopting app, if the broker is one that apps share.
+    pub(crate) app: Option<StorageName>,
 }
 
 impl Former {
@@ -88,8 +88,8 @@ impl Former {
 /// Who may adopt a delayed message of an embedded broker.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Heir {
-    /// The app with this storage name.
-    Publisher(String),
+    /// The app that has published it.
+Publisher(StorageName),
     /// An app with this id. 0.2 and 0.3 stored no publisher, so the event's `source` has to tell.
     Source(String),
     Nobody,
@@ -99,7 +99,7 @@ impl Heir {
     pub(crate) fn of(later: &Later) -> Self {
         let Some(message) = movable_message(later) else { return Self::Nobody };
         if !later.publisher.is_empty() {
-            return Self::Publisher(later.publisher.clone());
+            return Self::Publisher(StorageName::from_text(&later.publisher));
         }
         match Envelope::parse(&message.data) {
             Ok(envelope) => Self::Source(envelope.source()),
@@ -107,11 +107,10 @@ impl Heir {
         }
     }
 
-    /// `app` is a storage name.
-    fn is(&self, app: &str) -> bool {
+    fn is(&self, app: &StorageName) -> bool {
         match self {
             Self::Publisher(publisher) => publisher == app,
-            Self::Source(id) => id == AppName::from_storage_name(app).id(),
+            Self::Source(app_id) => app_id == app.name().id(),
             Self::Nobody => false,
         }
     }
@@ -129,12 +128,12 @@ pub struct DelayedEvents {
     pub own: Option<String>,
     /// The topic and the due time of the last one that no app can adopt.
     pub unadoptable: Option<(String, Wall)>,
-    /// The storage names of the other apps that are known to have published one.
-    pub other_publishers: BTreeSet<String>,
+    /// The other apps that are known to have published one.
+    pub other_publishers: BTreeSet<StorageName>,
 }
 
 impl DelayedEvents {
-    /// Reads all delayed events of the embedded broker called `broker`, for the app with the storage name `app`. The other apps
+    /// Reads all delayed events of the embedded broker called `broker`, for `app`. The other apps
     /// are those of the broker's groups, and those with these `app_ids`.
     ///
     /// # Errors
@@ -142,25 +141,25 @@ impl DelayedEvents {
     pub async fn find(
         snapshot: &dyn Snapshot,
         broker: &str,
-        app: &str,
+        app: &StorageName,
         app_ids: &BTreeSet<String>,
     ) -> Result<Self, StoreFault> {
         let groups = survey::groups(snapshot, Some(broker)).await?;
         let subscribers = groups.iter().map(|group| AppName::from_storage_name(&group.claim.app).id());
-        let mut known = BTreeSet::from_iter(subscribers.filter(|id| !id.is_empty()));
-        known.extend(app_ids.iter().map(String::as_str));
-        let mut found = Self::default();
+        let mut other_app_ids = BTreeSet::from_iter(subscribers.filter(|app_id| !app_id.is_empty()));
+        other_app_ids.extend(app_ids.iter().map(String::as_str));
+        let mut events = Self::default();
         let mut rows = Scan::new(snapshot, &LATER, LATER.range(&(broker.to_owned(),)));
         while let Some(Row { key: (_, due_ms, _), value: later, .. }) = rows.next().await? {
             match Heir::of(&later) {
-                heir if heir.is(app) => found.own = Some(later.topic),
-                Heir::Publisher(other) => drop(found.other_publishers.insert(other)),
-                Heir::Source(id) if known.contains(id.as_str()) => {}
+                heir if heir.is(app) => events.own = Some(later.topic),
+                Heir::Publisher(other) => drop(events.other_publishers.insert(other)),
+                Heir::Source(app_id) if other_app_ids.contains(app_id.as_str()) => {}
                 Heir::Source(_) | Heir::Nobody => {
-                    found.unadoptable = Some((later.topic, Wall(due_ms)));
+                    events.unadoptable = Some((later.topic, Wall(due_ms)));
                 }
             }
         }
-        Ok(found)
+        Ok(events)
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{AppName, BoxFuture, Wall};
+use outrigger_kernel::{AppName, BoxFuture, Wall, StorageName};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
@@ -210,8 +210,7 @@ impl Diagnostics for EventsBlock {
 
 impl Scaling for EventsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
-        Box::pin(
-            async move { Ok(vec![("events", problems::backlog(&Readers::of(host), app).await?)]) },
-        )
+        let app = StorageName::from_text(app);
+Box::pin(async move { Ok(vec![("events", problems::backlog(&Readers::of(host), &app).await?)]) })
     }
 }

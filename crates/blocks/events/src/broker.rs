@@ -25,7 +25,7 @@ use crate::{
     tables::{Protection, TOPICS},
 };
 use outrigger_calls::Directory;
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, StorageName};
 use outrigger_keyspace::{Space, Stamp, Write};
 use std::{
     collections::BTreeMap,
@@ -180,17 +180,17 @@ impl Broker {
     /// Sets the retention of handled messages. A group can be reset to retained messages ([`Broker::replay`]), and a
     /// new group begins with them.
     pub fn keep_handled(&self, kept: KeepHandled) {
-        self.keep_handled_for("", kept);
+        self.keep_handled_for(&StorageName::default(), kept);
     }
 
     /// The same for one of several apps, in this process or others. A message stays as long as any of them keeps it.
-    pub fn keep_handled_for(&self, app: &str, kept: KeepHandled) {
+    pub fn keep_handled_for(&self, app: &StorageName, kept: KeepHandled) {
         self.sweeper.keep_handled(app, kept);
     }
 
     /// Sets how long the dead letters of `group`, which is that of `app`, stay in a topic without groups. Without a time they stay
     /// until they are redriven or discarded.
-    pub fn keep_dead_letters_for(&self, app: &str, group: &str, time: Option<Duration>) {
+    pub fn keep_dead_letters_for(&self, app: &StorageName, group: &str, time: Option<Duration>) {
         self.sweeper.keep_dead_letters(app, group, time);
     }
 
@@ -202,11 +202,11 @@ impl Broker {
 
     /// Sets the blob store for large payloads. With `None` no more are uploaded, and earlier ones stay readable.
     pub fn set_claim_check(&self, settings: Option<ClaimCheck>) {
-        self.set_claim_check_for("", settings);
+        self.set_claim_check_for(&StorageName::default(), settings);
     }
 
     /// The same for one of several apps of this process. Large payloads are uploaded as long as any of them has a blob store.
-    pub fn set_claim_check_for(&self, app: &str, settings: Option<ClaimCheck>) {
+    pub fn set_claim_check_for(&self, app: &StorageName, settings: Option<ClaimCheck>) {
         self.claim_checks.set(app, settings);
     }
 
@@ -217,13 +217,13 @@ impl Broker {
 
     /// Names the group that the component of `app` reads as. If that is new in a topic, it also gets the messages that the app's
     /// former groups still retry.
-    pub fn set_component_group(&self, app: &str, group: &str) {
+    pub fn set_component_group(&self, app: &StorageName, group: &str) {
         self.component_groups.set(app, group);
     }
 
     /// Names the group of `app` if no other process will ever read as it. It is deleted in all topics when this process has ended, or
     /// when `app` names another.
-    pub fn set_temporary_group(&self, app: &str, group: Option<&str>) {
+    pub fn set_temporary_group(&self, app: &StorageName, group: Option<&str>) {
         self.temporary_groups.set(app, group);
     }
 

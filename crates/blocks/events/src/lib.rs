@@ -191,7 +191,7 @@ pub use relay::forward;
 pub use retention::KeepHandled;
 pub use settings::BrokerSettings;
 pub use stats::{GroupStats, TopicStats};
-pub use subscription::{Batch, Left, SubscribeOptions};
+pub use subscription::{AppVersion, Batch, Left, SubscribeOptions};
 pub use survey::{find_unread_topic, find_waiting_group, is_broker_used};
 pub use tables::{id as message_id, parse_id as parse_message_id};
 pub use topic_log::TopicLog;

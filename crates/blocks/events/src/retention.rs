@@ -3,7 +3,7 @@
 //! Every process sweeps every topic, but each app has its own component file. So the apps' settings are stored, and a message stays
 //! as long as one of them keeps it.
 
-use outrigger_kernel::whole_millis;
+use outrigger_kernel::{whole_millis, StorageName};
 use crate::tables::{DeadLetterLimit, RETENTIONS, Retention};
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_work::{Scan, once::remember};
@@ -29,11 +29,11 @@ pub struct KeepHandled {
 
 /// The settings of the apps of this process.
 #[derive(Default)]
-pub(crate) struct Retentions(Mutex<BTreeMap<String, Retention>>);
+pub(crate) struct Retentions(Mutex<BTreeMap<StorageName, Retention>>);
 
 impl Retentions {
     /// Returns whether that is a change.
-    pub(crate) fn set(&self, app: &str, kept: KeepHandled) -> bool {
+    pub(crate) fn set(&self, app: &StorageName, kept: KeepHandled) -> bool {
         let KeepHandled { time, messages, bytes, newest_of } = kept;
         self.change(app, |own| {
             own.time_ms = whole_millis(time);
@@ -46,7 +46,7 @@ impl Retentions {
     /// Returns whether that is a change.
     pub(crate) fn set_for_dead_letters(
         &self,
-        app: &str,
+        app: &StorageName,
         group: &str,
         time: Option<Duration>,
     ) -> bool {
@@ -54,9 +54,9 @@ impl Retentions {
         self.change(app, |own| own.dead_letters = time.map(limit))
     }
 
-    fn change(&self, app: &str, change: impl FnOnce(&mut Retention)) -> bool {
+    fn change(&self, app: &StorageName, change: impl FnOnce(&mut Retention)) -> bool {
         let mut all = self.0.lock();
-        let own = all.entry(app.to_owned()).or_default();
+        let own = all.entry(app.clone()).or_default();
         let before = own.clone();
         change(own);
         *own != before

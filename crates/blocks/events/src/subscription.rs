@@ -1,5 +1,6 @@
 //! The options of a subscription.
 
+use outrigger_kernel::StorageName;
 use crate::{error::SubscribeError, names::check_name};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use outrigger_resources::spellings;
@@ -35,10 +36,19 @@ pub struct SubscribeOptions {
     pub delivery_timeout: Option<Duration>,
     /// Settings for the connector of another system's broker.
     pub metadata: BTreeMap<String, String>,
-    /// The storage name of the app, under which the group's backlog and problems are shown.
-    pub app: String,
-    /// The app as `id.namespace` and its version, by which a rollout divides the messages.
-    pub instance_of: (String, String),
+    /// The app under which the group's backlog and problems are shown.
+pub app: StorageName,
+/// What a rollout divides the messages by.
+pub instance_of: AppVersion,
+}
+
+/// One version of an app, as a rollout knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppVersion {
+/// The app as `id.namespace`.
+pub address: String,
+/// The version that the instance runs.
+pub version: String,
 }
 
 impl SubscribeOptions {
@@ -55,8 +65,8 @@ impl SubscribeOptions {
             dead_letter_topic: None,
             delivery_timeout: None,
             metadata: BTreeMap::new(),
-            app: String::new(),
-            instance_of: Default::default(),
+            app: StorageName::default(),
+            instance_of: AppVersion::default(),
         }
     }
 

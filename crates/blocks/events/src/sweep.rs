@@ -11,7 +11,7 @@
 
 use crate::{compaction, dead_letter::Notes, error::StoreError, limits::COMMIT_WITHIN, names::TAIL_GROUP, retention::{KeepHandled, Retentions}, settings::BrokerSettings, tables::{CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim, full_size, stamp_of}};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, whole_millis};
+use outrigger_kernel::{Deadline, Wall, whole_millis, StorageName};
 use outrigger_keyspace::{
     Direction, Entry, KeyRange, Level, Record, Snapshot, Space, Stamp, TransactError, Tx, Write,
 };
@@ -56,13 +56,13 @@ impl Sweeper {
     }
 
     /// Sets what `app` wants to keep of the handled messages. A change wakes the sweeper, which stores it.
-    pub(crate) fn keep_handled(&self, app: &str, kept: KeepHandled) {
+    pub(crate) fn keep_handled(&self, app: &StorageName, kept: KeepHandled) {
         let is_new = self.retentions.set(app, kept);
         self.requested.send_if_modified(|_| is_new);
     }
 
     /// The same for the dead letters of its `group`.
-    pub(crate) fn keep_dead_letters(&self, app: &str, group: &str, time: Option<Duration>) {
+    pub(crate) fn keep_dead_letters(&self, app: &StorageName, group: &str, time: Option<Duration>) {
         let is_new = self.retentions.set_for_dead_letters(app, group, time);
         self.requested.send_if_modified(|_| is_new);
     }

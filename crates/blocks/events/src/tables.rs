@@ -39,7 +39,7 @@
 
 use crate::message::NewMessage;
 use bytes::Bytes;
-use outrigger_kernel::{Wall, logical::HybridStamp};
+use outrigger_kernel::{Wall, logical::HybridStamp, StorageName};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
 use prost::encoding;
 use std::{collections::BTreeMap, sync::LazyLock};
@@ -64,7 +64,7 @@ pub(crate) const BLOBS: Table<(String, String), Upload> = Table::new(0x020d);
 pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e);
 pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table::new(0x020f);
 pub(crate) const RELAY_QUEUES: Table<(String, String, String), RelayQueue> = Table::new(0x0210);
-pub(crate) const RETENTIONS: Table<(String, String), Retention> = Table::new(0x0211);
+pub(crate) const RETENTIONS: Table<(String, StorageName), Retention> = Table::new(0x0211);
 pub(crate) const KEPT_TOPICS: Table<(String, String), Topic> = Table::new(0x0213);
 pub(crate) const TEMPORARY_GROUPS: Table<(String, String), TemporaryGroup> = Table::new(0x0214);
 

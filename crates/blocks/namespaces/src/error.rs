@@ -92,8 +92,8 @@ pub enum NamespaceError {
     EarlierRelease,
     #[error("the store already knows that namespace as {0}")]
     OtherName(String),
-    #[error("{refused}: the data of {app} is in {name}, which is for pods that the controller serves", refused = StoreFault::CLIENT_REFUSED)]
-    AmongPods { app: String, name: String },
+    #[error("{refused}: the data of {app_id} is in {name}, which is for pods that the controller serves", refused = StoreFault::CLIENT_REFUSED)]
+    AmongPods { app_id: String, name: String },
     #[error("{0} got events while it was being copied, so nothing has moved")]
     Published(String),
 }
@@ -127,7 +127,7 @@ impl NamespaceError {
             Self::Duplicates(_) => "wait until they are due, or add --allow-duplicates if its handlers recognise an event by its id".to_owned(),
             Self::HasData(name) => format!("stop the apps that still have the cluster's secret in that namespace, and move their data with `outrigger namespace create {name}` on a node of the store; if no app has ever run in the namespace, add --leave '*'"),
             Self::EarlierRelease => "upgrade all nodes and runtimes of the store first".to_owned(),
-            Self::AmongPods { app, name } => format!("let the controller inject its sidecar, or give that data up with `outrigger app delete {name}/{app}`"),
+            Self::AmongPods { app_id, name } => format!("let the controller inject its sidecar, or give that data up with `outrigger app delete {name}/{app_id}`"),
             _ => return None,
         })
     }

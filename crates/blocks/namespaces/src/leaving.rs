@@ -3,7 +3,7 @@
 use crate::NamespaceError;
 use outrigger_calls::app_namespace;
 use outrigger_coordination::{RegisteredProcess, Registry, RegistryError};
-use outrigger_kernel::AppName;
+use outrigger_kernel::{AppName, StorageName};
 use outrigger_keyspace::{Space, StoreFault};
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub struct Leaving {
     namespace: String,
     /// The storage names of the apps on the nodes, if the new range is only for pods.
-    staying: BTreeSet<String>,
+    staying: BTreeSet<StorageName>,
 }
 
 impl Leaving {
@@ -25,7 +25,7 @@ impl Leaving {
         if app_namespace(name) != name {
             let processes = Registry::new(store.clone()).processes().await.map_err(store_fault)?;
             let on_nodes = processes.iter().filter(|process| !process.instance.node.is_empty());
-            staying.extend(on_nodes.flat_map(apps_of).map(AppName::storage_name));
+            staying.extend(on_nodes.flat_map(apps_of).map(StorageName::from));
         }
         Ok(Self { namespace: app_namespace(name).to_owned(), staying })
     }
@@ -33,7 +33,7 @@ impl Leaving {
     /// Whether `app` is one of them.
     #[must_use]
     pub fn contains(&self, app: AppName<'_>) -> bool {
-        app.is_in(&self.namespace) && !self.staying.contains(&app.storage_name())
+        app.is_in(&self.namespace) && !self.staying.contains(&StorageName::from(app))
     }
 }
 

@@ -68,7 +68,7 @@ pub async fn check_not_among_pods(store: &Space, app: AppName<'_>) -> Result<(),
     if Registry::new(store.under(prefix_of(range))).knows(app).await?
         && !Registry::new(store.clone()).knows(app).await?
     {
-        return Err(NamespaceError::AmongPods { app: app.id().to_owned(), name });
+        return Err(NamespaceError::AmongPods { app_id: app.id().to_owned(), name });
     }
     Ok(())
 }

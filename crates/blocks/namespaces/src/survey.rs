@@ -3,7 +3,7 @@
 use crate::tables::{self, DatasetUsage, USAGE, Usage, keys_of, split_key};
 use bytes::Bytes;
 use outrigger_coordination::{LockMove, Registry};
-use outrigger_kernel::AppName;
+use outrigger_kernel::{AppName, StorageName};
 use outrigger_keyspace::{
     Corrupt, Direction, Durability, Entry, KeyRange, Level, Record, Snapshot, Space, StoreFault,
     Write,
@@ -88,7 +88,7 @@ impl Rows {
 /// Whose a row is whose table belongs to no block.
 fn of_runtime(entry: &Entry) -> Ownership {
     if let Some((namespace, id)) = Registry::known_app(&entry.key) {
-        return Ownership::of_app("app", AppName::new(&namespace, &id).storage_name());
+        return Ownership::of_app("app", StorageName::new(&namespace, &id).into());
     }
     let Some((store, name)) = LockMove::lock_of(&entry.key) else { return Ownership::of_store() };
     let (prefix, _) = name.split_once(KEY_SEPARATOR).unwrap_or_default();
@@ -208,7 +208,7 @@ pub(crate) fn is_group_of(group: &str, app_id: &str) -> bool {
 }
 
 fn dataset_usage(dataset: &Dataset, extent: &Extent, before: &Usage) -> DatasetUsage {
-    let app = match &dataset.owner {
+    let app_id = match &dataset.owner {
         Owner::App(app) => AppName::from_storage_name(app).id(),
         Owner::KeyPrefix(prefix) => prefix,
         Owner::Store | Owner::Namespace(_) | Owner::Anyone => "",
@@ -225,7 +225,7 @@ fn dataset_usage(dataset: &Dataset, extent: &Extent, before: &Usage) -> DatasetU
     DatasetUsage {
         kind: dataset.kind.to_owned(),
         name: dataset.name.clone(),
-        app: app.to_owned(),
+        app: app_id.to_owned(),
         bytes: extent.bytes,
         rows: extent.rows,
         permanent_bytes: extent.permanent_bytes,

@@ -192,11 +192,11 @@ impl Grant {
     /// The calls that it allows, if it is about calls.
     #[must_use]
     pub fn calls(&self) -> Option<outrigger_calls::CallGrant> {
-        let Some(Granted::Calls(app)) = &self.granted else { return None };
+        let Some(Granted::Calls(app_id)) = &self.granted else { return None };
         Some(outrigger_calls::CallGrant {
             callers: self.to.clone(),
             namespace: crate::pods::app_namespace(&self.from).to_owned(),
-            app_id: (app != EVERY_APP).then(|| app.clone()),
+            app_id: (app_id != EVERY_APP).then(|| app_id.clone()),
         })
     }
 }

@@ -66,11 +66,11 @@ impl ShardedComponent {
 
     pub(crate) fn problems(&self, name: &str, host: &Host) -> Vec<ListedProblem> {
         let store = &self.store;
-        let app = host.storage_name();
+        let app = host.typed_storage_name();
         let mut all = Vec::new();
         let problem = |severity, kind, what: String| {
             ListedProblem::new(severity, kind, &app, what)
-                .next(command_line("shard status", &[name], Some(&app)))
+                .next(command_line("shard status", &[name], Some(app.as_str())))
                 .about("target", name)
         };
         if let Some((since, cause)) =

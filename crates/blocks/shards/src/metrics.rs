@@ -18,15 +18,15 @@ pub(crate) fn record<'a>(
     map: &Map,
 ) {
     let families: &Families = metrics.families();
-    let app = metrics.labels();
+    let app_labels = metrics.labels();
     families
         .moving
-        .of(app, [LabelValue::shared(store)])
+        .of(app_labels, [LabelValue::shared(store)])
         .set((!matches!(map.phase, Phase::Settled)).into());
     for shard in shards {
         families
             .slots
-            .of(app, [store, shard].map(LabelValue::shared))
+            .of(app_labels, [store, shard].map(LabelValue::shared))
             .set(map.layout.count(shard) as u64);
     }
 }

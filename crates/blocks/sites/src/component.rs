@@ -1,7 +1,7 @@
 //! [`ReplicatedComponent`]: a site among the components of an app, with its background work and its problems.
 
 use crate::{Network, Site, messages::SiteStatus, metrics};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, StorageName};
 use outrigger_server::{
     Component, Host,
     clock::instant,
@@ -195,7 +195,7 @@ impl Shared {
 
     pub(crate) fn problems(&self, host: &Host) -> Vec<ListedProblem> {
         let store = &*self.site.settings.store;
-        let app = host.storage_name();
+        let app = host.typed_storage_name();
         let status = self.status.lock();
         let peers = status
             .iter()
@@ -225,7 +225,7 @@ impl Shared {
             };
             Some(
                 problem
-                    .next(command_line("site status", &[store], Some(&app)))
+                    .next(command_line("site status", &[store], Some(app.as_str())))
                     .about("target", store),
             )
         });
@@ -244,7 +244,7 @@ impl Shared {
         problems.chain(clock).chain(disagreement).chain(self.shared_name(&app)).collect()
     }
 
-    fn shared_name(&self, app: &str) -> Option<ListedProblem> {
+    fn shared_name(&self, app: &StorageName) -> Option<ListedProblem> {
         let (name, found_at) =
             self.site.shared_name.lock().clone()?;
         if self.site.world().mono().since(found_at) > SHARED_NAME_REPORTED {

@@ -14,11 +14,11 @@ outrigger_server::families! {
 
 pub(crate) fn record(metrics: &AppMetrics, store: &str, status: &SiteStatus) {
     let families: &Families = metrics.families();
-    let app = metrics.labels();
-    families.conflicts.of(app, [LabelValue::shared(store)]).set(status.conflicts);
+    let app_labels = metrics.labels();
+    families.conflicts.of(app_labels, [LabelValue::shared(store)]).set(status.conflicts);
     for peer in &status.peers {
         let labels = || [store, &peer.site].map(LabelValue::shared);
-        families.connected.of(app, labels()).set(peer.connected.into());
-        families.lag.of(app, labels()).set(peer.lag_ms);
+        families.connected.of(app_labels, labels()).set(peer.connected.into());
+        families.lag.of(app_labels, labels()).set(peer.lag_ms);
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     tables::{Cursor, GROUPS, Group, GroupKeys, Tally, TopicKeys, Trim, stamp_of},
     writes,
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, Wall, StorageName};
 use outrigger_keyspace::{Direction, Level, Record, Stamp, StoreFault, TransactError, Tx, Write};
 use outrigger_work::Scan;
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ impl Broker {
     pub async fn earlier_group(
         &self,
         topic: &str,
-        app: &str,
+        app: &StorageName,
         wanted: &str,
         is_meant: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Option<String>, StoreError> {
@@ -85,7 +85,7 @@ impl Broker {
         for name in names {
             let keys = GroupKeys::new(self.name(), topic, &name);
             // The claim tells the app from one with the same id in another namespace.
-            if last_claim(&*snapshot, &keys).await?.is_some_and(|claim| claim.app == app)
+            if last_claim(&*snapshot, &keys).await?.is_some_and(|claim| claim.app == app.as_str())
                 && let Some(cursor) = snapshot.get(&keys.cursor).await?
             {
                 furthest = furthest.max(Some((Cursor::decode_record(cursor.bytes)?.settled, name)));
@@ -101,12 +101,12 @@ impl Broker {
     pub async fn backlogs_of(
         &self,
         topic: &str,
-        app: &str,
+        app: &StorageName,
     ) -> Result<BTreeMap<String, Option<Wall>>, StoreFault> {
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let mut backlogs = BTreeMap::new();
         for registered in survey::groups(&*snapshot, Some(self.name())).await? {
-            if registered.topic == topic && registered.claim.app == app {
+            if registered.topic == topic && registered.claim.app == app.as_str() {
                 let oldest = registered.oldest_event(&*snapshot).await?;
                 backlogs.insert(registered.group, oldest);
             }

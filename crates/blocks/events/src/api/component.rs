@@ -1,5 +1,6 @@
 //! A pub/sub component, and which apps may use its topics.
 
+use outrigger_kernel::StorageName;
 use crate::{external::AnyBroker, tables::Protection};
 use outrigger_resilience::Policy;
 use outrigger_resources::TopicScopes;
@@ -21,8 +22,8 @@ pub struct PubsubComponent {
     pub streams: BTreeSet<String>,
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
-    /// The storage name of the app.
-    pub app: String,
+    /// The app that has the component.
+pub app: StorageName,
     /// `components.<name>.outbound`.
     pub outbound: ComponentPolicy,
     /// `components.<name>.inbound`. If it has no retry policy, a failed event gets a few quick retries before it is
@@ -85,7 +86,7 @@ _ => Ok(()),
     /// The end of a refusal's message, which names the owner if that is another app.
     pub(super) fn protected_by(&self, topic: &str) -> String {
         let owner =
-            self.with_protection(topic, |protection| protection.owner.clone()).filter(|owner| *owner != self.app);
+            self.with_protection(topic, |protection| protection.owner.clone()).filter(|owner| owner != self.app.as_str());
         owner.map(|owner| format!(": the component of {owner} protects it")).unwrap_or_default()
     }
 

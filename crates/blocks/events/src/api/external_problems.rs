@@ -7,7 +7,7 @@ use crate::{
     external::held::{Held, HeldState},
     survey::FAILURES_MIN,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, StorageName};
 use outrigger_server::{
     Host,
     problems::{ListedProblem, Severity, command_line, most_urgent},
@@ -22,7 +22,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
         if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
-            let app = host.storage_name();
+            let app = host.typed_storage_name();
             let problem = if subscriptions.is_closed_to_gateway() {
                 let what = "the app gets no requests from the gateway until it lists its subscriptions, or responds with 404 if it has none";
                 ListedProblem::new(Severity::Error, "closed-to-gateway", &app, what)
@@ -33,12 +33,12 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             problems.push(problem.since(*since).cause(cause).next(command_line(
                 "metadata",
                 &[],
-                Some(&app),
+                Some(app.as_str()),
             )));
         }
         problems.extend(subscriptions.refusals().iter().map(
             |((pubsub, topic), (since, cause))| {
-                unread(&host.storage_name(), (pubsub, topic), (*since, cause))
+                unread(&host.typed_storage_name(), (pubsub, topic), (*since, cause))
             },
         ));
     }
@@ -49,17 +49,17 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     most_urgent(problems)
 }
 
-fn unread(app: &str, (pubsub, topic): (&str, &str), (since, cause): (Wall, &str)) -> ListedProblem {
+fn unread(app: &StorageName, (pubsub, topic): (&str, &str), (since, cause): (Wall, &str)) -> ListedProblem {
     let what = format!("the subscription to {pubsub}/{topic} gets no events");
     let problem = ListedProblem::new(Severity::Error, "subscription-failing", app, what);
-    let next = command_line("metadata", &[], Some(app));
+    let next = command_line("metadata", &[], Some(app.as_str()));
     problem.since(since).cause(cause).next(next).about("target", pubsub)
 }
 
 pub(crate) fn of_broker(
     broker: &AnyBroker,
     name: &str,
-    app: &str,
+    app: &StorageName,
     now: Wall,
 ) -> Vec<ListedProblem> {
     let AnyBroker::External(external) = broker else { return Vec::new() };

@@ -10,7 +10,7 @@ use crate::{
     tables::{LATER, Later, OUTGOING},
 };
 use outrigger_command::failure::Failure;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, StorageName};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Adopts, Component, Components, Host,
@@ -62,9 +62,9 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
         return Err(spec.settings.unusable(Adopts::SETTING, &why).into());
     }
     let former = if is_embedded {
-        Former { name, app: Some(assembly.storage_name()) }
+        Former { name, app: Some(assembly.typed_storage_name()) }
     } else {
-        Former { name: format!("{}/{name}", assembly.storage_name()), app: None }
+        Former { name: format!("{}/{name}", assembly.typed_storage_name()), app: None }
     };
     assembly
         .built
@@ -116,7 +116,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
     let readers = search.host.map(Readers::of).unwrap_or_default();
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let brokers = components.of::<PubsubComponent>();
-    let app = search.app.storage_name();
+    let app = StorageName::from(search.app);
     let mut names = BTreeSet::from_iter(stored_apps(&*snapshot, &LATER, |key| key.0).await?);
     names.extend(stored_apps(&*snapshot, &OUTGOING, |key| key.0).await?);
     for served in brokers.values().filter_map(|component| component.broker.delayed()) {
@@ -127,7 +127,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
     let mut found = Vec::new();
     for stored in names.iter().filter(|name| !name.starts_with(OUTBOX)) {
         let owner = match stored.rsplit_once('/') {
-            Some((owner, _)) if owner != app => continue,
+            Some((owner, _)) if app != owner => continue,
             Some((_, name)) => Adopts { name: name.to_owned(), is_embedded: false },
             None => Adopts { name: stored.clone(), is_embedded: true },
         };

@@ -42,7 +42,8 @@ pub use reserved::{GroupConflict, ReservedTopics};
 pub use subscriber_wait::awaits_subscribers;
 pub use upcast::upcast_all;
 
-use outrigger_server::{grpc::Rpc, http::route::Route};
+use crate::AppVersion;
+use outrigger_server::{grpc::Rpc, http::route::Route, Host};
 
 pub(crate) static ROUTES: &[&[Route]] = &[
     http::ROUTES,
@@ -54,7 +55,6 @@ pub(crate) static ROUTES: &[&[Route]] = &[
 ];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];
 
-/// See [`crate::SubscribeOptions::instance_of`].
-fn instance_of(host: &outrigger_server::Host) -> (String, String) {
-    (host.name().address(), host.metadata.profile().borrow().version.clone())
+fn instance_of(host: &Host) -> AppVersion {
+AppVersion { address: host.name().address(), version: host.metadata.profile().borrow().version.clone() }
 }

@@ -526,7 +526,7 @@ impl<'a> Topic<'a> {
             metadata.retain(|name, _| !DELAYS.iter().any(|delay| name.eq_ignore_ascii_case(delay)));
         } else if delivery_options.not_before.is_some() {
             // Apps share an embedded broker. If it is replaced, each adopts its own events, whatever their `source` says.
-            metadata.insert(PUBLISHER.to_owned(), self.component.app.clone());
+            metadata.insert(PUBLISHER.to_owned(), self.component.app.clone().into());
         }
         if raw {
             // Without an envelope the trace context goes into the metadata.

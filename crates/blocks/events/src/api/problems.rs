@@ -7,14 +7,9 @@ use crate::{
     survey::{self, DeadLetters, Lag, Registered},
     tables::{Attempts, RELAY_QUEUES},
 };
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, Wall, StorageName};
 use outrigger_keyspace::{Level, Snapshot, StoreFault};
-use outrigger_server::{
-    Host,
-    metrics::{Declared, Sample},
-    problems::{Apps, ListedProblem, Severity, command_line, most_urgent},
-    storage_name,
-};
+use outrigger_server::{Host, metrics::{Declared, Sample}, problems::{Apps, ListedProblem, Severity, command_line, most_urgent}};
 use outrigger_work::{Limit, Scan};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -56,14 +51,14 @@ pub(crate) static GAUGES: [Declared; 3] = [
 /// When the store cannot be read.
 pub fn overdue<'a>(
     host: &'a Arc<Host>,
-    app: &'a str,
+    app: &'a StorageName,
 ) -> BoxFuture<'a, Result<Vec<(String, Duration)>, StoreFault>> {
     Box::pin(async move {
         let lags = lags_of(&Readers::of(host), app).await?;
         let now = host.world.wall();
-        let waited = |(one, lag): (Registered, Lag)| {
+        let waited = |(registered, lag): (Registered, Lag)| {
             Some((
-                format!("{}/{}", one.broker, one.topic),
+                format!("{}/{}", registered.broker, registered.topic),
                 Duration::from_millis(age_ms(lag.oldest?, now)),
             ))
         };
@@ -72,7 +67,7 @@ pub fn overdue<'a>(
 }
 
 /// The events that are due for `app`, with those that it is handling, and those that only its runtimes can pass on to other brokers.
-pub(crate) async fn backlog(readers: &Readers, app: &str) -> Result<u64, StoreFault> {
+pub(crate) async fn backlog(readers: &Readers, app: &StorageName) -> Result<u64, StoreFault> {
     let mut due = lags_of(readers, app).await?.iter().map(|(_, lag)| lag.due).sum();
     let Some(store) = &readers.store else { return Ok(due) };
     let snapshot = store.snapshot(Level::Linearizable).await?;
@@ -80,94 +75,101 @@ pub(crate) async fn backlog(readers: &Readers, app: &str) -> Result<u64, StoreFa
     for queue in survey::groups(&*snapshot, None)
         .await?
         .into_iter()
-        .filter(|one| one.broker.starts_with(OUTBOX))
+        .filter(|registered| registered.broker.starts_with(OUTBOX))
     {
-        if outbox_of(&*snapshot, &queue).await?.0 == app {
+        if outbox_of(&*snapshot, &queue).await?.app == *app {
             due += queue.lag(&*snapshot, now).await?.events;
         }
     }
     for (name, lag) in survey::unsent(&*snapshot, now).await? {
-        due +=
-            if name.rsplit_once('/').is_some_and(|(owner, _)| owner == app) { lag.due } else { 0 };
+        if name.rsplit_once('/').is_some_and(|(owner, _)| owner == app.as_str()) { due += lag.due; }
     }
     Ok(due)
 }
 
-/// The app, the state store and the topic of the queue of an outbox.
+/// What a queue of an outbox belongs to.
+struct Outbox {
+app: StorageName,
+/// The name of the state store.
+store: String,
+/// The topic that the events are for.
+topic: String,
+}
+
 async fn outbox_of(
     snapshot: &dyn Snapshot,
     queue: &Registered,
-) -> Result<(String, String, String), StoreFault> {
-    let all = RELAY_QUEUES.range(&(queue.broker.clone(),));
-    let rows = Scan::new(snapshot, &RELAY_QUEUES, all).limit(QUEUES_MAX).rows().await?;
+) -> Result<Outbox, StoreFault> {
+    let range = RELAY_QUEUES.range(&(queue.broker.clone(),));
+    let rows = Scan::new(snapshot, &RELAY_QUEUES, range).limit(QUEUES_MAX).rows().await?;
     let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
-    let (_, topic, id) =
+    let (_, topic, app_id) =
         owner.map_or_else(|| (String::new(), queue.topic.clone(), String::new()), |row| row.key);
     let name = queue.broker.trim_start_matches(OUTBOX);
     let (namespace, store) = name.split_once('/').unwrap_or(("", name));
-    Ok((storage_name(namespace, &id), store.to_owned(), topic))
+    Ok(Outbox { app: StorageName::new(namespace, &app_id), store: store.to_owned(), topic })
 }
 
-async fn lags_of(readers: &Readers, app: &str) -> Result<Vec<(Registered, Lag)>, StoreFault> {
+async fn lags_of(readers: &Readers, app: &StorageName) -> Result<Vec<(Registered, Lag)>, StoreFault> {
     let mut lags = Vec::new();
     for (space, broker) in readers.spaces() {
         let snapshot = space.snapshot(Level::Linearizable).await?;
-        for one in survey::groups(&*snapshot, broker).await? {
-            if !one.broker.starts_with(OUTBOX) && readers.reads(app, &one) {
-                let lag = one.lag(&*snapshot, space.world().wall()).await?;
-                lags.push((one, lag));
+        for registered in survey::groups(&*snapshot, broker).await? {
+            if !registered.broker.starts_with(OUTBOX) && readers.reads(app, &registered) {
+                let lag = registered.lag(&*snapshot, space.world().wall()).await?;
+                lags.push((registered, lag));
             }
         }
     }
     Ok(lags)
 }
 
-/// What the store shows, each with the storage name of its app.
+/// What the store shows, each with its app.
 #[derive(Default)]
 pub(crate) struct Findings {
-    groups: Vec<(String, Registered, Lag)>,
+    groups: Vec<(StorageName, Registered, Lag)>,
     /// Their `topic` is the one that the events are for.
-    outboxes: Vec<(String, Registered, Lag)>,
+    outboxes: Vec<(StorageName, Registered, Lag)>,
     /// Their `broker` is the name of the component.
-    letters: Vec<(String, DeadLetters)>,
+    letters: Vec<(StorageName, DeadLetters)>,
     /// The delayed events for other systems' brokers that are late, with the name of the component.
-    unsent: Vec<(String, String, Lag)>,
+    unsent: Vec<(StorageName, String, Lag)>,
 }
 
 impl Findings {
     pub(crate) async fn read(readers: &Readers, apps: &Apps) -> Result<Self, StoreFault> {
-        let mut found = Self::default();
+        let mut findings = Self::default();
         for (space, broker) in readers.spaces() {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let now = space.world().wall();
             let mut owners = BTreeMap::new();
-            for one in survey::groups(&*snapshot, broker).await? {
-                if one.broker.starts_with(OUTBOX) {
-                    found.add_outbox(&*snapshot, one, apps, now).await?;
+            for registered in survey::groups(&*snapshot, broker).await? {
+                if registered.broker.starts_with(OUTBOX) {
+                    findings.add_outbox(&*snapshot, registered, apps, now).await?;
                     continue;
                 }
-                let app = readers.owner_of(&one);
+                let app = readers.owner_of(&registered);
                 owners
-                    .insert([&one.broker, &one.topic, &one.group].map(String::clone), app.clone());
-                if apps.contains(&app) && !one.group.starts_with(TAIL_GROUP) {
-                    let lag = one.lag(&*snapshot, now).await?;
-                    found.groups.push((app, one, lag));
+                    .insert([&registered.broker, &registered.topic, &registered.group].map(String::clone), app.clone());
+                if apps.contains(&app) && !registered.group.starts_with(TAIL_GROUP) {
+                    let lag = registered.lag(&*snapshot, now).await?;
+                    findings.groups.push((app, registered, lag));
                 }
             }
             for (name, lag) in survey::unsent(&*snapshot, now).await? {
                 let (app, component) = name.rsplit_once('/').unwrap_or_default();
-                if apps.contains(app)
+let app = StorageName::from_text(app);
+if apps.contains(&app)
                     && lag.oldest.is_some_and(|since| since.plus(LATE_AFTER) <= now)
                 {
-                    found.unsent.push((app.to_owned(), component.to_owned(), lag));
+                    findings.unsent.push((app, component.to_owned(), lag));
                 }
             }
             for mut letters in survey::dead_letters(&*snapshot, broker).await? {
                 let copied =
                     letters.broker.strip_suffix(COPIES).and_then(|name| name.split_once('/'));
                 let (app, broker) = match copied {
-                    Some((id, name)) => {
-                        (storage_name(letters.namespace.as_deref().unwrap_or(""), id), name)
+                    Some((app_id, name)) => { (StorageName::new(letters.namespace.as_deref().unwrap_or(""), app_id), name)
                     }
                     None => {
                         let broker = &letters.broker;
@@ -181,10 +183,10 @@ impl Findings {
                     }
                 };
                 letters.broker = broker.to_owned();
-                found.letters.extend(apps.contains(&app).then_some((app, letters)));
+                if apps.contains(&app) { findings.letters.push((app, letters)); }
             }
         }
-        Ok(found)
+        Ok(findings)
     }
 
     async fn add_outbox(
@@ -198,23 +200,22 @@ impl Findings {
         if lag.oldest.is_none_or(|since| since.plus(LATE_AFTER) > now) {
             return Ok(());
         }
-        let (app, broker, topic) = outbox_of(snapshot, &queue).await?;
+        let Outbox { app, store, topic } = outbox_of(snapshot, &queue).await?;
         if apps.contains(&app) {
-            self.outboxes.push((app, Registered { broker, topic, ..queue }, lag));
+            self.outboxes.push((app, Registered { broker: store, topic, ..queue }, lag));
         }
         Ok(())
     }
 
     pub(crate) fn gauges(&self, now: Wall) -> Vec<Sample> {
-        let sample = |gauge, labels: [&String; 4], value| Sample {
+        let sample = |gauge, labels: [&str; 4], value| Sample {
             gauge,
-            labels: labels.map(String::clone).into(),
+            labels: labels.map(str::to_owned).into(),
             value,
         };
         let [events, seconds, dead] = &GAUGES;
         let mut samples = Vec::new();
-        for (app, one, lag) in &self.groups {
-            let labels = [app, &one.broker, &one.topic, &one.group];
+        for (app, registered, lag) in &self.groups { let labels = [app.as_str(), &registered.broker, &registered.topic, &registered.group];
             samples.push(sample(events, labels, lag.events as f64));
             samples.push(sample(
                 seconds,
@@ -222,11 +223,11 @@ impl Findings {
                 lag.oldest.map_or(0, |since| age_ms(since, now)) as f64 / 1e3,
             ));
         }
-        for (app, one) in &self.letters {
+        for (app, letters) in &self.letters {
             samples.push(sample(
                 dead,
-                [app, &one.broker, &one.topic, &one.newest.group],
-                one.count as f64,
+                [app.as_str(), &letters.broker, &letters.topic, &letters.newest.group],
+                letters.count as f64,
             ));
         }
         samples
@@ -234,11 +235,11 @@ impl Findings {
 
     pub(crate) fn problems(&self, readers: &Readers, now: Wall) -> Vec<ListedProblem> {
         let mut problems = Vec::new();
-        for (app, one, lag) in &self.groups {
-            let Registered { broker, topic, group, record, .. } = one;
-            let asked = readers.asked(app, broker);
-            let show = command_line("topic show", &[broker, topic], asked);
-            let mut found = Vec::new();
+        for (app, registered, lag) in &self.groups {
+            let Registered { broker, topic, group, record, .. } = registered;
+            let app_to_ask = readers.app_to_ask(app, broker);
+            let show = command_line("topic show", &[broker, topic], app_to_ask.map(StorageName::as_str));
+            let mut of_group = Vec::new();
             if record.paused {
                 let what = format!("the group {group} of {broker}/{topic} is paused");
                 let problem = ListedProblem::new(Severity::Warning, "group-paused", app, what)
@@ -246,19 +247,19 @@ impl Findings {
                         "an operator has paused it; it has not handled {}",
                         counted(lag.events, "event")
                     ))
-                    .next(command_line("topic resume", &[broker, topic, group], asked));
+                    .next(command_line("topic resume", &[broker, topic, group], app_to_ask.map(StorageName::as_str)));
                 let since = (record.paused_at_ms > 0).then_some(Wall(record.paused_at_ms));
-                found.push(since.into_iter().fold(problem, ListedProblem::since));
+                of_group.push(since.into_iter().fold(problem, ListedProblem::since));
             } else {
-                found.extend(
+                of_group.extend(
                     lag.failing
                         .iter()
-                        .map(|(id, failed)| failing(app, one, id, failed).next(&show)),
+                        .map(|(id, failed)| failing(app, registered, id, failed).next(&show)),
                 );
-                found.extend(late(readers, app, one, lag, now).map(|problem| problem.next(&show)));
+                of_group.extend(late(readers, app, registered, lag, now).map(|problem| problem.next(&show)));
             }
             problems.extend(
-                found.into_iter().map(|problem| about(problem, asked, [broker, topic, group])),
+                of_group.into_iter().map(|problem| about(problem, app_to_ask, [broker, topic, group])),
             );
         }
         for (app, Registered { broker, topic, .. }, lag) in &self.outboxes {
@@ -286,8 +287,8 @@ impl Findings {
     }
 }
 
-fn failing(app: &str, one: &Registered, id: &str, attempts: &Attempts) -> ListedProblem {
-    let Registered { broker, topic, group, .. } = one;
+fn failing(app: &StorageName, registered: &Registered, id: &str, attempts: &Attempts) -> ListedProblem {
+    let Registered { broker, topic, group, .. } = registered;
     let Attempts { failed, key, reason, .. } = attempts;
     let blocks =
         if key.is_empty() { String::new() } else { format!(", and blocks the key {key:?}") };
@@ -302,13 +303,13 @@ fn failing(app: &str, one: &Registered, id: &str, attempts: &Attempts) -> Listed
 /// The problem of a group whose oldest event has waited too long.
 fn late(
     readers: &Readers,
-    app: &str,
-    one: &Registered,
+    app: &StorageName,
+    registered: &Registered,
     lag: &Lag,
     now: Wall,
 ) -> Option<ListedProblem> {
-    let Registered { broker, topic, group, .. } = one;
-    let has_consumer = readers.may_have_consumer(one);
+    let Registered { broker, topic, group, .. } = registered;
+    let has_consumer = readers.may_have_consumer(registered);
     let since = if has_consumer { lag.waiting_since } else { lag.oldest };
     // In a full store, any backlog may be what takes the room.
     let since = since.filter(|since| readers.is_store_full || since.plus(LATE_AFTER) <= now)?;
@@ -327,7 +328,7 @@ fn late(
     Some(ListedProblem::new(Severity::Error, kind, app, what).since(since).cause(cause))
 }
 
-fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
+fn dead(readers: &Readers, app: &StorageName, letters: &DeadLetters) -> ListedProblem {
     let DeadLetters { broker, topic, newest, .. } = letters;
     let count = counted(letters.count, "dead letter");
     let group = &newest.group;
@@ -335,26 +336,26 @@ fn dead(readers: &Readers, app: &str, letters: &DeadLetters) -> ListedProblem {
         if letters.is_complete { ("", "") } else { ("at least ", ", and perhaps of others") };
     let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}{more}");
     // Only its own app reaches the copies for an external broker.
-    let asked = if letters.namespace.is_some() { Some(app) } else { readers.asked(app, broker) };
+    let app_to_ask = if letters.namespace.is_some() { Some(app) } else { readers.app_to_ask(app, broker) };
     let problem = ListedProblem::new(Severity::Error, "dead-letters", app, what)
         .since(letters.since)
         .cause(format!(
             "the last one came from {} ({}): {}",
             newest.topic, newest.cause, newest.reason
         ))
-        .next(command_line("dead-letter list", &[broker, topic], asked))
+        .next(command_line("dead-letter list", &[broker, topic], app_to_ask.map(StorageName::as_str)))
         .about("origin", &newest.topic);
-    about(problem, asked, [broker, topic, group])
+    about(problem, app_to_ask, [broker, topic, group])
 }
 
-/// `asked` is the app whose runtime can tell more.
+/// `app_to_ask` is the app whose runtime can tell more.
 fn about(
     problem: ListedProblem,
-    asked: Option<&str>,
+    app_to_ask: Option<&StorageName>,
     [broker, topic, group]: [&str; 3],
 ) -> ListedProblem {
     let problem = problem.about("pubsub", broker).about("topic", topic).about("group", group);
-    asked.into_iter().fold(problem, |problem, app| problem.about("runtime", app))
+    match app_to_ask { Some(app) => problem.about("runtime", app.as_str()), None => problem }
 }
 
 fn counted(count: u64, noun: &str) -> String {

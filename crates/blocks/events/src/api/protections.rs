@@ -52,7 +52,7 @@ impl PubsubComponent {
         let scopes = &self.scopes;
         let is_named = scopes.can_publish(app_id, topic) || scopes.can_subscribe(app_id, topic);
         (is_named && scopes.protected.contains(topic)).then(|| Protection {
-            owner: self.app.clone(),
+            owner: self.app.clone().into(),
             publishers: scopes
                 .publishing
                 .keys()
@@ -143,7 +143,7 @@ async fn exchange(
             if stores { component.declared_protection(&host.app_id, &topic) } else { None };
         let before = stored.get(&topic);
         if before != declared.as_ref()
-            && before.is_none_or(|before| is_reload && before.owner == component.app)
+            && before.is_none_or(|before| is_reload && before.owner == component.app.as_str())
         {
             replace(broker, &topic, before, declared.as_ref()).await?;
             stored = read(broker).await?;

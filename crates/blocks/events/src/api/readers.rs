@@ -5,7 +5,7 @@
 
 use super::PubsubComponent;
 use crate::{AnyBroker, Broker, survey::Registered};
-use outrigger_kernel::AppName;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Host,
@@ -23,12 +23,19 @@ pub(crate) struct Store(pub(crate) Space);
 pub(crate) struct Readers {
     pub(crate) store: Option<Space>,
     pub(crate) is_store_full: bool,
-    /// The storage names of the apps that run in any process.
-    pub(crate) running: BTreeSet<String>,
+    /// The apps that run in any process.
+pub(crate) running: BTreeSet<StorageName>,
     /// The ids of the other processes that send heartbeats.
     pub(crate) elsewhere: BTreeSet<String>,
-    /// The embedded brokers of the apps of this process, each with the app and its group.
-    pub(crate) local: Vec<(Arc<Broker>, String, String)>,
+    pub(crate) local: Vec<LocalReader>,
+}
+
+/// An app of this process, with one of its embedded brokers and its group there.
+#[derive(Clone)]
+pub(crate) struct LocalReader {
+pub(crate) broker: Arc<Broker>,
+pub(crate) app: StorageName,
+pub(crate) group: String,
 }
 
 impl Readers {
@@ -37,11 +44,7 @@ impl Readers {
         for host in local_hosts(host) {
             for component in host.components.load().of::<PubsubComponent>().values() {
                 if let AnyBroker::Embedded(broker) = &component.broker {
-                    local.push((
-                        Arc::clone(broker),
-                        host.storage_name(),
-                        component.consumer_group.clone(),
-                    ));
+                    local.push(LocalReader { broker: Arc::clone(broker), app: host.typed_storage_name(), group: component.consumer_group.clone() });
                 }
             }
         }
@@ -52,7 +55,7 @@ impl Readers {
         Self {
             store,
             is_store_full: is_store_full(host),
-            running: running_apps(host),
+            running: running_apps(host).into_iter().map(StorageName::from_text).collect(),
             elsewhere: elsewhere.collect(),
             local,
         }
@@ -61,7 +64,7 @@ impl Readers {
     /// Where topics are: the store with all its brokers, and each broker in the memory of this process, with its name.
     pub(crate) fn spaces(&self) -> Vec<(&Space, Option<&str>)> {
         let mut spaces = Vec::from_iter(self.store.as_ref().map(|store| (store, None)));
-        for (broker, ..) in &self.local {
+        for LocalReader { broker, .. } in &self.local {
             let has = |(space, name): &(&Space, Option<&str>)| {
                 broker.is_in(space) && name.is_none_or(|name| name == broker.name())
             };
@@ -72,54 +75,49 @@ impl Readers {
         spaces
     }
 
-    /// The storage name of the app that a group is shown under.
-    pub(crate) fn owner_of(&self, one: &Registered) -> String {
-        if one.claim.app.is_empty() {
-            self.app_of(&one.broker, &one.group)
-        } else {
-            one.claim.app.clone()
-        }
-    }
-
-    /// The same by the group's name alone.
-    pub(crate) fn app_of(&self, broker: &str, group: &str) -> String {
-        let mut local =
-            self.local.iter().filter(|(own, _, name)| own.name() == broker && name == group);
-        let running = || self.running.iter().find(|app| id_of(app) == group);
-        local
-            .next()
-            .map(|(_, app, _)| app)
-            .or_else(running)
-            .map_or(group, String::as_str)
-            .to_owned()
-    }
-
-    /// Whether the group is one of `app`.
-    pub(crate) fn reads(&self, app: &str, one: &Registered) -> bool {
-        if !one.claim.app.is_empty() {
-            return one.claim.app == app;
-        }
-        let own = self.local.iter().find(|(own, name, _)| own.name() == one.broker && name == app);
-        own.map_or(id_of(app), |(.., group)| group) == one.group
-    }
-
-    /// Whether the group has a consumer here, or was claimed by another process that still runs.
-    pub(crate) fn may_have_consumer(&self, one: &Registered) -> bool {
-        let Registered { broker, topic, group, claim, .. } = one;
-        let brokers = self.local.iter().filter(|(own, ..)| own.name() == broker);
-        let mut counters = brokers.filter_map(|(own, ..)| own.dispatchers.counters(topic, group));
-        counters.any(|counters| counters.read().consumers > 0)
-            || self.elsewhere.contains(&claim.owner)
-    }
-
-    /// The app whose runtime a command about `broker` should ask: `app` if it runs, or else one that has this broker.
-    pub(crate) fn asked<'a>(&'a self, app: &'a str, broker: &str) -> Option<&'a str> {
-        let other =
-            || self.local.iter().find(|(own, ..)| own.name() == broker).map(|(_, app, _)| &**app);
-        self.running.contains(app).then_some(app).or_else(other)
-    }
+    /// The app that a group is shown under.
+pub(crate) fn owner_of(&self, registered: &Registered) -> StorageName {
+if registered.claim.app.is_empty() { self.app_of(&registered.broker, &registered.group) } else { StorageName::from_text(&registered.claim.app) }
 }
 
-fn id_of(app: &str) -> &str {
-    AppName::from_storage_name(app).id()
+/// The same by the group's name alone.
+pub(crate) fn app_of(&self, broker: &str, group: &str) -> StorageName {
+if let Some(reader) = self.local_readers(broker).find(|reader| reader.group == group) {
+return reader.app.clone();
+}
+match self.running.iter().find(|app| app.name().id() == group) {
+Some(app) => app.clone(),
+None => StorageName::from_text(group),
+}
+}
+
+/// Whether the group is one of `app`.
+pub(crate) fn reads(&self, app: &StorageName, registered: &Registered) -> bool {
+if !registered.claim.app.is_empty() {
+return registered.claim.app == app.as_str();
+}
+match self.local_readers(&registered.broker).find(|reader| reader.app == *app) {
+Some(reader) => reader.group == registered.group,
+None => app.name().id() == registered.group,
+}
+}
+
+/// Whether the group has a consumer here, or was claimed by another process that still runs.
+pub(crate) fn may_have_consumer(&self, registered: &Registered) -> bool {
+let Registered { broker, topic, group, claim, .. } = registered;
+let mut counters = self.local_readers(broker).filter_map(|reader| reader.broker.dispatchers.counters(topic, group));
+counters.any(|counters| counters.read().consumers > 0) || self.elsewhere.contains(&claim.owner)
+}
+
+/// The app whose runtime a command about `broker` should ask: `app` if it runs, or else one that has this broker.
+pub(crate) fn app_to_ask<'a>(&'a self, app: &'a StorageName, broker: &str) -> Option<&'a StorageName> {
+if self.running.contains(app) {
+return Some(app);
+}
+self.local_readers(broker).next().map(|reader| &reader.app)
+}
+
+fn local_readers(&self, broker: &str) -> impl Iterator<Item = &LocalReader> {
+self.local.iter().filter(move |reader| reader.broker.name() == broker)
+}
 }

@@ -182,12 +182,12 @@ impl Wait {
 
     fn report(&self, cause: &str) -> Option<Reported> {
         let host = self.host.upgrade()?;
-        let app = host.storage_name();
+        let app = host.typed_storage_name();
         let what =
             format!("outbox events and delayed events for {} wait for subscribers", self.pubsub);
         let problem = ListedProblem::new(Severity::Warning, "awaiting-subscribers", &app, what);
         let problem = problem.since(self.world.wall()).cause(cause).about("target", &*self.pubsub);
-        Some(report(&host, problem.next(command_line("metadata", &[], Some(&app)))))
+        Some(report(&host, problem.next(command_line("metadata", &[], Some(app.as_str())))))
     }
 
     /// Returns once a reload or a stop has dropped the broker, which has the only other references to the gate.
@@ -209,7 +209,7 @@ fn ask_other_instances(
 ) -> FuturesUnordered<BoxFuture<'static, bool>> {
     let Some(registry) = host.registry.get() else { return FuturesUnordered::new() };
     let request = ForwardedRequest {
-        app: host.storage_name(),
+        app: host.typed_storage_name().into(),
         method: "GET".to_owned(),
         uri: "/v1.0/metadata".to_owned(),
         ..ForwardedRequest::default()
@@ -219,7 +219,7 @@ fn ask_other_instances(
     let ask = |process: &str| {
         let pubsub = Arc::clone(pubsub);
         let response = (registry.send)(process, request.clone());
-        response.map(move |it| it.is_ok_and(|response| has_subscribed(&response.body, &pubsub))).boxed()
+        response.map(move |result| result.is_ok_and(|response| has_subscribed(&response.body, &pubsub))).boxed()
     };
     nodes.iter().map(|node| ask(&node.instance.id)).collect()
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within, StorageName};
 use outrigger_keyspace::{Record, Space, StoreFault, Write};
 use parking_lot::Mutex;
 use std::{collections::{BTreeMap, BTreeSet}, fmt, sync::Arc, time::Duration};
@@ -84,8 +84,7 @@ pub(crate) struct ClaimChecks {
 struct Configured {
     /// The store that was named last. It stays when no app names it any more, so that its payloads can still be read.
     store: Option<Arc<dyn BlobStore>>,
-    /// By app.
-    thresholds: BTreeMap<String, usize>,
+    thresholds: BTreeMap<StorageName, usize>,
     grants: Option<Arc<dyn TopicGrants>>,
 }
 
@@ -94,12 +93,12 @@ impl ClaimChecks {
         Self { space, broker, configured: Mutex::default() }
     }
 
-    pub(crate) fn set(&self, app: &str, settings: Option<ClaimCheck>) {
+    pub(crate) fn set(&self, app: &StorageName, settings: Option<ClaimCheck>) {
         let mut configured = self.configured.lock();
         configured.thresholds.remove(app);
         if let Some(ClaimCheck { store, threshold_bytes }) = settings {
             configured.store = Some(store);
-            configured.thresholds.insert(app.to_owned(), threshold_bytes);
+            configured.thresholds.insert(app.clone(), threshold_bytes);
         }
     }
 

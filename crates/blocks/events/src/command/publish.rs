@@ -45,13 +45,13 @@ pub(crate) struct PublishArgs {
     content_type: Option<String>,
     /// Publish as this app, as Dapr's CLI names it.
     #[arg(short = 'i', long = "publish-app-id", value_name = "APP", hide = true)]
-    publish_app: Option<String>,
+    publish_app_id: Option<String>,
     #[command(flatten)]
     target: TargetArgs,
 }
 
 pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
-    let app_id = args.publish_app.or(args.target.app_id);
+    let app_id = args.publish_app_id.or(args.target.app_id);
     let client = args.target.port.client(app_id.as_deref(), &context)?;
     // With `--pubsub p --topic t`, the first positional argument is the data.
     let first = args.pubsub_word.clone().filter(|_| args.pubsub.is_some() && args.topic.is_some());

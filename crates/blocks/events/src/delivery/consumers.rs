@@ -4,7 +4,7 @@
 //! so a slow consumer gets fewer messages without being measured. Pure: the time is an argument.
 
 use super::subscriber::{Subscriber, as_count};
-use crate::subscription::Left;
+use crate::subscription::{Left, AppVersion};
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::Stamp;
@@ -175,14 +175,13 @@ impl Consumers {
         if self.entries.len() <= 1 {
             return;
         }
-        let mut apps = self.entries.iter().map(|entry| &entry.subscriber);
-        let split =
-            apps.find_map(|app| Some((split_of(&app.options.instance_of.0)?, Arc::clone(app))));
+        let mut subscribers = self.entries.iter().map(|entry| &entry.subscriber);
+let split = subscribers.find_map(|subscriber| Some((split_of(&subscriber.options.instance_of.address)?, Arc::clone(subscriber))));
         let Some(((split, first), next)) = split.zip(next) else { return };
         // Other apps may share the group, and have no rank.
         let rank = |entry: &Entry, is_for_new| {
-            let (app, version) = &entry.subscriber.options.instance_of;
-            (*app == first.options.instance_of.0).then(|| split.rank(version, is_for_new))
+            let AppVersion { address, version } = &entry.subscriber.options.instance_of;
+            (*address == first.options.instance_of.address).then(|| split.rank(version, is_for_new))
         };
         let Stamp { revision, index } = next.stamp;
         let hash = next

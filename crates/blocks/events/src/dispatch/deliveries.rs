@@ -111,7 +111,7 @@ impl Deliveries {
             key: next.key.as_deref(),
             failed: next.failed,
         });
-        self.machine.consumers.divide(|app| context.directory.get()?.split(app), next);
+        self.machine.consumers.divide(|address| context.directory.get()?.split(address), next);
         let mut source = LogSource::new(assignment, ledger, self.pass, holds_streams);
         let bytes_max = context.settings.in_flight_bytes;
         let mut started = match self.machine.next_delivery(&mut source, now, bytes_max) {

@@ -4,6 +4,7 @@
 //! later messages of the key would be handled without it. So the new group copies them before its first delivery. It takes nothing
 //! away, since the old group may still run, or return with a rollback.
 
+use outrigger_kernel::StorageName;
 use super::{
     assignment::Assignment,
     commits::{Saved, save},
@@ -29,7 +30,7 @@ const COMMIT_BYTES: u64 = 1 << 20;
 pub(super) struct Heir<'a> {
     pub(super) assignment: &'a Assignment,
     /// The app whose component names it.
-    pub(super) app: &'a str,
+    pub(super) app: &'a StorageName,
     pub(super) claimed: &'a Claimed,
     pub(super) cursor: &'a Cursor,
 }
@@ -74,7 +75,7 @@ impl Heir<'_> {
             let (.., name) = row.key;
             let keys = GroupKeys::new(&context.broker, topic, &name);
             let claim = last_claim(&*snapshot, &keys).await?;
-            if *name != **group && claim.is_some_and(|claim| claim.app == self.app && !claim.is_auxiliary) {
+            if *name != **group && claim.is_some_and(|claim| claim.app == self.app.as_str() && !claim.is_auxiliary) {
                 former.push(keys);
             }
         }

@@ -56,6 +56,7 @@ mod urgent;
 pub(crate) use adoption::REJOIN_WITHIN;
 pub(crate) use assignment::{Assignment, DispatchContext};
 
+use outrigger_kernel::StorageName;
 use crate::{
     delivery::{Command, CommandSender, Outcome},
     error::SubscribeError,
@@ -90,7 +91,7 @@ pub(crate) struct Start {
     /// The claim of another process that may be taken over.
     pub(crate) over: Option<Held>,
     /// The app of the first consumer.
-    pub(crate) app: String,
+    pub(crate) app: StorageName,
 }
 
 /// Runs the dispatcher until it has no consumers. However it ends, even by a panic, its queue closes, which wakes all

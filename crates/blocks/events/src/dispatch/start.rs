@@ -10,7 +10,7 @@ use crate::{
     writes,
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, sandbox::schedule_time};
+use outrigger_kernel::{Deadline, sandbox::schedule_time, StorageName};
 use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
 use outrigger_work::{Row, Scan};
 
@@ -32,7 +32,7 @@ pub(super) struct Opened {
 /// dispatches.
 pub(super) async fn open(
     assignment: &Assignment,
-    app: &str,
+    app: &StorageName,
     over: Option<&Held>,
 ) -> Result<Opened, StoreError> {
     let Assignment { topic_keys: topic, group_keys: group, .. } = assignment;
@@ -66,23 +66,23 @@ pub(super) async fn open(
 async fn claim(
     tx: Tx,
     assignment: &Assignment,
-    app: &str,
+    app: &StorageName,
     over: Option<&Held>,
 ) -> Result<(Cursor, Group, Members), TransactError<StoreError>> {
     let Assignment { context, topic_keys: topic, group_keys: group, .. } = assignment;
-    let own = context.own();
+    let this_process = context.own();
     // Allowed in a full store, which only consumers can drain.
     tx.making_room();
     let claim = read::<Claim>(&tx, &group.claim).await?;
-    if let Some(held) = own.and_then(|own| Held::by_another(claim.as_ref(), own))
+    if let Some(held) = this_process.and_then(|process| Held::by_another(claim.as_ref(), process))
         && over != Some(&held)
     {
         return Err(TransactError::Refused(StoreError::Held(held.owner)));
     }
     let epoch = claim.map_or(0, |claim| claim.epoch);
-    let owner = own.unwrap_or_default().to_owned();
-    let is_auxiliary = context.component_groups.of(app).is_none_or(|own| *own != *assignment.group);
-    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.to_owned(), is_auxiliary });
+    let owner = this_process.unwrap_or_default().to_owned();
+    let is_auxiliary = context.component_groups.of(app).is_none_or(|of_component| *of_component != *assignment.group);
+    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.clone().into(), is_auxiliary });
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {

@@ -1,19 +1,18 @@
 //! The group that the component of each app names. By this a new group is known to replace an earlier one.
 
+use outrigger_kernel::StorageName;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
-/// By app.
 #[derive(Default)]
-pub(crate) struct ComponentGroups(Mutex<BTreeMap<String, String>>);
+pub(crate) struct ComponentGroups(Mutex<BTreeMap<StorageName, String>>);
 
 impl ComponentGroups {
-    pub(crate) fn set(&self, app: &str, group: &str) {
-        let mut all = self.0.lock();
-        all.insert(app.to_owned(), group.to_owned());
+    pub(crate) fn set(&self, app: &StorageName, group: &str) {
+        self.0.lock().insert(app.clone(), group.to_owned());
     }
 
-    pub(crate) fn of(&self, app: &str) -> Option<String> {
+    pub(crate) fn of(&self, app: &StorageName) -> Option<String> {
         self.0.lock().get(app).cloned()
     }
 }

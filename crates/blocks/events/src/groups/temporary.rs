@@ -7,7 +7,7 @@ use crate::{
     sweep::Sweeper,
     tables::{GROUPS, TEMPORARY_GROUPS, TemporaryGroup},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, within, StorageName};
 use outrigger_keyspace::{Level, Record, Space, Write};
 use outrigger_work::Scan;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -26,7 +26,7 @@ pub(crate) struct TemporaryGroups {
     peers: Option<Arc<dyn Peers>>,
     sweeper: Arc<Sweeper>,
     /// By app: the group that ends with this process.
-    own: watch::Sender<BTreeMap<String, String>>,
+    own: watch::Sender<BTreeMap<StorageName, String>>,
 }
 
 impl TemporaryGroups {
@@ -40,10 +40,10 @@ impl TemporaryGroups {
     }
 
     /// See [`crate::Broker::set_temporary_group`].
-    pub(crate) fn set(&self, app: &str, group: Option<&str>) {
+    pub(crate) fn set(&self, app: &StorageName, group: Option<&str>) {
         self.own.send_if_modified(|all| {
             let before = match group {
-                Some(group) => all.insert(app.to_owned(), group.to_owned()),
+                Some(group) => all.insert(app.clone(), group.to_owned()),
                 None => all.remove(app),
             };
             before.as_deref() != group

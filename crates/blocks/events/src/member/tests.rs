@@ -3,7 +3,7 @@
 mod adoption;
 
 use crate::{Broker, Consumer, Delivery, SubscribeOptions, Verdict, tests::machine::Machine};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within, StorageName};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
@@ -378,10 +378,10 @@ async fn handled_messages_stay_while_any_app_keeps_them() {
     let log = Log::new(&machine);
     let keep = |time, messages| crate::KeepHandled { time, messages, ..Default::default() };
     let hours = |count: u64| Duration::from_secs(count * 3_600);
-    a.keep_handled_for("shop", keep(hours(3), None));
-    a.keep_handled_for("audit", keep(Duration::MAX, Some(5)));
-    a.keep_handled_for("neighbour", crate::KeepHandled::default());
-    b.keep_handled_for("bystander", crate::KeepHandled::default());
+    a.keep_handled_for(&StorageName::from_text("shop"), keep(hours(3), None));
+    a.keep_handled_for(&StorageName::from_text("audit"), keep(Duration::MAX, Some(5)));
+    a.keep_handled_for(&StorageName::from_text("neighbour"), crate::KeepHandled::default());
+    b.keep_handled_for(&StorageName::from_text("bystander"), crate::KeepHandled::default());
     let stored_after = async |time| {
         machine.world.sleep(time).await;
         b.stats().await.unwrap().iter().map(|topic| topic.stored).sum::<u64>()

@@ -1,11 +1,6 @@
 //! The wire protocol of a subscription between two processes: length-prefixed frames.
 
-use crate::{
-    consumer::{Delivery, Offer, Survivor, Verdict},
-    limits::MESSAGE_BYTES_MAX,
-    subscription::{Batch, SubscribeOptions},
-    tables::{Message, StoredStamp},
-};
+use crate::{consumer::{Delivery, Offer, Survivor, Verdict}, limits::MESSAGE_BYTES_MAX, subscription::{Batch, SubscribeOptions, AppVersion}, tables::{Message, StoredStamp}};
 use bytes::{Bytes, BytesMut};
 use outrigger_kernel::{Deadline, Wall, World, whole_nanos};
 use outrigger_resilience::{Backoff, Matching, Retry};
@@ -124,7 +119,7 @@ pub(super) struct Join {
     offer: Option<Box<Offered>>,
     /// The app as `id.namespace`, and its version.
     #[prost(string, tag = "15")]
-    app: String,
+    address: String,
     #[prost(string, tag = "16")]
     version: String,
     /// Whether it is not [skipping](SubscribeOptions::skipping). The members of releases before 0.4 all are.
@@ -207,8 +202,8 @@ impl Join {
             dead_letter_topic: options.dead_letter_topic.clone(),
             delivery_timeout_ns: whole_nanos(timeout),
             survivor: Some(survivor.id()),
-            app: options.instance_of.0.clone(),
-            version: options.instance_of.1.clone(),
+            address: options.instance_of.address.clone(),
+            version: options.instance_of.version.clone(),
             is_projection: !options.may_skip(),
             offer,
         }
@@ -249,7 +244,7 @@ impl Join {
             retry: Retry { backoff, max_retries: self.max_retries, matching },
             dead_letter_topic: self.dead_letter_topic,
             delivery_timeout: Some(Duration::from_nanos(self.delivery_timeout_ns)),
-            instance_of: (self.app, self.version),
+            instance_of: AppVersion { address: self.address, version: self.version },
             ..SubscribeOptions::new(self.topic, self.group)
         };
         if self.is_projection { options } else { options.skipping() }

@@ -9,7 +9,7 @@ use outrigger_keyspace::{Level, Record, Snapshot, Space, StoreFault};
 use outrigger_work::{Row, Scan};
 
 impl Relay {
-    /// Whether `app` has an encrypted message that is not forwarded yet, and whose stored payload `is_wanted`. Only the outboxes of
+    /// Whether `app_id` has an encrypted message that is not forwarded yet, and whose stored payload `is_wanted`. Only the outboxes of
     /// the state stores whose names `is_searched` accepts are read.
     ///
     /// # Errors
@@ -17,7 +17,7 @@ impl Relay {
     pub fn has_encrypted<'a>(
         space: &'a Space,
         namespace: &'a str,
-        app: &'a str,
+        app_id: &'a str,
         is_searched: &'a (dyn Fn(&str) -> bool + Sync),
         is_wanted: &'a (dyn Fn(&[u8]) -> bool + Sync),
     ) -> BoxFuture<'a, Result<bool, StoreFault>> {
@@ -32,7 +32,7 @@ impl Relay {
             while let Some(Row { key: (broker, _, owner), value: queue, .. }) =
                 queues.next().await?
             {
-                if owner == app
+                if owner == app_id
                     && broker.strip_prefix(&start).is_some_and(is_searched)
                     && waits_in(&*snapshot, &broker, &queue.topic, matches).await?
                 {

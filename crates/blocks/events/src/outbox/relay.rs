@@ -71,7 +71,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Forwards the messages of one app to another broker, until it is dropped.
 pub struct Relay {
     broker: Arc<Broker>,
-    app: String,
+    app_id: String,
     /// The topic of the other broker.
     topic: String,
     /// The queue of `topic`, once the store has told it.
@@ -81,28 +81,28 @@ pub struct Relay {
     tasks: Vec<TaskHandle>,
 }
 
-/// The queue of each topic that `app` has published to, and of `topic`.
+/// The queue of each topic that `app_id` has published to, and of `topic`.
 async fn queues(
     broker: &Broker,
-    (app, topic): (&str, &str),
+    (app_id, topic): (&str, &str),
 ) -> Result<BTreeMap<String, String>, StoreError> {
     let space = broker.space();
     let name = broker.name().to_owned();
     let register = async |tx: Tx| {
-        let all = RELAY_QUEUES.range(&(name.clone(),));
+        let range = RELAY_QUEUES.range(&(name.clone(),));
         let mut queues = BTreeMap::new();
         let mut is_first = true;
-        for entry in tx.scan(&all, QUEUES_MAX, Direction::Forward).await?.entries {
-            let (_, known, owner) = RELAY_QUEUES.decode_key(&entry.key)?;
-            is_first &= known != topic;
-            if owner == app {
-                queues.insert(known, RELAY_QUEUES.decode(entry.value.bytes)?.topic);
+        for entry in tx.scan(&range, QUEUES_MAX, Direction::Forward).await?.entries {
+            let (_, stored_topic, owner) = RELAY_QUEUES.decode_key(&entry.key)?;
+            is_first &= stored_topic != topic;
+            if owner == app_id {
+                queues.insert(stored_topic, RELAY_QUEUES.decode(entry.value.bytes)?.topic);
             }
         }
         queues.entry(topic.to_owned()).or_insert_with_key(|topic| {
-            let own = format!("{:032x}", xxh3_128(format!("{app}\n{topic}").as_bytes()));
-            let queue = RelayQueue { topic: if is_first { topic.clone() } else { own } };
-            tx.put(&RELAY_QUEUES, &(name.clone(), topic.clone(), app.to_owned()), &queue, None);
+            let hashed = format!("{:032x}", xxh3_128(format!("{app_id}\n{topic}").as_bytes()));
+            let queue = RelayQueue { topic: if is_first { topic.clone() } else { hashed } };
+            tx.put(&RELAY_QUEUES, &(name.clone(), topic.clone(), app_id.to_owned()), &queue, None);
             queue.topic
         });
         Ok::<_, TransactError<StoreError>>(queues)
@@ -143,17 +143,17 @@ impl Relay {
         broker_name(namespace, store)
     }
 
-    /// Starts forwarding the messages that `app` hands over in `broker` to `topic` of `to`. Those that it has handed over
+    /// Starts forwarding the messages that `app_id` hands over in `broker` to `topic` of `to`. Those that it has handed over
     /// for other topics go to these. It does not wait for the store, which a node needs its majority for.
     ///
     /// # Errors
     /// When `topic` is not a valid name.
     pub fn start(
         broker: Arc<Broker>,
-        (app, topic): (&str, &str),
+        (app_id, topic): (&str, &str),
         to: AnyBroker,
     ) -> Result<Self, IllegalName> {
-        Self::start_with_cipher(broker, (app, topic), to, None)
+        Self::start_with_cipher(broker, (app_id, topic), to, None)
     }
 
     /// The same, with a `cipher` for the messages while they wait.
@@ -162,21 +162,20 @@ impl Relay {
     /// When `topic` is not a valid name.
     pub fn start_with_cipher(
         broker: Arc<Broker>,
-        (app, topic): (&str, &str),
+        (app_id, topic): (&str, &str),
         to: AnyBroker,
         cipher: Option<Arc<dyn Cipher>>,
     ) -> Result<Self, IllegalName> {
         check_name("topic", topic)?;
         let keys = cipher.clone();
         let here = Arc::clone(&broker);
-        let app = app.to_owned();
-        let own = topic.to_owned();
-        let owner = app.clone();
-        let (known, queue) = watch::channel(None);
+        let relay_app_id = app_id.to_owned();
+let relay_topic = topic.to_owned();
+        let (queue_sender, queue) = watch::channel(None);
         let relaying = async move {
             let world = here.space().world();
-            let queues = until_done(&**world, WHAT, || queues(&here, (&app, &own))).await;
-            known.send_replace(queues.get(&own).cloned());
+            let queues = until_done(&**world, WHAT, || queues(&here, (&relay_app_id, &relay_topic))).await;
+            queue_sender.send_replace(queues.get(&relay_topic).cloned());
             let forwarder = |topic: &str| Forwarder {
                 cipher: keys.clone(),
                 ..Forwarder::new(to.clone(), topic, None)
@@ -185,7 +184,7 @@ impl Relay {
                 .await;
         };
         let tasks = vec![broker.space().world().spawn(WHAT, Box::pin(relaying))];
-        Ok(Self { broker, app: owner, topic: topic.to_owned(), queue, cipher, tasks })
+        Ok(Self { broker, app_id: app_id.to_owned(), topic: topic.to_owned(), queue, cipher, tasks })
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
@@ -206,10 +205,10 @@ impl Relay {
     /// # Errors
     /// When the store cannot be read.
     pub async fn has_messages_from(&self, time: Wall) -> Result<bool, StoreError> {
-        let own = queues(&self.broker, (&self.app, &self.topic)).await?;
+        let own_queues = queues(&self.broker, (&self.app_id, &self.topic)).await?;
         let snapshot = self.broker.space().snapshot(Level::Linearizable).await?;
         for group in survey::groups(&*snapshot, Some(self.broker.name())).await? {
-            if own.values().any(|queue| *queue == group.topic)
+            if own_queues.values().any(|queue| *queue == group.topic)
                 && group.oldest_event(&*snapshot).await?.is_some_and(|oldest| oldest <= time)
             {
                 return Ok(true);
@@ -231,25 +230,25 @@ impl Relay {
     pub async fn waiting(
         space: &Space,
         namespace: &str,
-        app: &str,
+        app_id: &str,
     ) -> Result<BTreeMap<String, Work>, StoreFault> {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let start = Self::broker_name(namespace, "");
-        let queues = OutboxQueues::of(&*snapshot, AppName::new(namespace, app)).await?;
-        let mut found = BTreeMap::new();
+        let queues = OutboxQueues::of(&*snapshot, AppName::new(namespace, app_id)).await?;
+        let mut work_by_store = BTreeMap::new();
         for (broker, queue) in queues.0 {
             let Some(store) = broker.strip_prefix(&start) else { continue };
             let groups = survey::groups(&*snapshot, Some(&broker)).await?;
             if let Some(group) = groups.iter().find(|group| group.topic == queue)
                 && let Some(oldest) = group.oldest_event(&*snapshot).await?
             {
-                found.insert(store.to_owned(), Work::Due(oldest));
+                work_by_store.insert(store.to_owned(), Work::Due(oldest));
             } else if Delayed::new(space.clone(), &broker).has_messages().await? {
                 // The apps that have a store of this name share these.
                 found.entry(store.to_owned()).or_insert(Work::OfOtherApps);
             }
         }
-        Ok(found)
+        Ok(work_by_store)
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.

@@ -1,5 +1,6 @@
 //! Groups: fan-out, competition, pausing and leaving.
 
+use outrigger_kernel::StorageName;
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
 use crate::{Left, SubscribeError, SubscribeOptions, Verdict};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -246,7 +247,7 @@ async fn a_temporary_group_ends_with_its_process() {
     let mut brokers = Vec::new();
     for name in ["lives", "stops", "dies"] {
         let broker = machine.start(name);
-        broker.set_temporary_group("app", Some(name));
+        broker.set_temporary_group(&StorageName::from_text("app"), Some(name));
         drop(subscribe(&broker, options("t", name), &recorder).await);
         brokers.push(broker);
     }

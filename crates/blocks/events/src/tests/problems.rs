@@ -1,22 +1,18 @@
 //! The problems, gauges and backlog that the store shows.
 
 use super::{Recorder, Setup, message, options, subscribe};
-use crate::{
-    DeadLetterAction, Filter, NewMessage, Place, Verdict,
-    api::{
-        problems::{Findings, backlog},
-        readers::Readers,
-    },
-};
-use outrigger_kernel::World;
+use crate::{DeadLetterAction, Filter, NewMessage, Place, Verdict, api::{problems::{Findings, backlog}, readers::{Readers, LocalReader}}};
+use outrigger_kernel::{World, StorageName};
 use outrigger_server::problems::Apps;
 use std::{sync::Arc, time::Duration};
+
+fn app(name: &str) -> StorageName { StorageName::from_text(name) }
 
 #[tokio::test(start_paused = true)]
 async fn trouble_is_named_until_its_cause_is_gone() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let local = vec![(Arc::clone(&broker), "shop".to_owned(), "g".to_owned())];
+    let local = vec![LocalReader { broker: Arc::clone(&broker), app: app("shop"), group: "g".to_owned() }];
     let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
     let read = async || Findings::read(&readers, &Apps::default()).await.unwrap();
     let problems = async || read().await.problems(&readers, setup.world.wall());
@@ -34,7 +30,7 @@ async fn trouble_is_named_until_its_cause_is_gone() {
         NewMessage { not_before: Some(setup.world.wall().plus(super::LONG)), ..message("later") };
     broker.publish("t", vec![message("fine"), later], setup.soon()).await.unwrap();
     setup.pass(Duration::from_secs(100)).await;
-    assert_eq!((problems().await, backlog(&readers, "shop").await), (Vec::new(), Ok(0)));
+    assert_eq!((problems().await, backlog(&readers, &app("shop")).await), (Vec::new(), Ok(0)));
 
     let keyed = |text| NewMessage { key: "k".to_owned(), ..message(text) };
     let events = vec![keyed("poison"), keyed("held"), message("unwanted")];
@@ -63,12 +59,12 @@ async fn trouble_is_named_until_its_cause_is_gone() {
     drop(handle);
     setup.pass(Duration::from_secs(100)).await;
     assert_eq!(kinds().await, ["event-failing", "no-consumer"]);
-    assert_eq!(backlog(&readers, "shop").await, Ok(2));
-    assert_eq!(backlog(&readers, "other").await, Ok(0));
+    assert_eq!(backlog(&readers, &app("shop")).await, Ok(2));
+    assert_eq!(backlog(&readers, &app("other")).await, Ok(0));
 
     broker.set_paused("t", "g", true).await.unwrap();
     assert_eq!(
-        (kinds().await, backlog(&readers, "shop").await),
+        (kinds().await, backlog(&readers, &app("shop")).await),
         (vec!["group-paused".to_owned()], Ok(0))
     );
     let paused_at = outrigger_server::clock::rfc3339(setup.world.wall());
@@ -81,7 +77,7 @@ async fn trouble_is_named_until_its_cause_is_gone() {
 async fn the_backlog_has_all_redriven_events() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let local = vec![(Arc::clone(&broker), "shop".to_owned(), "g".to_owned())];
+    let local = vec![LocalReader { broker: Arc::clone(&broker), app: app("shop"), group: "g".to_owned() }];
     let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
     let mut asked = options("t", "g");
     asked.dead_letter_topic = Some("dead".to_owned());
@@ -97,7 +93,7 @@ async fn the_backlog_has_all_redriven_events() {
     for _ in 0..15 {
         broker.settle_dead_letters("dead", &Filter::default(), 100, &redrive).await.unwrap();
     }
-    assert_eq!(backlog(&readers, "shop").await, Ok(1_500));
+    assert_eq!(backlog(&readers, &app("shop")).await, Ok(1_500));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Redriving and discarding dead letters.
 
+use outrigger_kernel::StorageName;
 use super::{
     LONG, Recorder, Setup,
     faulty_engine::{Fault, FaultyEngine},
@@ -158,7 +159,7 @@ async fn a_dead_letter_is_in_one_place() {
 async fn the_dead_letters_of_a_replaced_group_go_only_to_a_group_that_is_named() {
     let setup = Setup::new();
     let broker = setup.broker();
-    broker.set_component_group("", "g");
+    broker.set_component_group(&StorageName::default(), "g");
     let old =
         subscribe(&broker, with_dead_letters(), &Recorder::new(&setup, |_| Verdict::drop("no")))
             .await;
@@ -174,7 +175,7 @@ async fn the_dead_letters_of_a_replaced_group_go_only_to_a_group_that_is_named()
     };
     assert_eq!(redrive(None).await, Ok((1, 0)), "the app is only away");
 
-    broker.set_component_group("", "new");
+    broker.set_component_group(&StorageName::default(), "new");
     let recorder = Recorder::acks(&setup);
     let _new = subscribe(&broker, options("t", "new"), &recorder).await;
     broker.replay("t", "g", &crate::Place::End).await.unwrap();

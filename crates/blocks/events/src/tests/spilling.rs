@@ -5,7 +5,7 @@ use crate::{
     Broker, Handling, NewMessage, Place, SubscribeOptions, SubscriptionHandle, Verdict, message_id,
 };
 use futures_util::FutureExt;
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, World, StorageName};
 use outrigger_keyspace::Stamp;
 use std::{sync::Arc, time::Duration};
 
@@ -39,7 +39,7 @@ impl Stalled {
         setup.settings.window_messages = 4;
         setup.settings.held_max = 10;
         let broker = setup.broker();
-        broker.set_component_group("", "g");
+        broker.set_component_group(&StorageName::default(), "g");
         let keyed = |text: &String| NewMessage { key: "k".to_owned(), ..message(text) };
         let all = numbers(BACKLOG).iter().map(keyed).chain([message("other")]).collect();
         let stamps = broker.publish("t", all, setup.soon()).await.unwrap();
@@ -117,14 +117,14 @@ async fn a_renamed_group_gets_the_failing_message_and_its_backlog() {
     drop(handle);
     assert!(setup.lag(&broker, "t", "g").await.1 < 20, "most have left the log");
     let stranger = Recorder::acks(&setup);
-    broker.set_component_group("other", "its");
+    broker.set_component_group(&StorageName::from_text("other"), "its");
     let _stranger = subscribe(
         &broker,
-        SubscribeOptions { app: "other".to_owned(), ..options("t", "its") },
+        SubscribeOptions { app: StorageName::from_text("other"), ..options("t", "its") },
         &stranger,
     )
     .await;
-    broker.set_component_group("", "new");
+    broker.set_component_group(&StorageName::default(), "new");
     let recorder = Recorder::acks(&setup);
     for _start in 0..2 {
         let handle = subscribe(&broker, options("t", "new"), &recorder).await;

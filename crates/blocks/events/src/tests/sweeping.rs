@@ -1,5 +1,6 @@
 //! Retention: deleting messages that are no longer needed.
 
+use outrigger_kernel::StorageName;
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
 use crate::{BrokerSettings, DeadLetterAction, Filter, Place, TAIL_GROUP, Verdict};
 use std::{sync::Arc, time::Duration};
@@ -143,13 +144,13 @@ async fn dead_letters_stay_until_they_are_discarded_or_their_own_retention_ends(
     asked.dead_letter_topic = Some("t".to_owned());
     let _handle = subscribe(&broker, asked, &dropping).await;
     setup.publish(&broker, "orders", &["a", "b"]).await;
-    broker.keep_dead_letters_for("billing", "other", Some(day));
+    broker.keep_dead_letters_for(&StorageName::from_text("billing"), "other", Some(day));
     setup.pass(day * 9).await;
     assert_eq!(stored(&setup).await, 2);
 
     let discard = DeadLetterAction::Discard;
     broker.settle_dead_letters("t", &Filter::default(), 1, &discard).await.unwrap();
-    broker.keep_dead_letters_for("shop", "g", Some(day * 11));
+    broker.keep_dead_letters_for(&StorageName::from_text("shop"), "g", Some(day * 11));
     setup.pass(day).await;
     assert_eq!(stored(&setup).await, 1);
     setup.pass(day * 2).await;
@@ -182,7 +183,7 @@ async fn copies_of_dead_letters_stay_until_a_retention_is_set() {
     setup.publish(&broker, "orders", &["a"]).await;
     setup.pass(day * 8).await;
     assert_eq!(stored(&setup).await, 1);
-    broker.keep_dead_letters_for("shop", "", Some(day));
+    broker.keep_dead_letters_for(&StorageName::from_text("shop"), "", Some(day));
     setup.pass(day).await;
     assert_eq!(stored(&setup).await, 0);
 }

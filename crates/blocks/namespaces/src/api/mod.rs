@@ -82,7 +82,7 @@ impl NamespaceStatus {
         };
         let grants = namespace.grants.into_iter().filter_map(|grant| {
             let (kind, name) = match grant.granted? {
-                Granted::Calls(app) => ("calls", app),
+                Granted::Calls(app_id) => ("calls", app_id),
                 Granted::Topic(topic) => ("topic", topic),
             };
             Some(NamespaceGrant { from: grant.from, to: grant.to, kind: kind.to_owned(), name })

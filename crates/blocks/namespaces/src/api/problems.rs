@@ -9,7 +9,7 @@ use crate::{
 };
 use outrigger_command::output::size;
 use outrigger_coordination::Registry;
-use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, non_default_namespace};
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, non_default_namespace, StorageName};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Host,
@@ -77,7 +77,7 @@ pub fn shared_ids(host: &Arc<Host>) -> Vec<ListedProblem> {
         let problem = ListedProblem::new(
             Severity::Warning,
             "namespaces-share-data",
-            &app.storage_name(),
+            &StorageName::from(*app),
             what,
         );
         Some(problem.cause("neither namespace was created").next(command_line(

@@ -377,9 +377,9 @@ async fn topics(
     let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &request.path()?[0])?;
     let kept = broker.kept_topics().await.map_err(|error| fault("list the topics", error))?;
     let all = BTreeSet::from_iter(kept.into_iter().chain(component.streams.clone()));
-    let app = &x.host.app_id;
+    let app_id = &x.host.app_id;
     let topics = all
         .into_iter()
-        .filter(|topic| component.can_subscribe(app, topic) || component.can_publish(app, topic));
+        .filter(|topic| component.can_subscribe(app_id, topic) || component.can_publish(app_id, topic));
     Ok(Json(StreamTopics { topics: topics.collect() }))
 }

@@ -13,7 +13,6 @@ use crate::{
     consumer::Consumer,
     error::SubscribeError,
 };
-use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_server::Components;
 use parking_lot::Mutex;
@@ -34,10 +33,10 @@ pub(crate) enum StreamRefused {
     #[error("{0}")]
     Invalid(String),
     /// The component's scopes do not let the app subscribe to the topic.
-    #[error("the app {app} may not subscribe to the topic {topic:?} of {pubsub}")]
+    #[error("the app {app_id} may not subscribe to the topic {topic:?} of {pubsub}")]
     Forbidden {
         /// The app.
-        app: Arc<str>,
+        app_id: Arc<str>,
         /// The component.
         pubsub: Arc<str>,
         /// The topic.
@@ -173,7 +172,7 @@ impl StreamingSubscriptions {
     pub(crate) fn follow(&self, now: &Components) {
         for topic in self.open.lock().topics.values() {
             let old = Arc::clone(&topic.component.borrow());
-            let app_id = AppName::from_storage_name(&old.app).id();
+            let app_id = old.app.name().id();
             let is_reserved =
                 ReservedTopics::against_app(now, &old.name, &topic.subscription.topic).is_some();
             match now

@@ -56,9 +56,9 @@ pub(super) async fn begin_stream(
         return Err(StreamRefused::NoTopic);
     }
     if !component.can_subscribe(&target.app_id, &opening.topic) {
-        let app = Arc::clone(&target.app_id);
+        let app_id = Arc::clone(&target.app_id);
         let pubsub = Arc::clone(&component.name);
-        return Err(StreamRefused::Forbidden { app, pubsub, topic: opening.topic });
+        return Err(StreamRefused::Forbidden { app_id, pubsub, topic: opening.topic });
     }
     let subscription = Subscription {
         metadata: opening.metadata,

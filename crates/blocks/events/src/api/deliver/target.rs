@@ -1,14 +1,7 @@
 //! The app that events are delivered to.
 
 use super::subscription::Subscription;
-use crate::{
-    api::{
-        component::PubsubComponent,
-        upcast::{may_upcast, upcast},
-    },
-    consumer::{Delivery, Verdict},
-    subscription::SubscribeOptions,
-};
+use crate::{api::{component::PubsubComponent, upcast::{may_upcast, upcast}}, consumer::{Delivery, Verdict}, subscription::SubscribeOptions, AppVersion};
 use outrigger_calls::AppChannel;
 use outrigger_kernel::World;
 use outrigger_server::{
@@ -38,8 +31,8 @@ pub struct DeliveryTarget {
     pub ask_without_broker: bool,
     /// The schemas by which events are upcast.
     pub schemas: Option<Arc<outrigger_schemas::Checker>>,
-    /// The app as `id.namespace`, and its version.
-    pub instance_of: (String, String),
+    /// What a rollout divides the events by.
+pub instance_of: AppVersion,
     /// Whether another version takes the events of other systems' brokers.
     pub standby: tokio::sync::watch::Receiver<bool>,
 }

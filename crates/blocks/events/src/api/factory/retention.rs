@@ -1,5 +1,6 @@
 //! The settings of an embedded broker that say what its topics keep, and where.
 
+use outrigger_kernel::StorageName;
 use super::{Brokers, has_placeholder};
 use crate::{AnyBroker, Broker, ClaimCheck, KeepHandled};
 use outrigger_command::failure::Failure;
@@ -10,8 +11,7 @@ use std::{sync::Arc, time::Duration};
 /// What an app asks of an embedded broker. The broker outlives a reload, so it must not get these from one that is refused.
 struct BrokerChange {
     broker: Arc<Broker>,
-    /// The app's storage name.
-    app: String,
+    app: StorageName,
     group: String,
     /// Whether the group has a new name at each start.
     is_temporary: bool,
@@ -42,7 +42,7 @@ pub(super) fn embedded_broker(
     let broker = brokers.open(spec.backend, spec.name)?;
     let change = BrokerChange {
         broker: Arc::clone(&broker),
-        app: assembly.storage_name(),
+        app: assembly.typed_storage_name(),
         group: group.to_owned(),
         is_temporary: spec
             .component
@@ -70,7 +70,7 @@ pub(super) fn keep_copies(
     let Some(copies) = broker.dead_letter_store() else { return Ok(()) };
     let change = BrokerChange {
         broker: Arc::clone(copies),
-        app: assembly.storage_name(),
+        app: assembly.typed_storage_name(),
         group: String::new(),
         is_temporary: false,
         handled: KeepHandled::default(),

@@ -26,7 +26,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_calls::{AppChannel, AppProtocol, AppTarget, ChannelSettings};
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{Deadline, Wall, within, StorageName};
 use outrigger_keyspace::{Space, Stamp, memory::Memory};
 use outrigger_resilience::{Backoff, Matching, Policy, Retry};
 use outrigger_resources as resources;
@@ -71,7 +71,7 @@ impl Fixture {
         let broker =
             Broker::open(Space::new(engine, world.clone()), "broker", BrokerSettings::default());
         let mut component = PubsubComponent {
-            app: String::new(),
+            app: StorageName::default(),
             name: "broker".into(),
             broker: broker.into(),
             scopes: resources::TopicScopes::default(),
@@ -99,7 +99,7 @@ impl Fixture {
     fn changed(&self, change: impl FnOnce(&mut PubsubComponent)) -> Arc<PubsubComponent> {
         let old = &self.component;
         let mut new = PubsubComponent {
-            app: String::new(),
+            app: StorageName::default(),
             name: Arc::clone(&old.name),
             broker: old.broker.clone(),
             scopes: old.scopes.clone(),
@@ -126,7 +126,7 @@ impl Fixture {
 
     fn target(&self, app: Option<Arc<AppChannel>>) -> DeliveryTarget {
         DeliveryTarget {
-            instance_of: Default::default(),
+            instance_of: crate::AppVersion::default(),
             standby: tokio::sync::watch::channel(false).1,
             schemas: None,
             app_id: "app".into(),
