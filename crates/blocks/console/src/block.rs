@@ -66,14 +66,8 @@ impl Erasure for ConsoleBlock {
 /// Whether `secret` is a token with the role `write`. Its use is recorded.
 async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
     // Only the admin token manages tokens: one that could make others would outlive its revocation.
-    let Some(tokens) = x
-        .host
-        .part::<Tokens>()
-        .get()
-        .filter(|_| !x.matched.route.path.starts_with("console/tokens"))
-    else {
-        return false;
-    };
+    if x.matched.route.path.starts_with("console/tokens") { return false; }
+let Some(tokens) = x.host.part::<Tokens>().get() else { return false };
     let Ok(Some(token)) = tokens.check(secret, x.host.is_store_unavailable()).await else {
         return false;
     };

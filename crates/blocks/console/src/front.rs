@@ -148,7 +148,7 @@ impl Console {
             None => None,
         };
         let response = forward(host, process, request).await;
-        if let Some((space, action)) = audited.filter(|_| number.is_some()) {
+        if let Some((space, action)) = audited && number.is_some() {
             audit::record(space, number, Action { status: response.status, ..action }).await;
         }
         Ok(reply(response.status_code(), names::JSON, response.body))

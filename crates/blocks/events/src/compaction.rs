@@ -10,10 +10,7 @@
 //! newest message of each key: when a newer one crosses the floor, the older one is deleted, without a scan. The floor
 //! does not move while a group reads below it.
 
-use crate::{
-    error::StoreError,
-    tables::{Message, NEWEST, PARTITION, StoredStamp, TopicKeys, Trim, key_of, stamp_of, stamped},
-};
+use crate::{error::StoreError, tables::{Message, NEWEST, PARTITION, StoredStamp, TopicKeys, Trim, key_of, stamp_of, stamped}, writes::Deletions};
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Entry, KeyRange, Record, Snapshot, Stamp, Write};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,14 +65,14 @@ pub(crate) async fn keep_newest(
     Ok(writes)
 }
 
-/// Deletes the next retained messages of a topic that is no longer compacted. Returns whether there are more.
+/// Deletes the next retained messages of a topic that is no longer compacted.
 pub(crate) async fn end(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
     done: Stamp,
     trim: &mut Trim,
-) -> Result<(Vec<Write>, bool), StoreError> {
+) -> Result<Deletions, StoreError> {
     let range = keys.through(Stamp::default(), done.min(trim.floor.into()));
     let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
     let mut writes = Vec::new();
@@ -87,7 +84,7 @@ pub(crate) async fn end(
     let count = u64::try_from(page.entries.len()).unwrap_or(u64::MAX);
     let is_end = !page.more && done >= trim.floor.into();
     trim.newest = if is_end { 0 } else { trim.newest.saturating_sub(count) };
-    Ok((writes, page.more || trim.newest == 0))
+    Ok(Deletions { writes, has_more: page.more || trim.newest == 0 })
 }
 
 /// The key of the row that records the newest message of `key`.

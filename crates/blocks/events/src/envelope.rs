@@ -252,10 +252,10 @@ impl Names {
         envelope.set_text("topic", origin.topic);
         envelope.set_text("pubsubname", origin.broker);
         // Keep the event's own trace context: ours would take it out of its trace.
-        let traced = envelope.has("traceparent");
-        let own = envelope.text("traceparent");
-        let parent = origin.trace_parent;
-        let state = origin.trace_state;
+        let is_traced = envelope.has("traceparent");
+let parent_of_event = envelope.text("traceparent");
+let parent = if is_traced { None } else { origin.trace_parent };
+let state = if is_traced { None } else { origin.trace_state };
         let time = rfc3339(origin.time);
         let expiration = origin.expires_at.map(rfc3339);
         for (name, text) in [
@@ -264,9 +264,9 @@ impl Names {
             ("type", Some(&*self.event_type)),
             ("specversion", Some("1.0")),
             ("time", Some(&time)),
-            ("traceid", own.as_deref().or(parent.filter(|_| !traced))),
-            ("traceparent", parent.filter(|_| !traced)),
-            ("tracestate", Some(state.filter(|_| !traced).unwrap_or_default())),
+            ("traceid", parent_of_event.as_deref().or(parent)),
+            ("traceparent", parent),
+            ("tracestate", Some(state.unwrap_or_default())),
             ("baggage", origin.baggage),
             ("expiration", expiration.as_deref()),
         ] {
@@ -489,7 +489,7 @@ impl Envelope {
         let mut out = Vec::with_capacity(self.text.len() + self.members.len() * 4 + 2);
         out.push(b'{');
         for (index, (name, json)) in self.members().enumerate() {
-            out.extend((index > 0).then_some(b','));
+            if index > 0 { out.push(b','); }
             serde_json::to_writer(&mut out, name).expect("a name can be written to memory");
             out.push(b':');
             out.extend(json.as_bytes());

@@ -1,17 +1,6 @@
 //! Topics that are kept for ever, as the log of another block that refers to their messages by stamp.
 
-use crate::{
-    broker::Broker,
-    consumer::Delivery,
-    error::PublishError,
-    groups::parked::remove_parked,
-    message::NewMessage,
-    publish::Prepared,
-    tables::{
-        ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped,
-        unpack,
-    },
-};
+use crate::{broker::Broker, consumer::Delivery, error::PublishError, groups::parked::remove_parked, message::NewMessage, publish::{Prepared, PublishTime}, tables::{ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped, unpack}};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, logical, within};
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Stamp, StoreFault, Write};
@@ -48,7 +37,7 @@ impl Broker {
         let messages = messages.into_iter().map(plain).collect();
         let now = logical::stamp(world, world.wall());
         let mut prepared =
-            Prepared::new(self.name(), topic, None, messages, (now, false), |_| None)?;
+            Prepared::new(self.name(), topic, None, messages, PublishTime { now, is_behind: false }, |_| None)?;
         let writes = std::mem::take(&mut prepared.writes);
         let mut writes = prepared.finish_writes(writes, marks);
         if marks {

@@ -7,7 +7,7 @@
 mod once;
 mod prepared;
 
-pub(crate) use prepared::Prepared;
+pub(crate) use prepared::{Prepared, PublishTime};
 
 use crate::{
     claim_check::ClaimChecks,
@@ -68,7 +68,7 @@ impl Publisher {
     ) -> Result<Vec<Stamp>, PublishError> {
         let message_count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
         let dues = self.delayed.dues_with_keys(&messages);
-        let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
+        let mut prepared = self.prepare(topic, messages, deadline).await?; let announce = prepared.is_new_topic;
         if prepared.is_immediate() && !self.dispatchers.keeps(topic) {
             prepared.writes.clear();
         }
@@ -110,13 +110,13 @@ impl Publisher {
         topic: &str,
         messages: Vec<NewMessage>,
     ) -> Result<Vec<Write>, PublishError> {
-        let (mut prepared, announce) =
+        let mut prepared =
             self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
         if prepared.is_immediate() && !self.dispatchers.keeps(topic) {
             return Ok(Vec::new());
         }
         let writes = std::mem::take(&mut prepared.writes);
-        Ok(prepared.finish_writes(writes, announce))
+        Ok(prepared.finish_writes(writes, prepared.is_new_topic))
     }
 
     /// Moves delayed messages into their topics when they are due, until it is stopped.
@@ -151,16 +151,15 @@ impl Publisher {
         writes
     }
 
-    /// Encodes `messages` and uploads large payloads. Also returns whether the topic's record has to be written.
+    /// Encodes `messages` and uploads large payloads.
     async fn prepare(
         &self,
         topic: &str,
         messages: Vec<NewMessage>,
         deadline: Deadline,
-    ) -> Result<(Prepared, bool), PublishError> {
+    ) -> Result<Prepared, PublishError> {
         check_name("broker", &self.broker)?;
         let keys = self.known_topics.get(topic);
-        let announce = keys.is_none();
         let world = &**self.space.world();
         let mut threshold = self.claim_checks.threshold_bytes();
         if threshold.is_some_and(|bytes| messages.iter().any(|message| message.data.len() > bytes))
@@ -174,11 +173,11 @@ impl Publisher {
             && !Box::pin(delayed.catch_up(topic, &messages, now.wall())).await;
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
         let name = &self.broker;
-        let prepared = Prepared::new(name, topic, keys, messages, (now, is_behind), offload)?;
+        let prepared = Prepared::new(name, topic, keys, messages, PublishTime { now, is_behind }, offload)?;
         if !prepared.uploads.is_empty() {
             Box::pin(self.claim_checks.upload(&prepared.uploads, deadline)).await?;
         }
-        Ok((prepared, announce))
+        Ok(prepared)
     }
 
     async fn is_granted(&self, topic: &str, deadline: Deadline) -> Result<bool, PublishError> {

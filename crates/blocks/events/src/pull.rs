@@ -194,8 +194,8 @@ impl Puller {
     /// The message number in a receipt of this puller.
     fn number(&self, receipt: &str) -> Option<u64> {
         let (id, number) = receipt.split_at_checked(16)?;
-        let own = u64::from_str_radix(id, 16).is_ok_and(|id| id == self.id);
-        u64::from_str_radix(number, 16).ok().filter(|_| own)
+        if u64::from_str_radix(id, 16) != Ok(self.id) { return None; }
+u64::from_str_radix(number, 16).ok()
     }
 
     async fn subscription(self: &Arc<Self>) -> Result<Arc<SubscriptionHandle>, SubscribeError> {

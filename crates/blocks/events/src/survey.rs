@@ -326,9 +326,9 @@ pub(crate) async fn dead_letters(
         if is_sign(last) || end_of(snapshot, &range, Direction::Forward).await?.is_some_and(is_sign)
         {
             let scan = || Scan::new(snapshot, &STORED_MESSAGES, range.clone()).limit(LETTERS_MAX);
-            let (mut letters, is_complete) = count(scan().backward(), &broker, &topic).await?;
-            if !is_complete {
-                let mut oldest = count(scan(), &broker, &topic).await?.0;
+            let mut from_end = scan().backward();
+let mut letters = count(&mut from_end, &broker, &topic).await?;
+if from_end.has_more() { let mut oldest = count(&mut scan(), &broker, &topic).await?;
                 let group = |one: &DeadLetters| (one.namespace.clone(), one.newest.group.clone());
                 oldest.retain(|old| letters.iter().all(|new| group(new) != group(old)));
                 letters.extend(oldest);
@@ -339,12 +339,12 @@ pub(crate) async fn dead_letters(
     Ok(found)
 }
 
-/// The dead letters that `scan` finds, by group, and whether it has reached the end.
+/// The dead letters that `scan` finds, by group.
 async fn count(
-    mut scan: Scan<'_, (String, String, u32, Stamp), crate::tables::Stored>,
+    scan: &mut Scan<'_, (String, String, u32, Stamp), crate::tables::Stored>,
     broker: &str,
     topic: &str,
-) -> Result<(Vec<DeadLetters>, bool), StoreFault> {
+) -> Result<Vec<DeadLetters>, StoreFault> {
     let mut by_group = BTreeMap::new();
     while let Some(row) = scan.next().await? {
         let Ok(mut message) = Message::decode_record(row.value.0) else { continue };
@@ -372,10 +372,7 @@ async fn count(
         }
     }
     let is_complete = !scan.has_more();
-    Ok((
-        by_group.into_values().map(|one| DeadLetters { is_complete, ..one }).collect(),
-        is_complete,
-    ))
+    Ok(by_group.into_values().map(|letters| DeadLetters { is_complete, ..letters }).collect())
 }
 
 /// The first or last message of `range`. One that is damaged reads as empty.

@@ -9,7 +9,7 @@
 //! Each commit conflicts with changes to the list of groups: a group that registers concurrently either sees the
 //! messages, or their deletion was committed before it registered.
 
-use crate::{compaction, dead_letter::Notes, error::StoreError, limits::COMMIT_WITHIN, names::TAIL_GROUP, retention::{KeepHandled, Retentions}, settings::BrokerSettings, tables::{CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim, full_size, stamp_of}};
+use crate::{compaction, dead_letter::Notes, error::StoreError, limits::COMMIT_WITHIN, names::TAIL_GROUP, retention::{KeepHandled, Retentions}, settings::BrokerSettings, tables::{CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim, full_size, stamp_of}, writes::Deletions};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, whole_millis, StorageName};
 use outrigger_keyspace::{
@@ -125,8 +125,8 @@ impl Sweeper {
             let name = |entry: &Entry| Ok(TOPICS.decode_key(&entry.key)?.1);
             let topics =
                 page.entries.iter().map(name).collect::<Result<Vec<String>, StoreError>>()?;
-            let last = page.entries.last().filter(|_| page.more);
-            Ok::<_, StoreError>((topics, last.map(|last| range.after(&last.key))))
+            let rest = match page.entries.last() { Some(last) if page.more => Some(range.after(&last.key)), _ => None };
+Ok::<_, StoreError>((topics, rest))
         };
         let (topics, left) = match page.await {
             Ok(page) => page,
@@ -158,19 +158,19 @@ impl Sweeper {
         let names = (self.broker.to_string(), topic.to_owned());
         let now = space.world().wall().0;
         let before = |kept_ms| Wall(now.saturating_sub(kept_ms));
-        let limits = |one: &Retention| Limits {
-            cutoff: before(one.time_ms),
-            messages: one.messages.unwrap_or(u64::MAX),
-            bytes: one.bytes,
+        let limits = |retention: &Retention| Limits {
+            cutoff: before(retention.time_ms),
+            messages: retention.messages.unwrap_or(u64::MAX),
+            bytes: retention.bytes,
         };
-        let dead_letters = retentions.iter().filter_map(|one| one.dead_letters.as_ref());
+        let dead_letters = retentions.iter().filter_map(|retention| retention.dead_letters.as_ref());
         let kept = Retained {
-            dead_letters: dead_letters.map(|retention| (retention.group.clone(), before(retention.time_ms))).collect(),
+            dead_letters: dead_letters.map(|limit| (limit.group.clone(), before(limit.time_ms))).collect(),
             has_copies: self.settings.copies_of.is_some(),
             awaits_subscribers: self.settings.keeps_without_subscribers,
             without_groups: before(whole_millis(self.settings.retention)),
-            handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
-            newest: retentions.iter().any(|one| one.compacts(topic)),
+            handled: retentions.iter().filter(|retention| retention.time_ms > 0).map(limits).collect(),
+            newest: retentions.iter().any(|retention| retention.compacts(topic)),
         };
         loop {
             let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
@@ -202,7 +202,7 @@ struct Retained {
 impl Retained {
     /// The limit that an app has set for the dead letters of `group`. The copies of a broker all belong to one app.
     fn cutoff_for(&self, group: &str) -> Option<Wall> {
-        let limits = self.dead_letters.iter().filter(|(own, _)| self.has_copies || own == group);
+        let limits = self.dead_letters.iter().filter(|(limited, _)| self.has_copies || limited == group);
         limits.map(|(_, cutoff)| *cutoff).min()
     }
 
@@ -252,27 +252,26 @@ async fn delete_batch(
     let snapshot = space.snapshot(Level::AtLeast(tx.read_revision())).await?;
     let snapshot = &*snapshot;
     let mut trim = before;
-    let next = next(snapshot, keys, names, kept, &groups.entries, &mut trim).await;
-    let (writes, more) = next.map_err(TransactError::Refused)?;
+    let next = next_deletions(snapshot, keys, names, kept, &groups.entries, &mut trim).await;
+    let Deletions { writes, has_more } = next.map_err(TransactError::Refused)?;
     if trim != before {
         tx.making_room();
         writes.into_iter().for_each(|write| tx.write(write));
         let value = trim.encode_record();
         tx.write(Write::Put { key: keys.trim.clone(), value, expires_at: None });
     }
-    Ok(more)
+    Ok(has_more)
 }
 
-/// The writes that delete the next batch, and whether there may be more.
-async fn next(
+async fn next_deletions(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
     kept: &Retained,
     groups: &[Entry],
     trim: &mut Trim,
-) -> Result<(Vec<Write>, bool), StoreError> {
-    let Some(done) = done(snapshot, names, groups).await? else { return Ok((Vec::new(), false)) };
+) -> Result<Deletions, StoreError> {
+    let Some(done) = done(snapshot, names, groups).await? else { return Ok(Deletions::default()) };
     if trim.newest > 0 && !kept.newest {
         compaction::end(snapshot, keys, names, done, trim).await
     } else if groups.is_empty() || kept.awaits_subscribers && groups.iter().all(is_tail) {
@@ -311,22 +310,22 @@ async fn without_groups(
     kept: &Retained,
     done: Stamp,
     trim: &mut Trim,
-) -> Result<(Vec<Write>, bool), StoreError> {
+) -> Result<Deletions, StoreError> {
     let floor = Stamp::from(trim.floor);
     if done <= floor {
-        return Ok((Vec::new(), false));
+        return Ok(Deletions::default());
     }
     let range = keys.through(floor, done);
     let is_kept = |entry: &Entry| kept.keeps_unread(&entry.value.bytes);
     // Usually there is nothing to delete, and only this one row is read.
     let first = snapshot.scan(&range, 1, Direction::Forward).await?;
     if first.entries.iter().all(is_kept) {
-        return Ok((Vec::new(), false));
+        return Ok(Deletions::default());
     }
     let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
     let count = page.entries.iter().position(is_kept).unwrap_or(page.entries.len());
     let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
-    Ok((writes, page.more && count == page.entries.len()))
+    Ok(Deletions { writes, has_more: page.more && count == page.entries.len() })
 }
 
 /// The next batch of a topic whose groups have all settled the messages up to `done`.
@@ -337,12 +336,12 @@ async fn handled(
     kept: &Retained,
     done: Stamp,
     trim: &mut Trim,
-) -> Result<(Vec<Write>, bool), StoreError> {
+) -> Result<Deletions, StoreError> {
     let floor = Stamp::from(trim.floor);
     if done <= floor {
-        return Ok((Vec::new(), false));
+        return Ok(Deletions::default());
     }
-    let weighs_more = kept.handled.iter().any(|one| one.bytes.is_some())
+    let weighs_more = kept.handled.iter().any(|limits| limits.bytes.is_some())
         && weigh(snapshot, keys, done, trim).await?;
     let page = snapshot.scan(&keys.through(floor, done), DELETE_BATCH, Direction::Forward).await?;
     let mut count = page.entries.len();
@@ -363,7 +362,7 @@ async fn handled(
         count = young.unwrap_or(count).max(too_many).max(too_heavy.count()).min(count);
     }
     let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
-    Ok((writes, weighs_more || page.more && count == page.entries.len()))
+    Ok(Deletions { writes, has_more: weighs_more || page.more && count == page.entries.len() })
 }
 
 /// Adds the sizes of the next batch of settled messages to `trim`, each once. Returns whether there are more.
@@ -400,7 +399,7 @@ async fn delete_front(
     let urgent = keys.urgent_through(last);
     let any_urgent = !snapshot.scan(&urgent, 1, Direction::Forward).await?.entries.is_empty();
     let mut writes = Vec::new();
-    writes.extend(any_urgent.then_some(Write::DeleteRange { range: urgent }));
+    if any_urgent { writes.push(Write::DeleteRange { range: urgent }); }
     trim.floor = last.into();
     trim.count += u64::try_from(leaving.len()).unwrap_or(u64::MAX);
     if trim.weighed_to.is_some_and(|to| Stamp::from(to) > last) {

@@ -317,8 +317,9 @@ pub fn id(stamp: Stamp) -> String {
 #[must_use]
 pub fn parse_id(id: &str) -> Option<Stamp> {
     let (revision, index) = id.split_at_checked(16).filter(|(_, index)| index.len() == 4)?;
-    let is_hex = id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let revision = u64::from_str_radix(revision, 16).ok().filter(|_| is_hex)?;
+    // `from_str_radix` would also take a sign.
+if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) { return None; }
+let revision = u64::from_str_radix(revision, 16).ok()?;
     Some(Stamp { revision, index: u16::from_str_radix(index, 16).ok()? })
 }
 

@@ -1,4 +1,5 @@
-//! The writes that add messages to a topic, for every commit that does so: a publish, a dead letter, a copy.
+//! The writes that add messages to a topic, for every commit that does so: a publish, a dead letter, a copy. Also those that
+//! delete them.
 
 use crate::tables::{LATER, Later, REFERRERS, Referrer, Topic, TopicKeys, Urgent, blob_in_row};
 use bytes::Bytes;
@@ -73,4 +74,12 @@ pub(crate) fn referrers(writes: &[Write]) -> Vec<Write> {
         }
     }
     referrers
+}
+
+/// The writes of one commit that deletes from the front of a topic.
+#[derive(Default)]
+pub(crate) struct Deletions {
+    pub(crate) writes: Vec<Write>,
+    /// Whether another commit may find more to delete.
+    pub(crate) has_more: bool,
 }

@@ -194,7 +194,7 @@ impl Plan {
     /// A lone `*` decides only what is undecided. Other patterns overrule the traces too.
     fn apply(&mut self, choices: &[Choice]) -> Result<(), NamespaceError> {
         let mut unused = Vec::from_iter(choices.iter().filter(|choice| !choice.is_for_the_rest()));
-        for (dataset, (extent, action)) in self.datasets.iter_mut().filter(|(it, _)| is_shared(it))
+        for (dataset, (extent, action)) in self.datasets.iter_mut().filter(|(dataset, _)| is_shared(dataset))
         {
             let name = dataset.to_string();
             unused.retain(|choice| choice.closeness(&name).is_none());

@@ -63,7 +63,7 @@ impl Diagnostics for ShardsBlock {
             .load()
             .of::<ShardedComponent>()
             .iter()
-            .flat_map(|(name, it)| it.problems(name, host))
+            .flat_map(|(name, component)| component.problems(name, host))
             .collect()
     }
 }

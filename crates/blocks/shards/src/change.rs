@@ -14,11 +14,10 @@ use outrigger_state::GetError;
 
 /// By how much a shard may miss its share before a rebalancing moves keys.
 const TOLERANCE: f64 = 0.1;
-/// The most pins, and the most ranges.
-const PLACES_MAX: (usize, usize) = (1_000, 4_096);
+const PINS_MAX: usize = 1_000; const RANGES_MAX: usize = 4_096;
 const PATTERN_BYTES_MAX: usize = 256;
 
-fn known(map: &Map, name: &str) -> Result<usize, GetError> {
+fn index_of(map: &Map, name: &str) -> Result<usize, GetError> {
     map.shards
         .iter()
         .position(|shard| shard.name == name)
@@ -27,10 +26,10 @@ fn known(map: &Map, name: &str) -> Result<usize, GetError> {
 
 /// Refuses a split at a key that has nothing to do with its two shards.
 fn check_cut(map: &Map, (from, to): (&str, &str), at: Option<&str>) -> Result<(), GetError> {
-    let owner = at.map(|at| &*map.layout.range_at(at).shard).filter(|owner| ![from, to].contains(owner));
-    owner.map_or(Ok(()), |owner| {
-        Err(refused(format!("that key is in a range of {owner}, not of {from}")))
-    })
+    let Some(at) = at else { return Ok(()) };
+let owner = &*map.layout.range_at(at).shard;
+if owner == from || owner == to { return Ok(()); }
+Err(refused(format!("that key is in a range of {owner}, not of {from}")))
 }
 
 impl Sharded {
@@ -61,13 +60,8 @@ impl Sharded {
         let survey = if needs_survey { Some(self.survey(map).await?) } else { None };
         let cut = if let MapChange::Split { at, .. } = change { at.as_deref() } else { None };
         let mut units = Units::of(&map.layout, survey.as_ref().map(|survey| &survey.costs), cut);
-        match change {
-            MapChange::Add { .. }
-                if next.shards.iter().map(|shard| shard.weight).filter(|weight| *weight > 0).eq(map
-                    .shards
-                    .iter()
-                    .map(|shard| shard.weight)
-                    .filter(|weight| *weight > 0)) => {}
+        let weights = |map: &Map| -> Vec<u32> { map.shards.iter().map(|shard| shard.weight).filter(|weight| *weight > 0).collect() };
+match change { MapChange::Add { .. } if weights(&next) == weights(map) => {}
             MapChange::Add { .. } | MapChange::Remove { .. } => units.balance(&next.shards, 0.0),
             MapChange::Rebalance => units.balance(&next.shards, TOLERANCE),
             MapChange::Split { from, to, .. } => units.split((from, to), cut),
@@ -82,7 +76,7 @@ impl Sharded {
                 .chain(&mut next.layout.pins)
                 .for_each(|place| place.since = next.epoch);
         }
-        if next.layout.pins.len() > PLACES_MAX.0 || next.layout.ranges.len() > PLACES_MAX.1 {
+        if next.layout.pins.len() > PINS_MAX || next.layout.ranges.len() > RANGES_MAX {
             return Err(refused("a map has at most 1,000 pins and 4,096 ranges"));
         }
         let described = |map: &Map| {
@@ -103,9 +97,7 @@ impl Sharded {
         for taker in units.moves().into_keys().map(|(_, to)| to).chain(pinned) {
             self.check_keeps_keys(&taker).await?;
         }
-        for shard in map.shards.iter().filter(|_| changes && !is_dry_run) {
-            self.check_movable(&shard.name, map).await?;
-        }
+        if changes && !is_dry_run { for shard in &map.shards { self.check_movable(&shard.name, map).await?; } }
         let plan = plan(&next, &units, survey.as_ref(), changes);
         if changes && !is_dry_run && !self.advance(map, next).await? {
             return Err(busy());
@@ -148,8 +140,8 @@ impl Sharded {
                         pin.keys
                     )));
                 }
-                let at = known(next, shard)?;
-                (next.shards[at].weight, next.shards[at].is_leaving) = (0, true);
+                let at = index_of(next, shard)?;
+                next.shards[at].weight = 0; next.shards[at].is_leaving = true;
             }
             MapChange::Split { from, to, .. } if from == to => {
                 return Err(refused("name two shards"));
@@ -162,7 +154,7 @@ impl Sharded {
                 ));
             }
             MapChange::Split { from, to, at } => {
-                known(next, from)?;
+                index_of(next, from)?;
                 check_cut(next, (from, to), at.as_deref())?;
                 if self.listed(next, to, None)?.0.weight == 0 {
                     return Err(refused(format!(
@@ -220,7 +212,7 @@ impl Sharded {
             .settings
             .stores
             .iter()
-            .find(|(known, ..)| known == name)
+            .find(|(listed, ..)| listed == name)
             .map(|(_, weight, _)| *weight);
         let of_setting = of_setting.ok_or_else(|| {
             refused(format!("first add {name:.100} to the setting shards of every runtime"))
@@ -252,12 +244,12 @@ impl Sharded {
     /// A shard that was restored to before a move may have the only copies of the keys that have left it.
     async fn check_last_copies(&self, map: &Map) -> Result<(), GetError> {
         let mut behind = Vec::new();
-        for it in &map.shards {
-            if self.read_guard(&it.name).await?.is_none_or(|(epoch, _)| epoch < it.epoch_min) {
-                behind.push(&it.name);
+        for shard in &map.shards {
+            if self.read_guard(&shard.name).await?.is_none_or(|(epoch, _)| epoch < shard.epoch_min) {
+                behind.push(&shard.name);
             }
         }
-        for shard in behind.iter().filter(|_| behind.len() > 1) {
+        if behind.len() <= 1 { return Ok(()); } for shard in &behind {
             let owner = |key: &str| &map.layout.place(self.shard_key(key)).shard;
             if let Some(key) = self
                 .find(shard, |entry| owner(&entry.key) != *shard && behind.contains(&owner(&entry.key)))
@@ -324,8 +316,8 @@ fn plan(next: &Map, units: &Units, survey: Option<&Survey>, changes: bool) -> Sh
         let size = survey.and_then(|survey| survey.sizes.get(&member.name));
         PlannedShard {
             shard: member.name.clone(),
-            keys: size.map(|size| size.0),
-            bytes: size.map(|size| size.1),
+            keys: size.map(|size| size.keys),
+            bytes: size.map(|size| size.bytes),
             percent_before: percent(before),
             percent_after: percent(after),
         }

@@ -1,10 +1,6 @@
 //! `outrigger shard`: shows and changes the map of a sharded store.
 
-use crate::{
-    MapChange,
-    api::http::{ChangeShards, GetShards},
-    messages::{ChangeQuery, ShardQuery, ShardStatus},
-};
+use crate::{MapChange, api::http::{ChangeShards, GetShards}, messages::{ChangeQuery, ShardQuery, ShardStatus, PlannedMove}};
 use outrigger_command::{
     Commands, Context, Outcome,
     client::Client,
@@ -129,12 +125,12 @@ struct ChangeArgs {
 
 impl Commands for Command {
     async fn run(self, context: Context) -> Outcome {
-        let Self::Shard(given) = self;
-        let (how, change) = match given.command {
+        let Self::Shard(args) = self;
+        let (how, change) = match args.command {
             ShardCommand::Status { at, wait } => {
                 let client = &at.args.runtime.client(&context)?;
                 print(at.args.output.format(), &status(client, &at, &context, wait).await?);
-                wait.then(|| output::note("No keys are moving."));
+                if wait { output::note("No keys are moving."); }
                 return Ok(ExitCode::SUCCESS);
             }
             ShardCommand::Where { at, key } => {
@@ -183,9 +179,7 @@ impl Commands for Command {
                 &columns.into_iter().chain(shares).collect::<Vec<_>>(),
                 &plan.shards,
             );
-            for it in &plan.moves {
-                let share = it.percent.map_or("keys".to_owned(), |percent| format!("{percent} %"));
-                output::line(&format!("{share} from {} to {}", it.from, it.to));
+            for PlannedMove { from, to, percent } in &plan.moves { let share = percent.map_or("keys".to_owned(), |percent| format!("{percent} %")); output::line(&format!("{share} from {from} to {to}"));
             }
         } else {
             output::document(format, &plan);
@@ -206,13 +200,13 @@ async fn status(
     context: &Context,
     waits: bool,
 ) -> Result<ShardStatus, Failure> {
-    let mut told = String::new();
+    let mut last_line = String::new();
     loop {
         let status = match GetShards::call(client, [&at.store]).send("the shards").await {
-            Err(failure) if failure.exit() == Exit::Timeout && !told.is_empty() => {
+            Err(failure) if failure.exit() == Exit::Timeout && !last_line.is_empty() => {
                 let failure =
                     Failure::new(failure.code(), Exit::Timeout, "the keys have not moved in time")
-                        .why(told);
+                        .why(last_line);
                 return Err(failure.help(
                     "they go on moving; wait with outrigger shard status --wait --timeout 1h",
                 ));
@@ -222,9 +216,9 @@ async fn status(
         let line = progress(&status);
         if line.is_empty() || !waits {
             return Ok(status);
-        } else if line != told {
+        } else if line != last_line {
             output::note(&line);
-            told = line;
+            last_line = line;
         }
         context.world.sleep(PAUSE).await;
     }
@@ -234,7 +228,7 @@ async fn status(
 fn progress(status: &ShardStatus) -> String {
     let Some(moving) = &status.moving else { return String::new() };
     match status.shards.iter().find(|shard| !["ready", "leaving", "not added"].contains(&&*shard.state)) {
-        Some(it) => format!("the move waits for {}: {}", it.shard, it.state),
+        Some(shard) => format!("the move waits for {}: {}", shard.shard, shard.state),
         None if let Some(why) = &moving.failure => format!("the move is held up: {why}"),
         None if moving.shard.is_empty() => format!("{} ...", moving.step),
         None => format!(
@@ -265,9 +259,7 @@ fn print(format: OutputFormat, status: &ShardStatus) {
         output::line("");
         output::rows(format, &[Column(title, "keys"), Column("SHARD", "shard")], places);
     }
-    for it in status.shards.iter().filter_map(|shard| Some((&shard.shard, shard.warning.as_ref()?))) {
-        output::note(&format!("{} may lose keys: {}", it.0, it.1));
-    }
+    for shard in &status.shards { if let Some(warning) = &shard.warning { output::note(&format!("{} may lose keys: {warning}", shard.shard)); } }
     if status.moving.is_some() {
         output::note(&progress(status));
     }

@@ -41,7 +41,7 @@ impl ShardedComponent {
         let store = Arc::clone(&self.store);
         let name = name.to_owned();
         let stop = CancellationToken::new();
-        let own = Arc::downgrade(host);
+        let weak_host = Arc::downgrade(host);
         let guard = stop.clone().drop_guard();
         let held = held_store(host).cloned();
         let working = async move {
@@ -57,7 +57,7 @@ impl ShardedComponent {
                 () = stop.cancelled() => {}
                 never = moving => match never {},
                 never = store.watch_eviction() => match never {},
-                () = measure(&store, &name, own) => {}
+                () = measure(&store, &name, weak_host) => {}
             }
         };
         drop(host.world.spawn("shard mover", Box::pin(working)));
@@ -67,7 +67,7 @@ impl ShardedComponent {
     pub(crate) fn problems(&self, name: &str, host: &Host) -> Vec<ListedProblem> {
         let store = &self.store;
         let app = host.typed_storage_name();
-        let mut all = Vec::new();
+        let mut problems = Vec::new();
         let problem = |severity, kind, what: String| {
             ListedProblem::new(severity, kind, &app, what)
                 .next(command_line("shard status", &[name], Some(app.as_str())))
@@ -77,13 +77,13 @@ impl ShardedComponent {
             store.trouble.lock().lasting(host.world.wall())
         {
             let what = format!("a shard of {name} cannot be used, and no keys can move");
-            all.push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));
+            problems.push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));
         }
         for (shard, why) in store.evicting() {
             let what = format!("the shard {shard} of {name} may lose keys");
-            all.push(problem(Severity::Error, "shard-evicts", what).cause(why));
+            problems.push(problem(Severity::Error, "shard-evicts", what).cause(why));
         }
-        let Some(map) = store.known_map() else { return all };
+        let Some(map) = store.known_map() else { return problems };
         let is_mapped = |keys: &str, shard: &str| {
             map.layout.pins.iter().any(|pin| pin.keys == keys && pin.shard == shard)
         };
@@ -93,17 +93,13 @@ impl ShardedComponent {
             .iter()
             .filter(|(keys, shard)| !is_mapped(keys, shard))
             .map(|(keys, shard)| format!("the pin {keys}={shard}"));
-        let lacking: Vec<_> = pins
-            .chain(
-                (store.settings.strategy != map.layout.strategy).then(|| "its strategy".to_owned()),
-            )
-            .collect();
+        let mut lacking: Vec<_> = pins.collect(); if store.settings.strategy != map.layout.strategy { lacking.push("its strategy".to_owned()); }
         if !lacking.is_empty() {
             let cause = format!(
                 "the file gives only the first map, and this is not in force: {}",
                 lacking.join(", ")
             );
-            all.push(
+            problems.push(
                 problem(
                     Severity::Warning,
                     "shard-map-differs",
@@ -112,7 +108,7 @@ impl ShardedComponent {
                 .cause(cause),
             );
         }
-        all
+        problems
     }
 }
 

@@ -33,36 +33,33 @@ impl Sharded {
     /// Reads all guards, and returns whether there is a map. It fails only if it finds none.
     async fn look(&self, timeout: Duration) -> Result<bool, GetError> {
         let names = self.settings.stores.iter().map(|(name, ..)| name);
-        let all =
-            join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
-        self.check_one_map(&all).await?;
-        let all: Vec<_> = names
-            .zip(all)
-            .map(|(name, found)| found?.map(|guard| self.learn(name, guard)).transpose())
+        let replies = join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
+        self.check_one_map(&replies).await?;
+        let guards: Vec<_> = names.zip(replies).map(|(name, reply)| reply?.map(|guard| self.learn(name, guard)).transpose())
             .collect();
         if self.known_map().is_some() {
             Ok(true)
         } else {
-            all.into_iter().collect::<Result<Vec<_>, _>>().map(|_| false)
+            guards.into_iter().collect::<Result<Vec<_>, _>>().map(|_| false)
         }
     }
 
-    /// A start with a wrong file may have made a second map, or one without the store that has the keys. `found` has what each
+    /// A start with a wrong file may have made a second map, or one without the store that has the keys. `replies` has what each
     /// store of the settings has answered.
     async fn check_one_map(
         &self,
-        found: &[Result<Option<(Map, String)>, GetError>],
+        replies: &[Result<Option<(Map, String)>, GetError>],
     ) -> Result<(), GetError> {
         let stores = &self.settings.stores;
         let key = &self.guard_key;
         let mut maps = stores
             .iter()
-            .zip(found)
-            .filter_map(|((name, ..), it)| Some((name, &it.as_ref().ok()?.as_ref()?.0)));
+            .zip(replies)
+            .filter_map(|((name, ..), reply)| Some((name, &reply.as_ref().ok()?.as_ref()?.0)));
         let (Some((name, map)), first) = (maps.next(), &stores[0].0) else { return Ok(()) };
         let why = match maps.find(|(_, other)| other.id != map.id) {
             Some((other, _)) => format!("{name} and {other} have different maps"),
-            None if matches!(found[0], Ok(None))
+            None if matches!(replies[0], Ok(None))
                 && map.shard(first).is_none()
                 && !self.is_empty(first).await? =>
             {
@@ -87,25 +84,7 @@ impl Sharded {
             )));
         }
         let is_adopted = !self.is_empty(first).await?;
-        if let Some((name, store)) = self.settings.former.as_ref().filter(|_| !is_adopted)
-            && has_values(store, &self.prefix.0).await?
-        {
-            return Err(unusable(format!(
-                "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
-            )));
-        }
-        for (name, ..) in stores.iter().skip(1).filter(|_| !is_adopted) {
-            // Another runtime may have made the map meanwhile.
-            if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {
-                return Err(unusable(format!(
-                    "{name} has keys of the app, which only the first shard may have"
-                )));
-            }
-        }
-        for (name, ..) in stores.iter().filter(|_| !is_adopted) {
-            self.check_keeps_keys(name).await.map_err(|why| unusable(why.to_string()))?;
-        }
-        if is_adopted && !pins.is_empty() {
+        if !is_adopted { self.check_fresh_start().await?; } else if !pins.is_empty() {
             tracing::warn!(
                 "{first} keeps all its keys, so the setting pins has no effect: make each pin with outrigger shard pin"
             );
@@ -124,7 +103,7 @@ impl Sharded {
             since: 0,
         };
         let pins =
-            pins.iter().filter(|_| !is_adopted).map(|(keys, shard)| place(keys, shard)).collect();
+            if is_adopted { Vec::new() } else { pins.iter().map(|(keys, shard)| place(keys, shard)).collect() };
         let mut layout =
             Layout { version: 0, strategy: *strategy, ranges: vec![place("", first)], pins };
         let mut units = Units::of(&layout, None, None);
@@ -144,7 +123,25 @@ impl Sharded {
         self.put(first, None, &map).await.map(drop)
     }
 
-    /// The newest map that this runtime has seen.
+    /// With an empty first shard, no other place may have keys of the app, and all shards must keep theirs.
+async fn check_fresh_start(&self) -> Result<(), GetError> {
+let stores = &self.settings.stores;
+let (first, ..) = &stores[0];
+if let Some((name, store)) = &self.settings.former && has_values(store, &self.prefix.0).await? {
+return Err(unusable(format!(
+                "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
+            )));
+}
+for (name, ..) in &stores[1..] {
+// Another runtime may have made the map meanwhile.
+if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {
+return Err(unusable(format!("{name} has keys of the app, which only the first shard may have")));
+} }
+for (name, ..) in stores { self.check_keeps_keys(name).await.map_err(|why| unusable(why.to_string()))?; }
+Ok(())
+}
+
+/// The newest map that this runtime has seen.
     pub(crate) async fn map(&self) -> Result<Arc<Map>, GetError> {
         match self.known_map().filter(|map| !matches!(map.phase, Phase::Joining)) {
             Some(map) => Ok(map),

@@ -94,8 +94,7 @@ impl Sharded {
             let next_pass =
                 (pass == FIRST_PASS).then(|| format!("{}{SECOND_PASS}", map.layout.version));
             let Some(guard) = self.guard(shard, map).await? else { continue };
-            let page =
-                self.store(shard)?.list(&prefix, inner.filter(|_| shard == name), limit).await?;
+            let token = if shard == name { inner } else { None }; let page = self.store(shard)?.list(&prefix, token, limit).await?;
             let entries = self.current(map, shard, pass, page.entries).await?;
             if self.confirmed(shard, map).await? != Some(guard) {
                 continue;

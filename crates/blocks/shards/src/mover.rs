@@ -16,8 +16,10 @@ use std::{collections::{BTreeMap, BTreeSet}, convert::Infallible, time::Duration
 
 /// The pause between two looks at the shards.
 const POLL: Duration = Duration::from_secs(1);
-/// How often a mover stores its progress, and after how long a silence another takes over.
-const REPORTS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// How often a mover stores its progress.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// After how long a silence another mover takes over.
+const TAKEOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// How far the work of one map has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +34,13 @@ pub(crate) struct Progress {
     pub(crate) handled: u64,
     /// Why the last attempt has failed, until another handles a key.
     pub(crate) failure: Option<String>,
+}
+
+/// The stored progress as a mover has last read it.
+struct SeenProgress {
+progress: Option<Progress>,
+/// Since when it is the same.
+since: Mono,
 }
 
 /// One mover's work for one map. A step returns `None` when that has passed to another mover, or to another map.
@@ -49,8 +58,8 @@ impl Sharded {
 
     /// The stored progress of the work of `map`.
     pub(crate) async fn progress(&self, map: &Map) -> Result<Option<Progress>, GetError> {
-        let found = self.store(&map.shards[0].name)?.get(&self.progress_key()).await?;
-        Ok(found
+        let stored = self.store(&map.shards[0].name)?.get(&self.progress_key()).await?;
+        Ok(stored
             .and_then(|item| serde_json::from_slice::<Progress>(&item.data).ok())
             .filter(|progress| progress.epoch == map.epoch))
     }
@@ -58,7 +67,7 @@ impl Sharded {
     /// Follows the map, and moves keys whenever it says so and no other runtime does.
     pub async fn keep_moving(&self) -> Infallible {
         let mover = self.world.random() >> 11;
-        let mut seen = (None, self.world.mono());
+        let mut seen = SeenProgress { progress: None, since: self.world.mono() };
         loop {
             let began = self.world.wall();
             let result = Box::pin(self.work(mover, &mut seen)).await;
@@ -75,20 +84,20 @@ impl Sharded {
         }
     }
 
-    /// Returns whether it has brought on the next phase. `seen` is the progress of others, and since when it is the same.
+    /// Returns whether it has brought on the next phase.
     async fn work(
         &self,
         mover: u64,
-        seen: &mut (Option<Progress>, Mono),
+        seen: &mut SeenProgress,
     ) -> Result<bool, GetError> {
         let map = &*self.map().await?;
-        let all = join_all(
+        let guards = join_all(
             map.shards
                 .iter()
                 .map(|shard| self.in_time(TIMEOUT, &shard.name, self.confirmed(&shard.name, map))),
         )
         .await;
-        if all.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&None) {
+        if guards.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&None) {
             return Ok(true);
         }
         let (shards, next) = match &map.phase {
@@ -110,11 +119,11 @@ impl Sharded {
             }
         };
         let stored = self.progress(map).await?;
-        if stored != seen.0 {
-            *seen = (stored.clone(), self.world.mono());
+        if stored != seen.progress {
+            *seen = SeenProgress { progress: stored.clone(), since: self.world.mono() };
         }
         if stored.as_ref().is_some_and(|progress| progress.mover != mover)
-            && self.world.mono().since(seen.1) < REPORTS.1
+            && self.world.mono().since(seen.since) < TAKEOVER_AFTER
         {
             return Ok(false);
         }
@@ -141,7 +150,7 @@ impl Run<'_> {
         self.save().await?;
         for shard in shards.range(self.progress.shard.clone()..) {
             if self.progress.shard != *shard {
-                (self.progress.shard, self.progress.after) = (shard.clone(), None);
+                self.progress.shard.clone_from(shard); self.progress.after = None;
             }
             // The token of a store may not outlast its restart, so only a whole pass that finds nothing to do counts.
             loop {
@@ -184,11 +193,10 @@ impl Run<'_> {
             let Some(count) = store.in_time(2 * TIMEOUT, "a shard", work).await? else {
                 return Ok(None);
             };
-            (handled, after) = (handled + count, page.next);
-            self.progress.failure.take_if(|_| count > 0);
-            self.progress.handled += if is_of_markers { 0 } else { count };
-            self.progress.after = after.clone().filter(|_| !is_of_markers);
-            if store.world.mono().since(self.reported) >= REPORTS.0 {
+            handled += count; after = page.next;
+if count > 0 { self.progress.failure = None; }
+if is_of_markers { self.progress.after = None; } else { self.progress.handled += count; self.progress.after.clone_from(&after); }
+            if store.world.mono().since(self.reported) >= REPORT_INTERVAL {
                 if store.progress(self.map).await?.is_none_or(|progress| progress.mover != self.progress.mover)
                 {
                     return Ok(None);
@@ -245,12 +253,8 @@ impl Run<'_> {
         let (true, Some(guard)) = (store.spread(map).await?, store.guard(shard, map).await?) else {
             return Ok(None);
         };
-        Ok((count == 0
-            || store
-                .commit((shard, &guard), changes, store.deadline())
-                .await
-                .map_err(unwritten)?)
-        .then_some(count))
+        if count > 0 && !store.commit((shard, &guard), changes, store.deadline()).await.map_err(unwritten)? { return Ok(None); }
+Ok(Some(count))
     }
 
     async fn save(&mut self) -> Result<(), GetError> {

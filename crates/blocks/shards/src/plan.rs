@@ -59,7 +59,7 @@ impl Units {
     }
 
     fn cost(&self, is_counted: impl Fn(&Unit) -> bool) -> f64 {
-        self.0.iter().filter(|unit| is_counted(unit)).fold(0.0, |sum, it| sum + it.cost)
+        self.0.iter().filter(|unit| is_counted(unit)).fold(0.0, |sum, unit| sum + unit.cost)
     }
 
     /// The share of all costs that a shard has now, and the one that it is to have.

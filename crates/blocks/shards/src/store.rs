@@ -133,14 +133,12 @@ impl Sharded {
         }
         // Until keys have moved, runtimes may still use the store directly, and know an inbox id only by its old key.
         let is_shared = map.adopted_at_ms > 0 && map.layout.version == 0;
-        let twin = changes.iter().filter(|_| is_shared).find_map(|change| match change {
+        let twin_of = |change: &Change| match change {
             Change::Set(set) => Some((
                 set.key.clone(),
                 Set { key: self.old_key(&set.key)?.to_owned(), ..set.clone() },
             )),
-            _ => None,
-        });
-        changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
+            _ => None, }; let twin = if is_shared { changes.iter().find_map(twin_of) } else { None }; changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
         match (self.commit((shard, &guard), changes, deadline).await, twin) {
             (Err(ApplyError::EtagMismatch { key }), Some((id, old))) if key == old.key => {
                 Err(ApplyError::EtagMismatch { key: id })

@@ -150,8 +150,7 @@ fn conflicts(format: OutputFormat, all: &[SiteConflict]) {
     let rows = all.iter().flat_map(|conflict| {
         let key =
             conflict.field.iter().fold(conflict.key.clone(), |key, field| format!("{key}/{field}"));
-        conflict.versions.iter().enumerate().map(move |(at, it)| {
-            Json::of(it).with("key", Json::of(&key)).with("read", Json::of(&(at == 0)))
+        conflict.versions.iter().enumerate().map(move |(at, version)| { Json::of(version).with("key", Json::of(&key)).with("read", Json::of(&(at == 0)))
         })
     });
     let columns = [

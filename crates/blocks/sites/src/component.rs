@@ -35,7 +35,7 @@ pub struct ReplicatedComponent {
 impl Component for ReplicatedComponent {
     fn keep(&mut self, old: &Self) {
         if self.whole == old.whole {
-            (self.shared, self.running) = (Arc::clone(&old.shared), Arc::clone(&old.running));
+            self.shared = Arc::clone(&old.shared); self.running = Arc::clone(&old.running);
         }
     }
 }
@@ -87,21 +87,21 @@ impl Shared {
         let store = &self.site.settings.store;
         self.warn_of_former_keys().await;
         let links = |slot: Slot| {
-            let own = Arc::clone(&self);
+            let shared = Arc::clone(&self);
             async move {
                 let working = async {
-                    futures_util::join!(own.network.connect(&own.site), own.site.keep_up())
+                    futures_util::join!(shared.network.connect(&shared.site), shared.site.keep_up())
                 };
                 slot.draining.run_until_cancelled(Box::pin(working)).await;
             }
         };
         let announcements = |slot: Slot| {
-            let own = Arc::clone(&self);
+            let shared = Arc::clone(&self);
             let host = Weak::clone(&host);
             async move {
-                let Some(topic) = &own.conflict_topic else { return };
+                let Some(topic) = &shared.conflict_topic else { return };
                 slot.draining
-                    .run_until_cancelled(Box::pin(own.site.announce(&host, &own.prefix, topic)))
+                    .run_until_cancelled(Box::pin(shared.site.announce(&host, &shared.prefix, topic)))
                     .await;
             }
         };
@@ -120,11 +120,11 @@ impl Shared {
             site.space.while_held().await;
             self.network.listen(site).await
         };
-        let own = async { futures_util::join!(answering, self.watch(&host), self.compare(&slots)) };
+        let in_every_runtime = async { futures_util::join!(answering, self.watch(&host), self.compare(&slots)) };
         futures_util::join!(
             Box::pin(slots.run(self.stop.cancelled(), links)),
             Box::pin(announcing),
-            self.stop.run_until_cancelled(Box::pin(own))
+            self.stop.run_until_cancelled(Box::pin(in_every_runtime))
         );
         self.stopped.cancel();
     }
@@ -152,13 +152,13 @@ impl Shared {
         let peers: BTreeSet<_> = settings.peers.iter().collect();
         let hash = format!("{peers:?}")
             .bytes()
-            .fold(0_u64, |hash, it| hash.wrapping_mul(131).wrapping_add(it.into()));
+            .fold(0_u64, |hash, byte| hash.wrapping_mul(131).wrapping_add(byte.into()));
         format!("{:.100} {hash:x}", settings.site)
     }
 
     /// Notes whether another runtime has other settings for the same data. Any of them may be the one that makes the connections.
     async fn compare(&self, slots: &Slots) -> Infallible {
-        let own = self.topology();
+        let topology = self.topology();
         let store = &self.site.settings.store;
         let site = &self.site.settings.site;
         loop {
@@ -166,16 +166,16 @@ impl Shared {
             let others = members
                 .iter()
                 .filter_map(|member| Some(member.name.split_once(' ')?.1))
-                .filter(|settings| *settings != own);
-            let found = others.filter_map(|settings| settings.split(' ').next()).max_by_key(|other| other != site).map(|other| match other == site {
+                .filter(|settings| *settings != topology);
+            let disagreement = others.filter_map(|settings| settings.split(' ').next()).max_by_key(|other| other != site).map(|other| match other == site {
                 true => format!("another runtime has other peers for {store}, and only one list is used"),
                 false => format!("another runtime calls this site {other} for {store}; both have the same data, writer and resets"),
             });
-            let known = std::mem::replace(
+            let before = std::mem::replace(
                 &mut *self.disagreement.lock(),
-                found.clone(),
+                disagreement.clone(),
             );
-            if let Some(what) = found.filter(|mismatch| known.as_ref() != Some(mismatch)) {
+            if let Some(what) = disagreement.filter(|mismatch| before.as_ref() != Some(mismatch)) {
                 tracing::warn!(target: "outrigger_sites::block", "{what}");
             }
             self.site.world().sleep(STARTUP_GRACE / 3).await;
@@ -197,11 +197,8 @@ impl Shared {
         let store = &*self.site.settings.store;
         let app = host.typed_storage_name();
         let status = self.status.lock();
-        let peers = status
-            .iter()
-            .flat_map(|status| &status.peers)
-            .filter(|_| host.world.mono().since(self.started) >= STARTUP_GRACE);
-        let problems = peers.filter_map(|peer| {
+        let peers = match &*status { Some(status) if host.world.mono().since(self.started) >= STARTUP_GRACE => &status.peers[..], _ => &[] };
+let problems = peers.iter().filter_map(|peer| {
             let problem = match (&peer.cause, Duration::from_millis(peer.lag_ms)) {
                 (Some(cause), _) => {
                     let what = format!("{store} is cut off from the site {}", peer.site);

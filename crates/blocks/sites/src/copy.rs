@@ -7,14 +7,7 @@
 //!    dot and lacks it.
 //! 4. The vectors are joined.
 
-use crate::{
-    Link, Row, Site, SiteError,
-    link::{Body, Versions, unexpected},
-    log::BATCH,
-    site::{Step, View, abort, rolled_back},
-    tables::{Copying, Entry, Floor, STAGED, Stored, VERSIONS},
-    vector::Origin,
-};
+use crate::{Link, Row, Site, SiteError, link::{Body, Versions, unexpected}, log::{BATCH_BYTES, BATCH_ENTRIES_MAX, LogPage}, site::{Step, View, abort, rolled_back, rest_after}, tables::{Copying, Entry, Floor, STAGED, Stored, VERSIONS}, vector::Origin};
 use outrigger_kernel::{Wall, logical};
 use outrigger_keyspace::{Direction, Record, Tx, Write};
 use outrigger_work::planted::Bug;
@@ -49,9 +42,9 @@ impl Site {
         link.send(Body::Copy(true)).await?;
         while let Some(range) = &rest {
             let page = self
-                .run(|tx, _| async move { Ok(tx.scan(range, BATCH.0, Direction::Forward).await?) })
+                .run(|tx, _| async move { Ok(tx.scan(range, BATCH_ENTRIES_MAX, Direction::Forward).await?) })
                 .await?;
-            rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
+            rest = rest_after(range, &page);
             let mut sent = Versions::default();
             for row in page.entries {
                 let (_, kind, key, member, _) = VERSIONS.decode_key(&row.key)?;
@@ -67,9 +60,9 @@ impl Site {
         while has_more {
             let span = (position, Some(end.position.stamp()));
             let batch;
-            (batch, has_more) = self
+            LogPage { batch, has_more } = self
                 .run(|tx, view| async move {
-                    view.expect(id).and(self.read_log(&tx, id, span, BATCH.1).await)
+                    view.expect(id).and(self.read_log(&tx, id, span, BATCH_BYTES).await)
                 })
                 .await?;
             if batch.entries.iter().any(|entry| entry.jump.is_some()) {
@@ -139,10 +132,10 @@ impl Site {
         copy.at_ms = now.0;
         match body {
             Body::Versions(Versions { rows, versions }) => {
-                for (row, it) in rows.iter().zip(versions) {
-                    let key = self.key(&STAGED, row, it.origin.id);
-                    let expires_at = it.content.expires_at_ms.map(Wall);
-                    tx.write(Write::Put { key, value: it.encode_record(), expires_at });
+                for (row, version) in rows.iter().zip(versions) {
+                    let key = self.key(&STAGED, row, version.origin.id);
+                    let expires_at = version.content.expires_at_ms.map(Wall);
+                    tx.write(Write::Put { key, value: version.encode_record(), expires_at });
                 }
             }
             Body::Entries(batch) => {
@@ -180,7 +173,7 @@ impl Site {
     pub(crate) async fn merge(&self) -> Result<(), SiteError> {
         loop {
             // In a transaction of its own, since a scan conflicts with every write in its range.
-            let found = self.run(|tx, view| async move {
+            let next_rows = self.run(|tx, view| async move {
                 let Some(copy) = view.state.copy.filter(|copy| copy.merging.is_some()) else {
                     return Ok(None);
                 };
@@ -188,16 +181,14 @@ impl Site {
                 let mut last = None::<Row>;
                 for table in [&VERSIONS, &STAGED] {
                     let range = self.after(table, table.range(&self.name), copy.merged.as_ref());
-                    let (some, has_more) = self.scan(&tx, table, &range, MERGED_AT_ONCE).await?;
-                    last = last.into_iter().chain(some.last().filter(|_| has_more).cloned()).min();
-                    rows.extend(some);
+                    let page = self.scan(&tx, table, &range, MERGED_AT_ONCE).await?; last = last.into_iter().chain(page.next).min(); rows.extend(page.rows);
                 }
                 rows.retain(|row| last.as_ref().is_none_or(|last| row <= last));
                 rows.sort();
                 rows.dedup();
                 Ok(Some((copy, rows, last)))
             });
-            let Some((copy, rows, last)) = &found.await? else { return Ok(()) };
+            let Some((copy, rows, last)) = &next_rows.await? else { return Ok(()) };
             self.run(|tx, view| self.merge_rows(tx, view, copy, (rows, last.as_ref()))).await?;
         }
     }
@@ -216,27 +207,27 @@ impl Site {
         let origins = &view.origins();
         let is_union = Bug::MergeAsUnion.is_planted();
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
-        let mut own = self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), origins).await?;
+        let mut local = self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), origins).await?;
         for row in rows {
             let is_staged = |version: &Stored| staged.of(row).any(|other| other.origin == version.origin);
-            let replaced = own
+            let replaced = local
                 .of(row)
                 .filter(|version| theirs.vector.covers(&version.origin) && !is_staged(version) && !is_union);
             replaced
                 .map(|version| version.origin.id)
                 .collect::<Vec<_>>()
                 .into_iter()
-                .for_each(|id| own.remove(row, id));
-            let is_known = own.of(row).next().is_some();
+                .for_each(|id| local.remove(row, id));
+            let is_known = local.of(row).next().is_some();
             let new: Vec<_> = staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();
-            new.iter().for_each(|version| own.insert(row, version.origin.clone(), version.content.clone()));
+            new.iter().for_each(|version| local.insert(row, version.origin.clone(), version.content.clone()));
             if is_known && !new.is_empty() {
-                own.check(row);
+                local.check(row);
             }
         }
-        own.write(&tx, Some(view.id)).await?;
+        local.write(&tx, Some(view.id)).await?;
         let mut state = view.state;
-        state.conflicts += own.report(&tx);
+        state.conflicts += local.report(&tx);
         state.copy = last.map(|last| Copying { merged: Some(last.clone()), ..copy.clone() });
         if last.is_none() {
             state.applied.join(&theirs.vector);

@@ -3,8 +3,8 @@
 use crate::{
     Link, Message, Row, Site, SiteError, Vector,
     link::{Body, Entries, Hello, unexpected},
-    log::BATCH,
-    serve::NOTED_EVERY,
+    log::{BATCH_BYTES, BATCH_ENTRIES_MAX},
+    serve::NOTE_INTERVAL_MAX,
     site::{Step, View, abort, rolled_back},
     tables::{Floor, STATE, State, VERSIONS},
 };
@@ -53,8 +53,8 @@ impl Site {
         let mut heard = None::<Mono>;
         loop {
             let Body::Entries(mut batch) = link.receive().await? else { return Err(unexpected()) };
-            while batch.entries.len() < BATCH.0
-                && batch.encoded_len() < BATCH.1
+            while batch.entries.len() < BATCH_ENTRIES_MAX
+                && batch.encoded_len() < BATCH_BYTES
                 && let Some(body) = link.arrived()?
             {
                 let Body::Entries(Entries { entries, position }) = body else {
@@ -63,7 +63,7 @@ impl Site {
                 batch.entries.extend(entries);
                 batch.position = position;
             }
-            if heard.is_some_and(|at| world.mono().since(at) >= NOTED_EVERY.1) {
+            if heard.is_some_and(|at| world.mono().since(at) >= NOTE_INTERVAL_MAX) {
                 self.check_alone(peer).await?;
             }
             let vector = loop {
@@ -80,7 +80,7 @@ impl Site {
                     }
                 }
             };
-            if heard.is_none_or(|at| world.mono().since(at) >= NOTED_EVERY.1) {
+            if heard.is_none_or(|at| world.mono().since(at) >= NOTE_INTERVAL_MAX) {
                 self.note_heard(&peer.site).await?;
                 heard = Some(world.mono());
             }
@@ -199,7 +199,7 @@ impl Site {
             let now = wanted
                 .revisions
                 .iter()
-                .map(|(id, it)| u128::from(it.saturating_sub(view.vector.get(*id))))
+                .map(|(id, revision)| u128::from(revision.saturating_sub(view.vector.get(*id))))
                 .sum();
             if now == 0 || view.is_merging() {
                 return Ok(true);

@@ -10,18 +10,23 @@ use bytes::Bytes;
 use outrigger_keyspace::{Direction, Record, Stamp, Tx, Write};
 use prost::Message;
 
-/// The most entries of one message, and the size after which it ends.
-pub(crate) const BATCH: (usize, usize) = (256, 1 << 20);
+/// The most entries of one message.
+pub(crate) const BATCH_ENTRIES_MAX: usize = 256;
+/// The size after which a message ends.
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
+
+/// What one read of the log returns.
+pub(crate) struct LogPage { pub(crate) batch: Entries, pub(crate) has_more: bool }
 
 impl Site {
-    /// The entries after `position`, up to `end`, and whether there are more. What is trimmed comes as a jump.
+    /// The entries after `position`, up to `end`. What is trimmed comes as a jump.
     pub(crate) async fn read_log(
         &self,
         tx: &Tx,
         id: u64,
         (mut position, end): (Position, Option<Stamp>),
         bytes_max: usize,
-    ) -> Step<(Entries, bool)> {
+    ) -> Step<LogPage> {
         let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default();
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -31,20 +36,19 @@ impl Site {
         }
         position.site = id;
         let page = tx
-            .scan(&LOG.range_after(&self.name, position.stamp()), BATCH.0, Direction::Forward)
+            .scan(&LOG.range_after(&self.name, position.stamp()), BATCH_ENTRIES_MAX, Direction::Forward)
             .await?;
         for row in page.entries {
             let (_, at) = LOG.decode_key(&row.key)?;
             let entry = LOG.decode(row.value.bytes)?;
             let is_past_end = end.is_some_and(|end| at > end);
             if is_past_end || bytes > bytes_max {
-                return Ok((Entries { entries, position }, !is_past_end));
+                return Ok(LogPage { batch: Entries { entries, position }, has_more: !is_past_end });
             }
-            (position, bytes) =
-                (Position::of(id, at, entry.origin.stamp), bytes + entry.encoded_len());
+            position = Position::of(id, at, entry.origin.stamp); bytes += entry.encoded_len();
             entries.push(Entry { origin: entry.origin.stored_at(at.revision), ..entry });
         }
-        Ok((Entries { entries, position }, page.more))
+        Ok(LogPage { batch: Entries { entries, position }, has_more: page.more })
     }
 
     /// The end of the log.

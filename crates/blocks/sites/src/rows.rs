@@ -69,11 +69,19 @@ pub(crate) fn subtotal(version: &Stored) -> i64 {
     serde_json::from_slice(&version.content.data).unwrap_or(0)
 }
 
+/// What one scan of a table returns.
+#[derive(Default)]
+pub(crate) struct RowPage {
+pub(crate) rows: Vec<Row>,
+/// The last of them, if more may follow.
+pub(crate) next: Option<Row>,
+}
+
 /// The versions of some rows at the snapshot of a transaction, by site id, with the changes that the transaction has made.
 pub(crate) struct Rows<'a> {
     site: &'a Site,
     table: &'static Versions,
-    all: BTreeMap<Row, BTreeMap<u64, Stored>>,
+    versions: BTreeMap<Row, BTreeMap<u64, Stored>>,
     changed: BTreeSet<(Row, u64)>,
     conflicts: Vec<Conflict>,
 }
@@ -95,30 +103,30 @@ impl Site {
             .iter()
             .flat_map(|row| origins.iter().map(move |id| self.key(table, row, *id)))
             .collect();
-        let mut found = try_join_all(keys.iter().map(|key| tx.peek_raw(key))).await?.into_iter();
-        let mut all = BTreeMap::new();
+        let mut values = try_join_all(keys.iter().map(|key| tx.peek_raw(key))).await?.into_iter();
+        let mut by_row = BTreeMap::new();
         for row in rows {
             let mut versions = BTreeMap::new();
-            for value in found.by_ref().take(origins.len()).flatten() {
+            for value in values.by_ref().take(origins.len()).flatten() {
                 let Stored { origin, content } = table.decode(value.bytes)?;
                 versions.insert(
                     origin.id,
                     Stored { origin: origin.stored_at(value.revision), content },
                 );
             }
-            all.insert(row, versions);
+            by_row.insert(row, versions);
         }
-        Ok(Rows { site: self, table, all, changed: BTreeSet::new(), conflicts: Vec::new() })
+        Ok(Rows { site: self, table, versions: by_row, changed: BTreeSet::new(), conflicts: Vec::new() })
     }
 
-    /// The rows of `table` in `range`, up to about `limit`, and whether there may be more.
+    /// The rows of `table` in `range`, up to about `limit`.
     pub(crate) async fn scan(
         &self,
         tx: &Tx,
         table: &Versions,
         range: &KeyRange,
         limit: usize,
-    ) -> Step<(Vec<Row>, bool)> {
+    ) -> Step<RowPage> {
         let page = tx.scan(range, limit.max(VERSIONS_PER_ROW), Direction::Forward).await?;
         let mut rows = Vec::new();
         for entry in page.entries {
@@ -126,9 +134,9 @@ impl Site {
             rows.push(Row { kind: kind.into(), key, member });
         }
         rows.dedup();
-        let has_more = page.more || rows.len() > limit;
-        rows.truncate(limit);
-        Ok((rows, has_more))
+        let has_more = page.more || rows.len() > limit; rows.truncate(limit);
+let next = if has_more { rows.last().cloned() } else { None };
+Ok(RowPage { rows, next })
     }
 
     /// The part of `range` after all versions of `row`.
@@ -168,9 +176,9 @@ impl Site {
         view: View,
         rows: &[Row],
     ) -> Step<(Vec<Vec<Stored>>, Vector)> {
-        let found =
+        let loaded =
             self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
-        Ok((rows.iter().map(|row| found.live(row)).collect(), view.client_context()))
+        Ok((rows.iter().map(|row| loaded.live(row)).collect(), view.client_context()))
     }
 
     /// The versions of a row, the latest first.
@@ -200,7 +208,7 @@ fn dot(version: &Stored) -> (u64, u64) {
 impl Rows<'_> {
     /// All versions of a row, also those that have just expired.
     pub(crate) fn of(&self, row: &Row) -> impl Iterator<Item = &Stored> {
-        self.all.get(row).into_iter().flat_map(BTreeMap::values)
+        self.versions.get(row).into_iter().flat_map(BTreeMap::values)
     }
 
     /// The versions that have not expired, the latest first.
@@ -213,14 +221,14 @@ impl Rows<'_> {
     }
 
     pub(crate) fn remove(&mut self, row: &Row, id: u64) {
-        if self.all.get_mut(row).and_then(|versions| versions.remove(&id)).is_some() {
+        if self.versions.get_mut(row).and_then(|versions| versions.remove(&id)).is_some() {
             self.changed.insert((row.clone(), id));
         }
     }
 
     pub(crate) fn insert(&mut self, row: &Row, origin: Origin, content: Content) {
         self.changed.insert((row.clone(), origin.id));
-        self.all.entry(row.clone()).or_default().insert(origin.id, Stored { origin, content });
+        self.versions.entry(row.clone()).or_default().insert(origin.id, Stored { origin, content });
     }
 
     /// Reports a conflict if the row has different values now.
@@ -283,18 +291,18 @@ impl Rows<'_> {
         }
     }
 
-    /// Adds the changes to the transaction. A version of the site id `own` is deleted only if no write has replaced it meanwhile.
-    pub(crate) async fn write(&self, tx: &Tx, own: Option<u64>) -> Step<()> {
+    /// Adds the changes to the transaction. A version of the site id `own_id` is deleted only if no write has replaced it meanwhile.
+    pub(crate) async fn write(&self, tx: &Tx, own_id: Option<u64>) -> Step<()> {
         for (row, id) in &self.changed {
             let key = self.site.key(self.table, row, *id);
-            if Some(*id) == own {
+            if Some(*id) == own_id {
                 tx.get_raw(&key).await?;
             }
-            tx.write(match self.all.get(row).and_then(|versions| versions.get(id)) {
-                Some(it) => Write::Put {
+            tx.write(match self.versions.get(row).and_then(|versions| versions.get(id)) {
+                Some(version) => Write::Put {
                     key,
-                    value: it.encode_record(),
-                    expires_at: it.content.expires_at_ms.map(Wall),
+                    value: version.encode_record(),
+                    expires_at: version.content.expires_at_ms.map(Wall),
                 },
                 None => Write::Delete { key },
             });

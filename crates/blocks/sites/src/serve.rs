@@ -3,35 +3,36 @@
 use crate::{
     Link, Site, SiteError,
     link::{Body, Hello, unexpected},
-    log::BATCH,
+    log::{BATCH_BYTES, LogPage},
     tables::{FLOOR, Floor, LOG, Position},
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use prost::Message;
 use std::{convert::Infallible, time::Duration};
 
-/// That size for the first message. It grows with what has been sent, so that a link which keeps breaking still delivers.
+/// The size of the first message. It grows with what has been sent, so that a link which keeps breaking still delivers.
 const FIRST_BYTES: usize = 16 << 10;
 /// The longest pause between two messages.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The shortest pause between two reads of the log, so that under load the follower gets few, large batches.
 const LINGER: Duration = Duration::from_millis(10);
-/// The shortest pause between two stored acknowledgements, and the longest.
-pub(crate) const NOTED_EVERY: (Duration, Duration) =
-    (Duration::from_millis(500), Duration::from_secs(2));
+/// The shortest pause between two stored acknowledgements.
+const NOTE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// The longest one.
+pub(crate) const NOTE_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 impl Site {
-    /// Where the log begins for a follower that has read it up to `given`; `None` if that was another log.
-    async fn start(&self, id: u64, given: Position) -> Result<Option<Position>, SiteError> {
-        if given.site != id {
+    /// Where the log begins for a follower that has read it up to `position`; `None` if that was another log.
+    async fn start(&self, id: u64, position: Position) -> Result<Option<Position>, SiteError> {
+        if position.site != id {
             return Ok(Some(Position::default()));
         }
         self.run(|tx, _| async move {
             let floor = tx.peek(&FLOOR, &self.name).await?.unwrap_or_default().position;
-            let found = tx.peek(&LOG, &self.and(given.stamp())).await?;
-            let is_same = given.stamp() <= floor.stamp()
-                || found.is_some_and(|entry| entry.origin.stamp == given.check);
-            Ok(is_same.then_some(given))
+            let entry = tx.peek(&LOG, &self.and(position.stamp())).await?;
+            let is_same = position.stamp() <= floor.stamp()
+                || entry.is_some_and(|entry| entry.origin.stamp == position.check);
+            Ok(is_same.then_some(position))
         })
         .await
     }
@@ -59,23 +60,23 @@ impl Site {
                 if received.is_some() { received.take() } else { link.arrived()? }
             {
                 match body {
-                    Body::Has(newer) => (has, is_fresh) = (newer, true),
+                    Body::Has(newer) => { has = newer; is_fresh = true; }
                     Body::Copy(_) => return Box::pin(self.send_copy(link, &peer.site, id)).await,
                     _ => return Err(unexpected()),
                 }
             }
             let is_due = |(at, old): &(Mono, Floor)| {
-                world.mono().since(*at) >= if *old == has { NOTED_EVERY.1 } else { NOTED_EVERY.0 }
+                world.mono().since(*at) >= if *old == has { NOTE_INTERVAL_MAX } else { NOTE_INTERVAL_MIN }
             };
             if is_fresh && noted.as_ref().is_none_or(is_due) {
                 self.note_acknowledged(&peer.site, id, &has).await?;
-                (noted, is_fresh) = (Some((world.mono(), has.clone())), false);
+                noted = Some((world.mono(), has.clone())); is_fresh = false;
             }
             let reading = self.run(|tx, view| async move {
                 view.expect(id)?;
                 self.read_log(&tx, id, (position, None), bytes_max).await
             });
-            let (mut batch, has_more) = reading.await?;
+            let LogPage { mut batch, has_more } = reading.await?;
             position = batch.position;
             batch.entries.retain(|entry| {
                 (entry.jump.is_some() || entry.origin.id != peer.id) && !entry.is_within(&has.vector)
@@ -83,7 +84,7 @@ impl Site {
             if !batch.entries.is_empty()
                 || sent.is_none_or(|at| world.mono().since(at) >= HEARTBEAT)
             {
-                bytes_max = BATCH.1.min(bytes_max + batch.encoded_len());
+                bytes_max = BATCH_BYTES.min(bytes_max + batch.encoded_len());
                 link.send(Body::Entries(batch)).await?;
                 sent = Some(world.mono());
             }

@@ -1,12 +1,6 @@
 //! [`Session`]: a site as the state store of one request, which waits for the request's context and gives it a new one.
 
-use crate::{
-    Row, Site, SiteError, Vector, codes,
-    rows::{etag, item, subtotal},
-    site::{Step, View},
-    tables::{Content, STATE, Stored, VERSIONS},
-    write::{Condition, Edit},
-};
+use crate::{Row, Site, SiteError, Vector, codes, rows::{etag, item, subtotal, RowPage}, site::{Step, View}, tables::{Content, STATE, Stored, VERSIONS}, write::{Condition, Edit}};
 use outrigger_kernel::{BoxFuture, Deadline, logical, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Tx, limits};
 use outrigger_state::{
@@ -103,8 +97,8 @@ impl Session {
         };
         let deadline = Deadline::after(site.world(), WAIT_MAX);
         while !deadline.expired(site.world().mono()) {
-            if let Some(found) = site.run(attempt).await? {
-                return Ok(found);
+            if let Some(result) = site.run(attempt).await? {
+                return Ok(result);
             }
             site.world().sleep(COPY_POLL_INTERVAL).await;
         }
@@ -130,15 +124,15 @@ impl Session {
         rows.iter().try_for_each(|row| self.check(row)).map_err(GetError::Key)?;
         self.catch_up().await.map_err(SiteError::of_read)?;
         let reading = self.read_complete(|tx, view| self.site.read(tx, view, rows));
-        let (found, context) = reading.await.map_err(SiteError::of_read)?;
-        let siblings = match (rows, &found[..]) {
+        let (versions_by_row, context) = reading.await.map_err(SiteError::of_read)?;
+        let siblings = match (rows, &versions_by_row[..]) {
             ([row], [versions]) if self.site.has_siblings(row) => {
                 self.site.distinct(versions.clone()).len()
             }
             _ => 0,
         };
         self.note(context, siblings).await;
-        Ok(found)
+        Ok(versions_by_row)
     }
 
     /// The rows of `range` after `after` that exist, each with its value, and the last one that was looked at if there are more.
@@ -152,22 +146,19 @@ impl Session {
         let site = &*self.site;
         let range = &self.site.after(&VERSIONS, range, after.as_ref());
         let reading = self.read_complete(|tx, view| async move {
-            let (rows, has_more) = if range.is_empty() {
-                Default::default()
+            let RowPage { rows, next } = if range.is_empty() { RowPage::default()
             } else {
                 site.scan(&tx, &VERSIONS, range, limit.max(1)).await?
             };
-            let found =
-                site.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
-            let next = rows.last().filter(|_| has_more).cloned();
+            let versions = site.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
             let values = rows
                 .into_iter()
-                .filter_map(|row| self.value(&row, &found.live(&row)).map(|item| (row, item)));
+                .filter_map(|row| self.value(&row, &versions.live(&row)).map(|item| (row, item)));
             Ok((values.collect(), next, view.client_context()))
         });
-        let (found, next, context) = reading.await.map_err(SiteError::of_read)?;
+        let (values, next, context) = reading.await.map_err(SiteError::of_read)?;
         self.note(context, 0).await;
-        Ok((found, next))
+        Ok((values, next))
     }
 
     /// What a read of a row with these versions returns.
@@ -264,11 +255,11 @@ impl ExternalStore for Session {
             };
             let whole = start(prefix);
             let longer = start(&format!("{prefix}a"));
-            let shared = whole.iter().zip(&longer).take_while(|(one, other)| one == other).count();
-            let (found, next) = self
+            let shared = whole.iter().zip(&longer).take_while(|(byte, other)| byte == other).count();
+            let (values, next) = self
                 .page(KeyRange::prefix(whole.slice(..shared)), after.map(Row::state), limit)
                 .await?;
-            let entries = found.into_iter().map(|(row, item)| Listed { key: row.key, item });
+            let entries = values.into_iter().map(|(row, item)| Listed { key: row.key, item });
             Ok(Listing { entries: entries.collect(), next: next.map(|row| row.key) })
         })
     }
@@ -308,10 +299,9 @@ impl ExternalStore for Session {
 
     fn response_headers(&self) -> Vec<(&'static str, String)> {
         let Some((context, siblings)) = &*self.seen.lock() else { return Vec::new() };
-        [(CONTEXT, context.token(&self.site.settings.store) + &self.of_others)]
-            .into_iter()
-            .chain((*siblings > 1).then(|| (SIBLINGS, siblings.to_string())))
-            .collect()
+        let mut headers = vec![(CONTEXT, context.token(&self.site.settings.store) + &self.of_others)];
+if *siblings > 1 { headers.push((SIBLINGS, siblings.to_string())); }
+headers
     }
 
     /// Each site has its own mark. A replicated one could be written only by the writer, and would show as a conflict.

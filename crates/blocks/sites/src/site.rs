@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, Mono, World};
-use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write, KeyRange, Page};
 use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::{Arc, OnceLock}, time::Duration};
@@ -296,4 +296,12 @@ pub(crate) fn rolled_back(site: &str) -> SiteError {
     SiteError::Link(format!(
         "the site {site} has lost writes that another has, as when its files are put back: run outrigger site reset there"
     ))
+}
+
+/// What `page` has left of `range`; `None` if it is the last.
+pub(crate) fn rest_after(range: &KeyRange, page: &Page) -> Option<KeyRange> {
+    match page.entries.last() {
+        Some(last) if page.more => Some(range.after(&last.key)),
+        _ => None,
+    }
 }

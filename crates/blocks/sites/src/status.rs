@@ -1,11 +1,6 @@
 //! What an operator sees of a site: its peers, their lag, and the conflicts.
 
-use crate::{
-    Row, Site, SiteError,
-    messages::{PeerStatus, SiteConflict, SiteStatus, SiteVersion},
-    site::Step,
-    tables::{ACKNOWLEDGED, CONFLICTS, Conflict, HEARD, Position, Stored},
-};
+use crate::{Row, Site, SiteError, messages::{PeerStatus, SiteConflict, SiteStatus, SiteVersion}, site::Step, tables::{ACKNOWLEDGED, CONFLICTS, Conflict, HEARD, Position, Stored}, log::BATCH_BYTES};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Direction, KeyRange, Stamp, Tx};
@@ -48,7 +43,7 @@ impl Site {
         let has = acknowledged.has;
         let at_ms = heard.at_ms.min(acknowledged.at_ms);
         let position = if has.position.site == id { has.position } else { Position::default() };
-        let (batch, _) = self.read_log(tx, id, (position, None), crate::log::BATCH.1).await?;
+        let batch = self.read_log(tx, id, (position, None), BATCH_BYTES).await?.batch;
         let oldest = batch.entries.iter().find(|entry| !entry.is_within(&has.vector));
         // Of what is trimmed, only the time of the last acknowledgement is known.
         let since = oldest

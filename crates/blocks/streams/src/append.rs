@@ -159,7 +159,7 @@ impl Stream {
         }
         let keyed = key.map(|key| {
             // No id of an event has a control character.
-            let id = digest([key]).iter().fold("\n".to_owned(), |id, it| format!("{id}{it:02x}"));
+            let id = digest([key]).iter().fold("\n".to_owned(), |id, byte| format!("{id}{byte:02x}"));
             let all: Vec<_> = events.iter().flat_map(NewEvent::fingerprint).collect();
             (IDS.key(&self.and(id)), digest([&*all]))
         });
@@ -255,7 +255,7 @@ impl Stream {
             let schema = event.metadata.get_key_value(names::SCHEMA_VERSION);
             messages.push(NewMessage {
                 data: data.into(),
-                metadata: schema.into_iter().map(|(name, it)| (name.clone(), it.clone())).collect(),
+                metadata: schema.into_iter().map(|(name, text)| (name.clone(), text.clone())).collect(),
                 content_type: envelope::CONTENT_TYPE.to_owned(),
                 ..NewMessage::default()
             });

@@ -10,8 +10,10 @@ use outrigger_keyspace::{Snapshot as View, StoreFault};
 
 /// A page ends with the event that takes it past this size.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// How many events are fetched at once: at first, and at most.
-const FETCHED_AT_ONCE: (usize, usize) = (4, 64);
+/// How many events the first fetch asks for.
+const FETCH_MIN: usize = 4;
+/// The most events of one fetch.
+const FETCH_MAX: usize = 64;
 
 /// Which part of a stream is read.
 #[derive(Clone, Debug, Default)]
@@ -77,7 +79,7 @@ impl Stream {
         while events.len() < stamps.len() && bytes < PAGE_BYTES_MAX {
             let end = stamps
                 .len()
-                .min(events.len() + events.len().clamp(FETCHED_AT_ONCE.0, FETCHED_AT_ONCE.1));
+                .min(events.len() + events.len().clamp(FETCH_MIN, FETCH_MAX));
             let read =
                 self.broker.read_kept(view, self.topic(), &stamps[events.len()..end]).await?;
             events.extend(read.into_iter().take_while(|event| {

@@ -137,7 +137,7 @@ async fn get_audit(
     let before = request.query().before.get().map_or(Ok(u64::MAX), str::parse);
     let before = before.map_err(|_| malformed("before must be the number from an earlier page"))?;
     let (rows, has_more) = with_tokens(x, |tokens| audit::page(&tokens.space, before)).await?;
-    let next = rows.last().filter(|_| has_more).map(|(number, _)| *number);
+    let next = if has_more { rows.last().map(|(number, _)| *number) } else { None };
     let actions =
         rows.into_iter().map(|(_, Action { time_ms, name, app, operation, request, status })| {
             ShownAction {

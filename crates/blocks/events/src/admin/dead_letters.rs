@@ -155,8 +155,8 @@ impl Broker {
             *scanned += DOWNLOAD_COST;
         }
         match self.payload(candidate).await {
-            Ok(data) => Ok(letter.filter(|_| crate::text_search::contains(&data, text))),
-            Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
+            Ok(data) if crate::text_search::contains(&data, text) => Ok(letter),
+Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
             Err(error) => Err(error),
         }
     }

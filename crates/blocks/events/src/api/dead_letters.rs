@@ -245,8 +245,8 @@ async fn edited(
     // Other payloads than JSON are shown, and given, as a string.
     let is_json = envelope::Form::of(&letter.content_type) == envelope::Form::Json
         && serde_json::from_slice::<&RawValue>(&published).is_ok();
-    let text = serde_json::from_str::<String>(data.get()).ok().filter(|_| !is_json);
-    Ok(text.map_or_else(|| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))
+    if !is_json && let Ok(text) = serde_json::from_str::<String>(data.get()) { return Ok(Bytes::from(text)); }
+Ok(Bytes::copy_from_slice(data.get().as_bytes()))
 }
 
 /// Validates an edited `event` as of the schema version that it was published with.

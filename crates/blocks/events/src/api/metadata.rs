@@ -86,12 +86,10 @@ pub(super) fn delivery_time(
 
 /// The ordering key of an event: from its metadata, or else from its attribute.
 pub(super) fn key(metadata: &BTreeMap<String, String>, event: Option<&Envelope>) -> String {
-    let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
-    let in_metadata = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name));
-    let in_event = || event.and_then(|event| event.text(names::PARTITION_KEY_ATTRIBUTE));
-    let in_metadata =
-        in_metadata.or_else(|| find_entry(metadata, &attribute).filter(|_| event.is_none()));
-    in_metadata.map(str::to_owned).or_else(in_event).unwrap_or_default()
+    if let Some(key) = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name)) { return key.to_owned(); }
+if let Some(event) = event { return event.text(names::PARTITION_KEY_ATTRIBUTE).unwrap_or_default(); }
+let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
+find_entry(metadata, &attribute).unwrap_or_default().to_owned()
 }
 
 /// Whether an event has no payload, which with a key makes it a tombstone.

@@ -550,7 +550,7 @@ impl<'a> Topic<'a> {
             baggage,
             time: now,
             // External brokers do not expire messages themselves.
-            expires_at: delivery_options.expires_at.filter(|_| self.component.broker.is_external()),
+            expires_at: if self.component.broker.is_external() { delivery_options.expires_at } else { None },
         };
         let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;

@@ -54,7 +54,7 @@ pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
     let app_id = args.publish_app_id.or(args.target.app_id);
     let client = args.target.port.client(app_id.as_deref(), &context)?;
     // With `--pubsub p --topic t`, the first positional argument is the data.
-    let first = args.pubsub_word.clone().filter(|_| args.pubsub.is_some() && args.topic.is_some());
+    let first = if args.pubsub.is_some() && args.topic.is_some() { args.pubsub_word.clone() } else { None };
     let file = args.data_file.map(|file| format!("@{file}"));
     let event = file.or(args.data).or(args.data_word).or(first);
     // With a content type the data may be binary; without one it must be text.

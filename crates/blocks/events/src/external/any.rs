@@ -82,7 +82,7 @@ impl AnyBroker {
             Self::Embedded(broker) => {
                 Box::pin(async move { broker.publish(topic, messages, due).await.map(drop) })
             }
-            Self::External(it) => Box::pin(it.publish(topic, messages, due, false)),
+            Self::External(external) => Box::pin(external.publish(topic, messages, due, false)),
         }
     }
 
@@ -99,7 +99,7 @@ impl AnyBroker {
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         match self {
             Self::Embedded(_) => self.publish(topic, messages, due),
-            Self::External(it) => Box::pin(it.publish(topic, messages, due, true)),
+            Self::External(external) => Box::pin(external.publish(topic, messages, due, true)),
         }
     }
 

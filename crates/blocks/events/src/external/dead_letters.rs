@@ -117,9 +117,10 @@ impl AnyBroker {
         };
         let (letters, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(is_served);
         let stayed = others.len();
-        let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
-            return Ok(Moved { stayed, next, ..Moved::default() });
-        };
+        let stored = match &external.stored {
+Some(stored) if !letters.is_empty() => stored,
+_ => return Ok(Moved { stayed, next, ..Moved::default() }),
+};
         refuse_compacted(&*external.broker, &letters).await?;
         let world = &**stored.outgoing.delayed.space.world();
         let first = world.wall().plus(*delay);

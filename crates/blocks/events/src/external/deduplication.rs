@@ -47,7 +47,7 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
             Some(key) => reserved.has(&key).then(|| *place_of.entry(key).or_insert(new.len())),
             None => Some(new.len()),
         };
-        new.extend((place == Some(new.len())).then_some(message));
+        if place == Some(new.len()) { new.push(message); }
         places.push(place);
     }
     let count = new.len();

@@ -221,7 +221,7 @@ impl Messages {
         self.returned(item);
         if let Some(known) = self.known.get_mut(&item.id) {
             known.state = State::Done;
-            self.late.extend((known.losses > 0).then_some(known.receipt));
+            if known.losses > 0 { self.late.push(known.receipt); }
         }
         self.advance(item.lane);
         self.open(item.lane);

@@ -94,8 +94,10 @@ impl Ledger {
     /// Queues the change of the next verdict, which needs space.
     pub(super) fn push_heavy(&mut self, writes: Vec<Write>, heavy: Heavy) {
         let message = &heavy.message;
-        let key = message.key.clone().filter(|_| heavy.purpose == Purpose::GiveUp);
-        let ends = key.map(|key| (key, message.stamp));
+        let ends = match &message.key {
+Some(key) if heavy.purpose == Purpose::GiveUp => Some((key.clone(), message.stamp)),
+_ => None,
+};
         self.push(writes, Some(heavy), ends);
     }
 

@@ -333,11 +333,10 @@ impl Forwarder {
         let must_stay = self.cipher.is_some() && outgoing.stalls.may_be_down(&self.topic);
         let mut aside = Vec::new();
         // `None` for a message that is set aside.
-        let result_of = |one: &NewMessage| {
-            let result = is_free(&one).then(|| sent.next()).flatten();
-            let result =
-                result.filter(|result| must_stay || !result.as_ref().is_err_and(PublishError::is_refusal));
-            aside.extend(result.is_none().then(|| one.clone()));
+        let result_of = |message: &NewMessage| {
+let result = if is_free(&message) { sent.next() } else { None };
+let result = result.filter(|result| must_stay || !result.as_ref().is_err_and(PublishError::is_refusal));
+if result.is_none() { aside.push(message.clone()); }
             result
         };
         let results: Vec<_> = messages.iter().map(result_of).collect();

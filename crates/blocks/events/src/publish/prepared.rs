@@ -17,6 +17,14 @@ use std::sync::Arc;
 /// Bytes that the key space counts for each key in addition to its length.
 const KEY_OVERHEAD: usize = 32;
 
+/// When messages are published.
+#[derive(Clone, Copy)]
+pub(crate) struct PublishTime {
+pub(crate) now: HybridStamp,
+/// See [`is_delayed`].
+pub(crate) is_behind: bool,
+}
+
 /// Messages encoded as writes.
 pub(crate) struct Prepared {
     pub(crate) keys: Arc<TopicKeys>,
@@ -24,28 +32,30 @@ pub(crate) struct Prepared {
     pub(crate) writes: Vec<Write>,
     /// The id of each message that has one.
     pub(crate) ids: Vec<Option<Once>>,
-    /// Whether any message is urgent.
+    /// Whether the publisher had not cached the topic's keys, so that the topic's record has to be written.
+pub(crate) is_new_topic: bool,
+/// Whether any message is urgent.
     any_urgent: bool,
     /// Payloads that have to be in the blob store before the commit, by name.
     pub(crate) uploads: Vec<(String, Bytes)>,
 }
 
 impl Prepared {
-    /// Prepares `messages` for `topic`, whose keys may be `known`. `offload` returns a reference for each payload that goes to
-    /// the blob store. For `is_behind` see [`is_delayed`].
+    /// Prepares `messages` for `topic`, whose keys may be cached. `offload` returns a reference for each payload that goes to
+    /// the blob store. 
     pub(crate) fn new(
         broker: &str,
         topic: &str,
-        known: Option<Arc<TopicKeys>>,
+        cached_keys: Option<Arc<TopicKeys>>,
         messages: Vec<NewMessage>,
-        (now, is_behind): (HybridStamp, bool),
+        PublishTime { now, is_behind }: PublishTime,
         offload: impl Fn(&[u8]) -> Option<Blob>,
     ) -> Result<Self, PublishError> {
         check_name("topic", topic)?;
         if messages.len() > BULK_MESSAGES_MAX {
             return Err(PublishError::BulkTooMany { count: messages.len() });
         }
-        let keys = known.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
+        let is_new_topic = cached_keys.is_none(); let keys = cached_keys.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
         let mut writes = Vec::with_capacity(messages.len() + 2);
         let mut ids = Vec::new();
         let mut bytes = 0;
@@ -68,7 +78,7 @@ impl Prepared {
                 any_urgent = true;
                 bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
             }
-            let due = message.not_before.filter(|_| is_delayed(&message, now.wall(), is_behind));
+            let due = if is_delayed(&message, now.wall(), is_behind) { message.not_before } else { None };
             let publisher = message.metadata.remove(PUBLISHER).unwrap_or_default();
             let mut message =
                 Message { blob: offload(&message.data), ..Message::new(message, now) };
@@ -91,7 +101,7 @@ impl Prepared {
         if bytes > BULK_BYTES_MAX {
             return Err(PublishError::BulkTooLarge { bytes });
         }
-        Ok(Self { keys, writes, ids, any_urgent, uploads })
+        Ok(Self { keys, writes, ids, is_new_topic, any_urgent, uploads })
     }
 
     /// Adds the bookkeeping writes to `writes`, a subset of the prepared messages. With `announce`, the last write is
@@ -145,8 +155,7 @@ mod tests {
     use outrigger_kernel::{Wall, logical::HybridStamp};
     use outrigger_keyspace::Write;
 
-    fn now() -> (HybridStamp, bool) {
-        (HybridStamp::first_of(Wall(1)), false)
+    fn now() -> PublishTime { PublishTime { now: HybridStamp::first_of(Wall(1)), is_behind: false }
     }
 
     fn message(bytes: usize) -> NewMessage {

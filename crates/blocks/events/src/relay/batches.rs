@@ -19,10 +19,10 @@ pub async fn forward<F: Future<Output = Result<(), PublishError>>>(
     send: impl Fn(Vec<NewMessage>) -> F,
 ) -> Vec<Result<(), PublishError>> {
     let mut results = vec![Ok(()); messages.len()];
-    let all = (0..messages.len()).collect();
+    let every_index = (0..messages.len()).collect();
     let send =
         move |indexes: Vec<usize>| send(indexes.iter().map(|at| messages[*at].clone()).collect());
-    forward_some(messages, all, usize::MAX, send, &mut results).await;
+    forward_some(messages, every_index, usize::MAX, send, &mut results).await;
     results
 }
 
@@ -43,11 +43,11 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
     }
     while let Some(&(at, first)) = left.front() {
         let mut bytes = 0;
-        let is_safe = |(_, it): &&(usize, &NewMessage)| {
-            bytes += size(it);
+        let is_safe = |(_, message): &&(usize, &NewMessage)| {
+            bytes += size(message);
             bytes <= BATCH_BYTES_MAX
-                && size(it) <= accepted_bytes
-                && !refused.contains_key(&*it.key)
+                && size(message) <= accepted_bytes
+                && !refused.contains_key(&*message.key)
         };
         let count = left.iter().take(batch_max).take_while(is_safe).count().max(1);
         let result = match refused.get(&*first.key) {
@@ -78,7 +78,7 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
             }
             Err(_) if count > 1 => batch_max = 1,
             Err(error) => {
-                refused.extend((!first.key.is_empty()).then(|| (&*first.key, error.clone())));
+                if !first.key.is_empty() { refused.insert(&first.key, error.clone()); }
                 results[at] = Err(error);
                 left.pop_front();
             }

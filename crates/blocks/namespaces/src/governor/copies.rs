@@ -73,7 +73,7 @@ impl Governor {
 
     /// Copies may use half of the reserve. The rest is needed to handle them.
     async fn has_room(&self, known: &Known, range: u32) -> bool {
-        let Some(quota) = known.namespace_of(range).and_then(|(_, it)| it.bytes_max) else {
+        let Some(quota) = known.namespace_of(range).and_then(|(_, namespace)| namespace.bytes_max) else {
             return true;
         };
         let limit = quota.saturating_add(super::reserve(quota) / 2);

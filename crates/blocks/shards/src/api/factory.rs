@@ -55,7 +55,7 @@ fn pins(text: &str, shards: &[&str]) -> Option<Vec<(String, String)>> {
         let lacks_comma = pattern.split('=').skip(1).any(|rest| {
             rest.trim_start().split_once([' ', ';']).is_some_and(|(word, _)| shards.contains(&word))
         });
-        let has_two_shards = pins.iter().any(|(known, other)| known == pattern && other != shard);
+        let has_two_shards = pins.iter().any(|(pinned, other)| pinned == pattern && other != shard);
         if lacks_comma
             || has_two_shards
             || !Sharded::is_pattern(pattern)
@@ -112,13 +112,13 @@ impl StoreType for ShardedType {
         Box::pin(async {
             let of_actors =
                 assembly.built.of::<StateComponent>().get(actor_store::name(assembly.declared));
-            let own = assembly.built.of::<ShardedComponent>().get(&component.head.name);
-            let Some((of_actors, own)) = of_actors.zip(own) else { return Ok(()) };
+            let sharded = assembly.built.of::<ShardedComponent>().get(&component.head.name);
+            let Some((of_actors, sharded)) = of_actors.zip(sharded) else { return Ok(()) };
             let used =
-                own.settings().stores.iter().find(|(.., it)| it.is_same_place(&of_actors.store));
+                sharded.settings().stores.iter().find(|(.., store)| store.is_same_place(&of_actors.store));
             let Some((shard, ..)) = used else { return Ok(()) };
-            own.store.shard_of_actors.get_or_init(|| shard.clone());
-            if !own.store.may_have_actors_beyond(shard, SEARCH_TIMEOUT).await {
+            sharded.store.shard_of_actors.get_or_init(|| shard.clone());
+            if !sharded.store.may_have_actors_beyond(shard, SEARCH_TIMEOUT).await {
                 return Ok(());
             }
             let why = format!(
@@ -144,7 +144,7 @@ impl StoreType for ShardedType {
             if weight > 1_000
                 || shard.contains([' ', '='])
                 || stores.len() == SHARDS_MAX
-                || stores.iter().any(|(known, ..)| known == shard)
+                || stores.iter().any(|(listed, ..)| listed == shard)
             {
                 let wanted = "up to 64 different names, each perhaps with a weight of up to 1000, as in a, b:2";
                 return Err(settings.malformed("shards", wanted).into());
@@ -181,7 +181,7 @@ impl StoreType for ShardedType {
         let is_for_actors = actor_store::is_chosen(assembly.declared, name)
             && stores
                 .iter()
-                .all(|(.., it)| it.scope_prefix(assembly.namespace, assembly.app_id) == prefix);
+                .all(|(.., store)| store.scope_prefix(assembly.namespace, assembly.app_id) == prefix);
         let store = Sharded::open(
             ShardSettings { prefix, stores, strategy, pins, former },
             is_for_actors,
@@ -205,29 +205,28 @@ fn check_equally_durable(
     stores: &[(String, u32, AnyStore)],
 ) -> Result<(), Issue> {
     let is_in_memory = |store: &AnyStore| matches!(store, AnyStore::Embedded(store) if !assembly.runtime.is_durable(store.space()));
-    let find = |wanted| stores.iter().find(|(.., store)| is_in_memory(store) == wanted);
-    find(true).zip(find(false)).map_or(Ok(()), |((lost, ..), (kept, ..))| {
-        let why =
-            format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
-        Err(settings.unusable("shards", &why))
-    })
+    let in_memory = stores.iter().find(|(.., store)| is_in_memory(store));
+let durable = stores.iter().find(|(.., store)| !is_in_memory(store));
+let (Some((lost, ..)), Some((kept, ..))) = (in_memory, durable) else { return Ok(()) };
+let why = format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
+Err(settings.unusable("shards", &why))
 }
 
 /// Refuses a store that has the keys of another's shard, since a move would take them away.
 pub(crate) fn check_shards_apart(assembly: &Assembly<'_>) -> Result<(), Failure> {
     let sharded = assembly.built.of::<ShardedComponent>();
-    for (name, own) in sharded.iter().map(|(name, it)| (name, it.settings())) {
-        for (other, found) in assembly.built.of::<StateComponent>() {
-            let prefix = found.prefix.start(assembly.app_id, assembly.namespace, other);
-            let shards = sharded.get(other).into_iter().flat_map(|store| &store.settings().stores);
-            let places: Vec<_> = shards.map(|(.., store)| store).chain([&found.store]).collect();
-            let shared = own
+    for (name, settings) in sharded.iter().map(|(name, component)| (name, component.settings())) {
+        for (other, component) in assembly.built.of::<StateComponent>() {
+            let prefix = component.prefix.start(assembly.app_id, assembly.namespace, other);
+            let shards = sharded.get(other).into_iter().flat_map(|sharded| &sharded.settings().stores);
+            let places: Vec<_> = shards.map(|(.., store)| store).chain([&component.store]).collect();
+            let shared = settings
                 .stores
                 .iter()
-                .find(|(.., it)| places.iter().any(|place| place.is_same_place(it)));
+                .find(|(.., store)| places.iter().any(|place| place.is_same_place(store)));
             if let Some((shard, ..)) = shared
                 && other != name
-                && prefix == own.prefix
+                && prefix == settings.prefix
             {
                 let what = format!(
                     "{other} has its keys in the shard {shard} of {name}, where a move would delete them"
@@ -253,13 +252,13 @@ fn open_shard(
             .map_err(|failure| unusable(&format!("cannot be opened: {}", failure.what())))?;
         return Ok(Store::new(space, region).into());
     }
-    let Some(found) = assembly.built.of::<StateComponent>().get(name) else {
+    let Some(component) = assembly.built.of::<StateComponent>().get(name) else {
         let left_out = assembly.built.why_left_out(name);
         return Err(unusable(&format!(
             "is no state store of the app, or is a shard of another{left_out}"
         )));
     };
-    let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } = &**found;
+    let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } = &**component;
     let has_keys = encryption.primary.is_some() || encryption.secondary.is_some();
     if has_keys
         || *prefix != KeyPrefix::default()

@@ -37,9 +37,9 @@ routes! {
 }
 
 fn find(host: &Host, name: &str) -> Result<Arc<Sharded>, Fault> {
-    let found =
+    let store =
         host.components.load().of::<ShardedComponent>().get(name).map(|component| Arc::clone(&component.store));
-    found.ok_or_else(|| {
+    store.ok_or_else(|| {
         Fault::new(&codes::NOT_SHARDED, format!("the app has no sharded store {name}"))
     })
 }
@@ -102,18 +102,18 @@ impl Sharded {
         };
         let is_hashed = map.layout.strategy == Strategy::Hash;
         let mut shards = Vec::new();
-        for (it, state) in map.shards.iter().zip(states) {
+        for (shard, state) in map.shards.iter().zip(states) {
             let percent = is_hashed.then(|| {
-                (map.layout.count(&it.name) as f64 * 1_000.0 / f64::from(SLOTS)).round() / 10.0
+                (map.layout.count(&shard.name) as f64 * 1_000.0 / f64::from(SLOTS)).round() / 10.0
             });
             let state = state.map_or_else(
                 |error| error.to_string(),
-                |_| if it.is_leaving { "leaving" } else { "ready" }.to_owned(),
+                |_| if shard.is_leaving { "leaving" } else { "ready" }.to_owned(),
             );
-            let warning = self.evicting().remove(&it.name);
+            let warning = self.evicting().remove(&shard.name);
             shards.push(ShardInfo {
-                shard: it.name.clone(),
-                weight: it.weight,
+                shard: shard.name.clone(),
+                weight: shard.weight,
                 percent,
                 state,
                 warning,
@@ -132,8 +132,11 @@ impl Sharded {
         }
         let moving = self.moving(&map).await;
         let place = |place: &Place| ShardPlace { keys: place.keys.clone(), shard: place.shard.clone() };
-        let ranges =
-            map.layout.ranges.chunk_by(|one, next| one.shard == next.shard).filter(|_| !is_hashed);
+        let mut ranges = Vec::new();
+if !is_hashed {
+let runs = map.layout.ranges.chunk_by(|range, next| range.shard == next.shard);
+ranges.extend(runs.map(|run| place(&run[0])));
+}
         let stored = key.map(|key| format!("{}{key}", self.prefix.0));
         let actor = key.filter(|key| map.places_actors && is_actor(key));
         let shard_key = stored.as_deref().and_then(|key| self.prefix.shard_key(key)).or(actor);
@@ -142,7 +145,7 @@ impl Sharded {
             epoch: map.epoch,
             shards,
             pins: map.layout.pins.iter().map(place).collect(),
-            ranges: ranges.map(|run| place(&run[0])).collect(),
+            ranges,
             moving,
             place: shard_key
                 .map(|key| ShardPlace { keys: key.to_owned(), ..place(map.layout.place(key)) }),

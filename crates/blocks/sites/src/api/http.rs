@@ -24,8 +24,10 @@ use outrigger_server::{
 use outrigger_state::{ApplyError, CONTEXT, ExternalStore, GetError, KEY_SEPARATOR};
 use std::sync::Arc;
 
-/// The most conflicts that a page looks at, and that it has.
-const CONFLICTS_MAX: (usize, usize) = (1_000, 100);
+/// The most conflicts that a page looks at.
+const CONFLICTS_SCANNED_MAX: usize = 1_000;
+/// The most that it has.
+const CONFLICTS_LISTED_MAX: usize = 100;
 
 routes! {
     /// Returns this site of a replicated store, and how far each other one is behind it.
@@ -63,13 +65,13 @@ routes! {
 }
 
 fn find(host: &Host, name: &str) -> Result<Arc<Shared>, Fault> {
-    let found = host
+    let shared = host
         .components
         .load()
         .of::<ReplicatedComponent>()
         .get(name)
         .map(|component| Arc::clone(&component.shared));
-    found.ok_or_else(|| {
+    shared.ok_or_else(|| {
         Fault::new(&codes::NOT_REPLICATED, format!("the app has no replicated store {name}"))
     })
 }
@@ -137,23 +139,17 @@ async fn conflicts(
     let mut conflicts = Vec::new();
     let mut next = None;
     for (at, conflict) in
-        site.conflicts(&range, CONFLICTS_MAX.0, Direction::Backward).await.map_err(fault)?
+        site.conflicts(&range, CONFLICTS_SCANNED_MAX, Direction::Backward).await.map_err(fault)?
     {
-        conflicts
-            .extend(is_own(&conflict.row.key, prefix).then(|| site.described(&conflict, prefix)));
+        if is_own(&conflict.row.key, prefix) { conflicts.push(site.described(&conflict, prefix)); }
         next = Some(at);
-        if conflicts.len() == CONFLICTS_MAX.1 {
+        if conflicts.len() == CONFLICTS_LISTED_MAX {
             break;
         }
     }
     if let Some(at) = next {
         let earlier = KeyRange::new(range.start, CONFLICTS.key(&site.and(at)));
-        next = site
-            .conflicts(&earlier, 1, Direction::Backward)
-            .await
-            .map_err(fault)?
-            .first()
-            .map(|_| at);
+        if site.conflicts(&earlier, 1, Direction::Backward).await.map_err(fault)?.is_empty() { next = None; }
     }
     Ok(Json(SiteConflicts {
         conflicts,

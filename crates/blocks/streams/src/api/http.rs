@@ -359,9 +359,8 @@ async fn list(
     }
     let broker = readable(x.host, &pubsub, &topic).await?.broker;
     let listed = Stream::list(&broker, &topic, (prefix, after), limit(&query.limit)?).await;
-    let (found, has_more) = listed.map_err(|error| fault("list the streams", error))?;
-    let next = found.last().filter(|_| has_more).map(|(name, _)| name.clone());
-    let streams = found.into_iter().map(|(stream, head)| ListedStream {
+    let (heads, has_more) = listed.map_err(|error| fault("list the streams", error))?;
+    let next = if has_more { heads.last().map(|(name, _)| name.clone()) } else { None }; let streams = heads.into_iter().map(|(stream, head)| ListedStream {
         stream,
         version: head.version,
         updated_at: rfc3339(Wall(head.time_ms)),

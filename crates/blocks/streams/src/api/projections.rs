@@ -26,8 +26,7 @@ use outrigger_server::{
 };
 use std::time::Duration;
 
-/// The default and the longest wait.
-const WAITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+const WAIT_DEFAULT: Duration = Duration::from_secs(5); const WAIT_MAX: Duration = Duration::from_secs(60);
 
 routes! {
     /// Waits until a projection has handled an append, so that a reader sees its own write there.
@@ -49,13 +48,12 @@ routes! {
 async fn wait(x: &Exchange<'_>, request: Request<'_, AwaitProjection>) -> Result<Empty, Fault> {
     let [pubsub, topic, group] = request.path()?;
     let WaitQuery { reached, wait } = request.query();
-    let position =
-        reached.get().and_then(parse_message_id).filter(|_| group.len() <= NAME_BYTES_MAX);
-    let position = position.ok_or_else(|| {
-        malformed("name a consumer group, and as reached the position of an append")
-    })?;
+    let position = match reached.get().and_then(parse_message_id) {
+Some(position) if group.len() <= NAME_BYTES_MAX => position,
+_ => return Err(malformed("name a consumer group, and as reached the position of an append")),
+};
     let (_, wait) = LongPoll { wait, ..LongPoll::default() }.parse()?;
-    let deadline = Deadline::after(&*x.host.world, wait.unwrap_or(WAITS.0).min(WAITS.1));
+    let deadline = Deadline::after(&*x.host.world, wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX));
     let deadline = deadline.min(x.named_deadline.unwrap_or(deadline));
     let broker = readable(x.host, &pubsub, &topic).await?.broker;
     let handling = broker.wait_for_group((&topic, &group), position, deadline).await;

@@ -381,7 +381,7 @@ impl Context {
     /// Reports the attempt at each event of a finished request, in the event's own trace.
     fn observe(&self, span: &Span, events: &[Event], verdicts: &[Verdict]) {
         let took = span.started.elapsed(self.world());
-        let sent = events.iter().zip(verdicts).filter(|(_, it)| !matches!(it, Verdict::Release));
+        let sent = events.iter().zip(verdicts).filter(|(_, verdict)| !matches!(verdict, Verdict::Release));
         for (Event { id, envelope, delivery, .. }, verdict) in sent {
             let topic = (&*self.pubsub, &*self.topic);
             let reason = verdict.reason();

@@ -236,7 +236,8 @@ impl Listeners {
     ) -> Vec<Answers> {
         let of_route = async {
             let (places, events) = self.unfinished(ROUTE, batch);
-            let Some(route) = route.filter(|_| !events.is_empty()) else { return Vec::new() };
+            let Some(route) = route else { return Vec::new() };
+if events.is_empty() { return Vec::new(); }
             let verdicts = Vec::from_iter(places.into_iter().zip(route.deliver(events).await));
             for (place, verdict) in &verdicts {
                 self.mark_finished(&batch[*place].id, ROUTE, verdict);

@@ -463,11 +463,8 @@ impl Reconciler {
                     }
                 }
                 Err(refusal) => {
-                    failed.extend(refusal.transient.then(|| key.clone()));
-                    // Do not keep serving it with outdated settings.
-                    if !refusal.transient
-                        && let Some(old) = self.serving.remove(&key)
-                    {
+                    if refusal.transient { failed.push(key.clone()); } else if let Some(old) = self.serving.remove(&key) {
+// Do not keep serving it with outdated settings.
                         self.retire(old);
                     }
                     self.refuse(&key, &refusal.problem);

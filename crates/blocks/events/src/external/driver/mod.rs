@@ -465,7 +465,7 @@ impl Driver {
         let lacks_reader = self.source.reader.is_none() && self.connecting.is_none();
         let connect = (wants_reader && lacks_reader).then_some(self.connect_at);
         let rest = self.idle_since.map(|since| since.plus(IDLE_TIMEOUT)).filter(|at| *at > now);
-        let keep = self.heartbeat_at.filter(|_| self.heartbeat.is_none());
+        let keep = if self.heartbeat.is_none() { self.heartbeat_at } else { None };
         let due = [self.source.messages.next_due(), batch, connect, rest, keep];
         let due = due.into_iter().flatten().min();
         if self.timer.as_ref().map(|(at, _)| *at) != due {
