@@ -89,7 +89,9 @@ impl Diagnostics for BackupsBlock {
             let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
             let mut problems = after_restore(host, space, apps).await?;
             problems.extend(
-                tables::read(&space.whole(), &STATUS).await?.and_then(|status| status.problem(space.now())),
+                tables::read(&space.whole(), &STATUS)
+                    .await?
+                    .and_then(|status| status.problem(space.now())),
             );
             Ok(problems)
         })

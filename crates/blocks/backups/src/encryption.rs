@@ -58,8 +58,9 @@ impl Keys {
         if self.recipients.is_empty() {
             return Ok(Box::new(upload));
         }
-        let encryptor = Encryptor::with_recipients(self.recipients.iter().map(|recipient| &**recipient as _))
-            .map_err(io::Error::other)?;
+        let encryptor =
+            Encryptor::with_recipients(self.recipients.iter().map(|recipient| &**recipient as _))
+                .map_err(io::Error::other)?;
         Ok(Box::new(encryptor.wrap_output(upload)?))
     }
 
@@ -69,9 +70,9 @@ impl Keys {
                 "it is encrypted; name the file with its private key with --key-file",
             ));
         }
-        match Decryptor::new(download)
-            .and_then(|decryptor| decryptor.decrypt(self.identities.iter().map(|identity| &**identity as _)))
-        {
+        match Decryptor::new(download).and_then(|decryptor| {
+            decryptor.decrypt(self.identities.iter().map(|identity| &**identity as _))
+        }) {
             Ok(plain) => Ok(Box::new(plain)),
             Err(DecryptError::NoMatchingKeys) => {
                 Err(io::Error::other("it is encrypted for another key than those in --key-file"))

@@ -15,7 +15,14 @@ use outrigger_kernel::{
     disk::{Disk, DiskFile, Room},
 };
 use parking_lot::Mutex;
-use std::{fmt, io::{self, ErrorKind::Unsupported, SeekFrom}, sync::{Arc, atomic::{AtomicBool, Ordering::Relaxed}}};
+use std::{
+    fmt,
+    io::{self, ErrorKind::Unsupported, SeekFrom},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 /// Files whose names begin so hold no data. They are not encrypted, since a store has to read them without the private key.
 pub(crate) const MANIFEST: &str = "BACKUP";
@@ -120,7 +127,8 @@ impl Disk for Generation {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let listing = self.location.objects.list(Some(&self.name.as_str().into()));
-        let names = listing.map_ok(|object| object.location.filename().unwrap_or_default().to_owned());
+        let names =
+            listing.map_ok(|object| object.location.filename().unwrap_or_default().to_owned());
         let mut names: Vec<_> = self.location.client.wait(names.try_collect())?;
         names.sort();
         Ok(names)
@@ -142,8 +150,6 @@ enum Stream {
     Writing { output: Box<dyn Output>, length: u64, is_writing: Arc<AtomicBool> },
     Closed,
 }
-
-
 
 impl DiskFile for File {
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<()> {

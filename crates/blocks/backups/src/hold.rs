@@ -37,7 +37,11 @@ async fn follow(space: Space, marker: Option<PathBuf>, started: CancellationToke
             continue;
         };
         let before = space.hold();
-        let hold = if restore.is_some_and(|restore| restore.is_held) { Hold::Held } else { Hold::Released };
+        let hold = if restore.is_some_and(|restore| restore.is_held) {
+            Hold::Held
+        } else {
+            Hold::Released
+        };
         space.set_hold(hold);
         if let Some(marker) = &marker
             && let Err(error) = remember(marker, hold)

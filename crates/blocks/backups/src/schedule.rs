@@ -105,7 +105,7 @@ impl Schedule {
     /// The slot only says whose turn it is. A backup that is in progress outlasts its loss, as in an election.
     async fn take_part(&self) {
         let slots = Slots::new(&self.space, "backups", "backups", 1);
-        let own = |slot: Slot| {
+        let hold_slot = |slot: Slot| {
             self.slot.send_replace(Some(slot.clone()));
             slot.draining.cancelled_owned()
         };
@@ -117,7 +117,7 @@ impl Schedule {
                     break;
                 }
             }
-            Box::pin(slots.run(self.has_failed.notified(), own)).await;
+            Box::pin(slots.run(self.has_failed.notified(), hold_slot)).await;
             self.space.world().sleep(LEASE).await;
         }
     }
@@ -253,8 +253,7 @@ impl Schedule {
     /// Notes an attempt in the status, with `change`.
     async fn record(&self, change: impl Fn(&mut Status)) {
         let attempt = |status: &mut Status| {
-            status.interval_ms =
-                whole_millis(self.settings.interval);
+            status.interval_ms = whole_millis(self.settings.interval);
             status.attempt_ms = self.space.now().0;
             change(status);
         };

@@ -28,7 +28,8 @@ pub async fn record_action(
 ) {
     let action = Action {
         time_ms: space.now().0,
-        name: name.to_owned(), app: app.into(),
+        name: name.to_owned(),
+        app: app.into(),
         operation: operation.to_owned(),
         request,
         status: 0,

@@ -66,8 +66,10 @@ impl Erasure for ConsoleBlock {
 /// Whether `secret` is a token with the role `write`. Its use is recorded.
 async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
     // Only the admin token manages tokens: one that could make others would outlive its revocation.
-    if x.matched.route.path.starts_with("console/tokens") { return false; }
-let Some(tokens) = x.host.part::<Tokens>().get() else { return false };
+    if x.matched.route.path.starts_with("console/tokens") {
+        return false;
+    }
+    let Some(tokens) = x.host.part::<Tokens>().get() else { return false };
     let Ok(Some(token)) = tokens.check(secret, x.host.is_store_unavailable()).await else {
         return false;
     };
@@ -88,6 +90,7 @@ let Some(tokens) = x.host.part::<Tokens>().get() else { return false };
 
 async fn record_admin(host: &Host, operation: &str, request: String) {
     if let Some(tokens) = host.part::<Tokens>().get() {
-        audit::record_action(&tokens.space, "admin", host.typed_storage_name(), operation, request).await;
+        audit::record_action(&tokens.space, "admin", host.typed_storage_name(), operation, request)
+            .await;
     }
 }

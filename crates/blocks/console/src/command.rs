@@ -136,13 +136,13 @@ impl Commands for Command {
 }
 
 async fn open(app_id: Option<&str>, print: bool, context: &Context) -> Result<(), Failure> {
-    let found = context.running().into_iter().find_map(|runtime| {
+    let console_and_app = context.running().into_iter().find_map(|runtime| {
         let app = runtime.apps.into_iter().find(|app| {
             !app.stopped && outrigger_command::target::is_meant(context, app, app_id)
         })?;
         Some((runtime.console?, app))
     });
-    let (url, app) = found.ok_or_else(|| {
+    let (url, app) = console_and_app.ok_or_else(|| {
         let what = app_id.map_or_else(
             || "no runtime of this machine serves a console".to_owned(),
             |id| format!("no runtime of {id} serves a console"),

@@ -148,7 +148,9 @@ impl Console {
             None => None,
         };
         let response = forward(host, process, request).await;
-        if let Some((space, action)) = audited && number.is_some() {
+        if let Some((space, action)) = audited
+            && number.is_some()
+        {
             audit::record(space, number, Action { status: response.status, ..action }).await;
         }
         Ok(reply(response.status_code(), names::JSON, response.body))
@@ -156,11 +158,11 @@ impl Console {
 
     /// The token of the request: the admin token, that of the terminal, or a stored one.
     async fn authenticate(&self, host: &Host, head: &Parts) -> Result<Token, Fault> {
-        let given = head
+        let authorization = head
             .headers
             .get(header::AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.trim().split_once(' '));
-        let secret = given
+        let secret = authorization
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .map(|(_, secret)| secret.trim());
         let secret =
@@ -168,8 +170,8 @@ impl Console {
         if host.settings.admin_token.as_ref().is_some_and(|admin| admin.is(secret.as_bytes())) {
             return Ok(Token::new("admin", Role::Write, 0, u64::MAX));
         }
-        if let Some((_, token)) = self.terminal.get().filter(|(known, token)| {
-            *known == hash(secret) && host.world.wall().0 < token.expires_ms
+        if let Some((_, token)) = self.terminal.get().filter(|(terminal_hash, token)| {
+            *terminal_hash == hash(secret) && host.world.wall().0 < token.expires_ms
         }) {
             return Ok(token.clone());
         }

@@ -52,7 +52,7 @@ pub(crate) fn check(options: &ConsoleOptions, head: &Parts) -> Result<(), Fault>
 
 /// Adds the headers that every response has.
 pub(crate) fn confine(headers: &mut HeaderMap) {
-    let all = [
+    let security_headers = [
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
@@ -60,5 +60,5 @@ pub(crate) fn confine(headers: &mut HeaderMap) {
         (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
         (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
     ];
-    headers.extend(all.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    headers.extend(security_headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
 }

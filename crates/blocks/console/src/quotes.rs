@@ -103,5 +103,6 @@ fn erased_http(head: &str, path: &str, blocks: &'static Blocks) -> String {
 
 fn names_a_part(route: &Route, placeholder: &str) -> bool {
     PARTS.contains(&placeholder)
-        || placeholder == "name" && WITH_NAMED_PARTS.iter().any(|prefix| route.path.starts_with(prefix))
+        || placeholder == "name"
+            && WITH_NAMED_PARTS.iter().any(|prefix| route.path.starts_with(prefix))
 }

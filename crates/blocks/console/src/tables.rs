@@ -35,7 +35,7 @@ impl Token {
         let role_number = ROLES
             .into_iter()
             .zip(0..)
-            .find(|(known, _)| *known == role)
+            .find(|(listed, _)| *listed == role)
             .map_or(0, |(_, number)| number);
         Self { name: name.to_owned(), role_number, created_ms, expires_ms }
     }

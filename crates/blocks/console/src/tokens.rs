@@ -7,7 +7,11 @@ use outrigger_kernel::{Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError};
 use outrigger_work::{Scan, until_done};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 /// The most tokens of a store.
 pub(crate) const TOKENS_MAX: usize = 1_000;
@@ -128,10 +132,10 @@ impl Tokens {
 
     fn remember(&self, hash: Bytes, token: &Token) {
         let mut last_known = self.last_known.lock();
-        last_known.retain(|_, known| self.is_current(&known.token));
+        last_known.retain(|_, entry| self.is_current(&entry.token));
         last_known.entry(hash).or_insert_with_key(|hash| {
-            let known = Arc::downgrade(&self.last_known);
-            let watching = forget_when_revoked(self.space.clone(), hash.clone(), known);
+            let last_known = Arc::downgrade(&self.last_known);
+            let watching = forget_when_revoked(self.space.clone(), hash.clone(), last_known);
             let watcher = self.space.world().spawn("console token", Box::pin(watching));
             KnownToken { token: token.clone(), watcher: Some(watcher) }
         });
@@ -163,14 +167,12 @@ async fn stored(space: &Space, hash: &Bytes) -> Result<Option<Token>, StoreFault
 }
 
 /// Any runtime can revoke a token, and its next check here may come only in an outage.
-async fn forget_when_revoked(space: Space, hash: Bytes, known: Weak<Mutex<KnownTokens>>) {
+async fn forget_when_revoked(space: Space, hash: Bytes, last_known: Weak<Mutex<KnownTokens>>) {
     let mut changes = space.watch(TOKENS.range(&()));
     while until_done(&**space.world(), "console tokens", || stored(&space, &hash)).await.is_some() {
         changes.changed().await;
     }
-    if let Some(known) = known.upgrade() {
-        known.lock().remove(&hash);
+    if let Some(tokens) = last_known.upgrade() {
+        tokens.lock().remove(&hash);
     }
 }
-
-

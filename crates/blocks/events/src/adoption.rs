@@ -9,7 +9,7 @@ use crate::{
     survey,
     tables::{LATER, Later, Message, OUTGOING},
 };
-use outrigger_kernel::{AppName, Deadline, Wall, StorageName};
+use outrigger_kernel::{AppName, Deadline, StorageName, Wall};
 use outrigger_keyspace::{Level, Record, Snapshot, StoreFault, TransactError, Tx};
 use outrigger_work::{Row, Scan, until_done};
 use std::{collections::BTreeSet, time::Duration};
@@ -40,8 +40,8 @@ impl Delayed {
     async fn adopt_queued(&self, from: &Self, seen: u64) -> Result<bool, StoreFault> {
         loop {
             let snapshot = self.space.snapshot(Level::Linearizable).await?;
-            let all = OUTGOING.range(&(from.name.clone(),));
-            let rows = Scan::new(&*snapshot, &OUTGOING, all).limit(BATCH).rows().await?;
+            let range = OUTGOING.range(&(from.name.clone(),));
+            let rows = Scan::new(&*snapshot, &OUTGOING, range).limit(BATCH).rows().await?;
             drop(snapshot);
             let old = Vec::from_iter(
                 rows.iter().map(|row| &row.key).filter(|(.., stamp)| stamp.revision <= seen),
@@ -89,7 +89,7 @@ impl Former {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Heir {
     /// The app that has published it.
-Publisher(StorageName),
+    Publisher(StorageName),
     /// An app with this id. 0.2 and 0.3 stored no publisher, so the event's `source` has to tell.
     Source(String),
     Nobody,
@@ -145,8 +145,10 @@ impl DelayedEvents {
         app_ids: &BTreeSet<String>,
     ) -> Result<Self, StoreFault> {
         let groups = survey::groups(snapshot, Some(broker)).await?;
-        let subscribers = groups.iter().map(|group| AppName::from_storage_name(&group.claim.app).id());
-        let mut other_app_ids = BTreeSet::from_iter(subscribers.filter(|app_id| !app_id.is_empty()));
+        let subscribers =
+            groups.iter().map(|group| AppName::from_storage_name(&group.claim.app).id());
+        let mut other_app_ids =
+            BTreeSet::from_iter(subscribers.filter(|app_id| !app_id.is_empty()));
         other_app_ids.extend(app_ids.iter().map(String::as_str));
         let mut events = Self::default();
         let mut rows = Scan::new(snapshot, &LATER, LATER.range(&(broker.to_owned(),)));

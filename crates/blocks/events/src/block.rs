@@ -10,7 +10,7 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{AppName, BoxFuture, Wall, StorageName};
+use outrigger_kernel::{AppName, BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
@@ -211,6 +211,8 @@ impl Diagnostics for EventsBlock {
 impl Scaling for EventsBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         let app = StorageName::from_text(app);
-Box::pin(async move { Ok(vec![("events", problems::backlog(&Readers::of(host), &app).await?)]) })
+        Box::pin(
+            async move { Ok(vec![("events", problems::backlog(&Readers::of(host), &app).await?)]) },
+        )
     }
 }

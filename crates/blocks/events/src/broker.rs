@@ -25,7 +25,7 @@ use crate::{
     tables::{Protection, TOPICS},
 };
 use outrigger_calls::Directory;
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, StorageName};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, TaskHandle, World};
 use outrigger_keyspace::{Space, Stamp, Write};
 use std::{
     collections::BTreeMap,
@@ -321,7 +321,7 @@ impl Broker {
         Ok(stats::topics(&self.space, &self.name, &self.dispatchers, range)
             .await?
             .into_iter()
-            .find(|one| one.topic == topic))
+            .find(|stats| stats.topic == topic))
     }
 
     /// The groups whose names begin with `prefix` and that have no consumers in this process, each with its topic.

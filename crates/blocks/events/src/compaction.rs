@@ -10,7 +10,11 @@
 //! newest message of each key: when a newer one crosses the floor, the older one is deleted, without a scan. The floor
 //! does not move while a group reads below it.
 
-use crate::{error::StoreError, tables::{Message, NEWEST, PARTITION, StoredStamp, TopicKeys, Trim, key_of, stamp_of, stamped}, writes::Deletions};
+use crate::{
+    error::StoreError,
+    tables::{Message, NEWEST, PARTITION, StoredStamp, TopicKeys, Trim, key_of, stamp_of, stamped},
+    writes::Deletions,
+};
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Entry, KeyRange, Record, Snapshot, Stamp, Write};
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,14 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, TaskHandle, World, within};
 use parking_lot::Mutex;
-use std::{collections::HashMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::{mpsc::UnboundedReceiver, oneshot};
 
 /// Topic and group.
@@ -48,16 +55,17 @@ impl Dispatchers {
         command: Command,
         spawn: impl FnOnce(CommandSender, UnboundedReceiver<Command>, Arc<Counters>) -> TaskHandle,
     ) -> Option<CommandSender> {
-        let mut all = self.running.lock();
+        let mut dispatchers = self.running.lock();
         if self.is_closed() {
             return None;
         }
         // Ended dispatchers are removed only before the map grows: amortised constant time.
-        if all.len() == all.capacity() {
-            all.retain(|_, running| !running.commands.is_closed());
+        if dispatchers.len() == dispatchers.capacity() {
+            dispatchers.retain(|_, running| !running.commands.is_closed());
         }
         // A dispatcher that ends normally closes its queue under this lock.
-        if let Some(running) = all.get(name).filter(|running| !running.commands.is_closed()) {
+        if let Some(running) = dispatchers.get(name).filter(|running| !running.commands.is_closed())
+        {
             drop(running.commands.send(command));
             return Some(running.commands.clone());
         }
@@ -65,7 +73,8 @@ impl Dispatchers {
         let counters = Arc::<Counters>::default();
         drop(commands.send(command));
         let task = spawn(commands.clone(), inbox, Arc::clone(&counters));
-        all.insert(name.clone(), RunningDispatcher { commands: commands.clone(), counters, task });
+        dispatchers
+            .insert(name.clone(), RunningDispatcher { commands: commands.clone(), counters, task });
         Some(commands)
     }
 
@@ -88,15 +97,15 @@ impl Dispatchers {
     /// The counters of the dispatcher of a group, if there is one.
     pub(crate) fn counters(&self, topic: &str, group: &str) -> Option<Arc<Counters>> {
         let name = (Arc::from(topic), Arc::from(group));
-        let all = self.running.lock();
-        let running = all.get(&name).filter(|running| !running.commands.is_closed());
+        let dispatchers = self.running.lock();
+        let running = dispatchers.get(&name).filter(|running| !running.commands.is_closed());
         running.map(|running| Arc::clone(&running.counters))
     }
 
     /// Whether messages of `topic` are stored.
     pub(crate) fn keeps(&self, topic: &str) -> bool {
-        let subscribes = |((one, _), running): (&GroupName, &RunningDispatcher)| {
-            **one == *topic && !running.commands.is_closed()
+        let subscribes = |((read_topic, _), running): (&GroupName, &RunningDispatcher)| {
+            **read_topic == *topic && !running.commands.is_closed()
         };
         self.keeps_without_subscribers || self.running.lock().iter().any(subscribes)
     }
@@ -109,9 +118,9 @@ impl Dispatchers {
     /// committed.
     pub(crate) async fn close(&self, world: &dyn World, grace: Duration) -> bool {
         let dispatchers: Vec<CommandSender> = {
-            let all = self.running.lock();
+            let dispatchers = self.running.lock();
             self.closed.store(true, Ordering::Relaxed);
-            all.values().map(|running| running.commands.clone()).collect()
+            dispatchers.values().map(|running| running.commands.clone()).collect()
         };
         let mut gone = Vec::with_capacity(dispatchers.len());
         for commands in &dispatchers {
@@ -121,21 +130,21 @@ impl Dispatchers {
             gone.push(dropped);
         }
         let deadline = Deadline::after(world, grace);
-        let mut all = futures_util::future::join_all(gone.iter_mut());
-        if within(world, deadline, &mut all).await.is_ok() {
+        let mut all_gone = futures_util::future::join_all(gone.iter_mut());
+        if within(world, deadline, &mut all_gone).await.is_ok() {
             return true;
         }
         for commands in &dispatchers {
             drop(commands.send(Command::TakeBackAll));
         }
-        within(world, Deadline::after(world, SETTLING_MAX), all).await.is_ok()
+        within(world, Deadline::after(world, SETTLING_MAX), all_gone).await.is_ok()
     }
 
     /// Stops all dispatchers at once, like a crash.
     pub(crate) fn abort(&self) {
         self.closed.store(true, Ordering::Relaxed);
-        let all = std::mem::take(&mut *self.running.lock());
-        for running in all.into_values() {
+        let dispatchers = std::mem::take(&mut *self.running.lock());
+        for running in dispatchers.into_values() {
             running.task.abort();
         }
     }

@@ -253,9 +253,9 @@ impl Names {
         envelope.set_text("pubsubname", origin.broker);
         // Keep the event's own trace context: ours would take it out of its trace.
         let is_traced = envelope.has("traceparent");
-let parent_of_event = envelope.text("traceparent");
-let parent = if is_traced { None } else { origin.trace_parent };
-let state = if is_traced { None } else { origin.trace_state };
+        let parent_of_event = envelope.text("traceparent");
+        let parent = if is_traced { None } else { origin.trace_parent };
+        let state = if is_traced { None } else { origin.trace_state };
         let time = rfc3339(origin.time);
         let expiration = origin.expires_at.map(rfc3339);
         for (name, text) in [
@@ -489,7 +489,9 @@ impl Envelope {
         let mut out = Vec::with_capacity(self.text.len() + self.members.len() * 4 + 2);
         out.push(b'{');
         for (index, (name, json)) in self.members().enumerate() {
-            if index > 0 { out.push(b','); }
+            if index > 0 {
+                out.push(b',');
+            }
             serde_json::to_writer(&mut out, name).expect("a name can be written to memory");
             out.push(b':');
             out.extend(json.as_bytes());

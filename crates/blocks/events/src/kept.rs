@@ -1,6 +1,17 @@
 //! Topics that are kept for ever, as the log of another block that refers to their messages by stamp.
 
-use crate::{broker::Broker, consumer::Delivery, error::PublishError, groups::parked::remove_parked, message::NewMessage, publish::{Prepared, PublishTime}, tables::{ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped, unpack}};
+use crate::{
+    broker::Broker,
+    consumer::Delivery,
+    error::PublishError,
+    groups::parked::remove_parked,
+    message::NewMessage,
+    publish::{Prepared, PublishTime},
+    tables::{
+        ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped,
+        unpack,
+    },
+};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, logical, within};
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Stamp, StoreFault, Write};
@@ -33,11 +44,18 @@ impl Broker {
         marks: bool,
     ) -> Result<Vec<Write>, PublishError> {
         let world = &**self.space().world();
-        let plain = |message| NewMessage { expires_at: None, not_before: None, once: None, ..message };
+        let plain =
+            |message| NewMessage { expires_at: None, not_before: None, once: None, ..message };
         let messages = messages.into_iter().map(plain).collect();
         let now = logical::stamp(world, world.wall());
-        let mut prepared =
-            Prepared::new(self.name(), topic, None, messages, PublishTime { now, is_behind: false }, |_| None)?;
+        let mut prepared = Prepared::new(
+            self.name(),
+            topic,
+            None,
+            messages,
+            PublishTime { now, is_behind: false },
+            |_| None,
+        )?;
         let writes = std::mem::take(&mut prepared.writes);
         let mut writes = prepared.finish_writes(writes, marks);
         if marks {
@@ -134,8 +152,8 @@ impl Broker {
         let wanted = [keys.cursor, stamped(&keys.attempts, stamp)];
         let [mut moves, mut retries] = wanted.clone().map(|key| space.watch(KeyRange::prefix(key)));
         loop {
-            let mut found = space.snapshot(Level::Linearizable).await?.get_many(&wanted).await?;
-            let handling = match (found.pop().flatten(), found.pop().flatten()) {
+            let mut values = space.snapshot(Level::Linearizable).await?.get_many(&wanted).await?;
+            let handling = match (values.pop().flatten(), values.pop().flatten()) {
                 (_, None) => Handling::NoGroup,
                 (Some(parked), _) if ATTEMPTS.decode(parked.bytes.clone())?.is_spilled() => {
                     Handling::Behind

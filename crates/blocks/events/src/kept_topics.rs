@@ -21,8 +21,8 @@ impl KeptTopics {
 
     /// Whether `topic` is kept for ever, and so takes no other messages.
     pub(crate) async fn contains(&self, topic: &str) -> Result<bool, StoreFault> {
-        let known = self.known.load().as_ref().map(|all| all.contains(topic));
-        match known {
+        let cached = self.known.load().as_ref().map(|topics| topics.contains(topic));
+        match cached {
             Some(is_kept) => Ok(is_kept),
             None => Ok(Box::pin(self.read()).await?.contains(topic)),
         }
@@ -31,8 +31,8 @@ impl KeptTopics {
     /// Their names, as the store has them now.
     pub(crate) async fn read(&self) -> Result<BTreeSet<String>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let all = KEPT_TOPICS.range(&(self.broker.to_string(),));
-        let rows = Scan::new(&*snapshot, &KEPT_TOPICS, all).rows().await?;
+        let range = KEPT_TOPICS.range(&(self.broker.to_string(),));
+        let rows = Scan::new(&*snapshot, &KEPT_TOPICS, range).rows().await?;
         Ok(rows.into_iter().map(|row| row.key.1).collect())
     }
 
@@ -40,8 +40,9 @@ impl KeptTopics {
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut changes = self.space.watch(KEPT_TOPICS.range(&(self.broker.to_string(),)));
         loop {
-            let all = until_done(&**self.space.world(), "topics of streams", || self.read()).await;
-            self.known.store(Some(Arc::new(all)));
+            let topics =
+                until_done(&**self.space.world(), "topics of streams", || self.read()).await;
+            self.known.store(Some(Arc::new(topics)));
             changes.changed().await;
         }
     }

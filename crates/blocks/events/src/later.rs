@@ -181,9 +181,9 @@ impl Delayed {
                 wanted.partition(|row| wait(row.key.1).is_zero());
             let take = async |tx: Tx| {
                 for row in &overdue {
-                    let found: Result<_, TransactError<StoreFault>> =
+                    let stored: Result<_, TransactError<StoreFault>> =
                         tx.get(&LATER, &row.key).await;
-                    if found?.is_some() {
+                    if stored?.is_some() {
                         let key = LATER.key(&(self.name.clone(), row.key.1, row.key.2));
                         tx.write(Write::Put {
                             key,
@@ -255,15 +255,16 @@ impl Delayed {
     pub(crate) fn may_overtake(&self, messages: &[NewMessage], now: Wall) -> bool {
         let is_any_due = || self.first_due.borrow().is_none_or(|due| due <= now);
         // One whose own time has passed always looks: others with that time may have been stored just now.
-        let overtakes = |one: &NewMessage| one.not_before.map_or_else(is_any_due, |due| due <= now);
-        messages.iter().any(|one| !one.key.is_empty() && overtakes(one))
+        let overtakes =
+            |message: &NewMessage| message.not_before.map_or_else(is_any_due, |due| due <= now);
+        messages.iter().any(|message| !message.key.is_empty() && overtakes(message))
             && !Bug::OvertakeDelayed.is_planted()
     }
 
     /// Waits until the messages that are due at `now` are no longer ahead of `messages`. Returns false if that takes too
     /// long; those that have a key and a time of their own must then [queue behind them](is_delayed).
     pub(crate) async fn catch_up(&self, topic: &str, messages: &[NewMessage], now: Wall) -> bool {
-        let keys: BTreeSet<&str> = messages.iter().map(|one| &*one.key).collect();
+        let keys: BTreeSet<&str> = messages.iter().map(|message| &*message.key).collect();
         let queue = |key: &str| KeyRange::prefix(outgoing_of_key(&self.name, topic, key));
         let queues: Vec<_> = keys.into_iter().filter(|key| !key.is_empty()).map(queue).collect();
         let outgoing = OUTGOING.range(&(self.name.clone(), topic.to_owned()));
@@ -278,8 +279,10 @@ impl Delayed {
 
     /// The due times of those `messages` that have a key and are delayed.
     pub(crate) fn dues_with_keys(&self, messages: &[NewMessage]) -> Vec<Wall> {
-        let dues =
-            messages.iter().filter(|one| !one.key.is_empty()).filter_map(|one| one.not_before);
+        let dues = messages
+            .iter()
+            .filter(|message| !message.key.is_empty())
+            .filter_map(|message| message.not_before);
         dues.filter(|due| *due > self.space.world().wall()).collect()
     }
 

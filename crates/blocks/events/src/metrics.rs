@@ -88,8 +88,8 @@ pub(crate) fn bulk_delivered(
     let families: &Families = metrics.families();
     let is_retried = outcomes.contains(&Outcome::Retry);
     let labels = |outcome: Outcome| [component.into(), outcome.word().into(), topic.into()];
-    let all = labels(if is_retried { Outcome::Retry } else { Outcome::Success });
-    metrics.timed(&families.bulk_ingress, &families.bulk_ingress_latency, all, took);
+    let of_batch = labels(if is_retried { Outcome::Retry } else { Outcome::Success });
+    metrics.timed(&families.bulk_ingress, &families.bulk_ingress_latency, of_batch, took);
     for outcome in outcomes {
         families.bulk_ingress_events.of(metrics.labels(), labels(*outcome)).add(1);
     }

@@ -23,7 +23,10 @@ use outrigger_kernel::{Deadline, Mono, logical, within};
 use outrigger_keyspace::{Record, Space, Stamp, Write};
 use outrigger_work::idempotency::Receipt;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, HashMap}, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 /// Most topics in [`KnownTopics`]; beyond, it is cleared.
 const KNOWN_TOPICS_MAX: usize = 10_000;
@@ -68,7 +71,8 @@ impl Publisher {
     ) -> Result<Vec<Stamp>, PublishError> {
         let message_count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
         let dues = self.delayed.dues_with_keys(&messages);
-        let mut prepared = self.prepare(topic, messages, deadline).await?; let announce = prepared.is_new_topic;
+        let mut prepared = self.prepare(topic, messages, deadline).await?;
+        let announce = prepared.is_new_topic;
         if prepared.is_immediate() && !self.dispatchers.keeps(topic) {
             prepared.writes.clear();
         }
@@ -110,8 +114,7 @@ impl Publisher {
         topic: &str,
         messages: Vec<NewMessage>,
     ) -> Result<Vec<Write>, PublishError> {
-        let mut prepared =
-            self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
+        let mut prepared = self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
         if prepared.is_immediate() && !self.dispatchers.keeps(topic) {
             return Ok(Vec::new());
         }
@@ -173,7 +176,8 @@ impl Publisher {
             && !Box::pin(delayed.catch_up(topic, &messages, now.wall())).await;
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
         let name = &self.broker;
-        let prepared = Prepared::new(name, topic, keys, messages, PublishTime { now, is_behind }, offload)?;
+        let prepared =
+            Prepared::new(name, topic, keys, messages, PublishTime { now, is_behind }, offload)?;
         if !prepared.uploads.is_empty() {
             Box::pin(self.claim_checks.upload(&prepared.uploads, deadline)).await?;
         }

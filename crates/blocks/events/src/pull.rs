@@ -16,7 +16,12 @@ use crate::{
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use parking_lot::Mutex;
-use std::{collections::{HashMap, VecDeque}, fmt, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::{HashMap, VecDeque},
+    fmt,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a receive waits for more messages after the first.
@@ -194,8 +199,10 @@ impl Puller {
     /// The message number in a receipt of this puller.
     fn number(&self, receipt: &str) -> Option<u64> {
         let (id, number) = receipt.split_at_checked(16)?;
-        if u64::from_str_radix(id, 16) != Ok(self.id) { return None; }
-u64::from_str_radix(number, 16).ok()
+        if u64::from_str_radix(id, 16) != Ok(self.id) {
+            return None;
+        }
+        u64::from_str_radix(number, 16).ok()
     }
 
     async fn subscription(self: &Arc<Self>) -> Result<Arc<SubscriptionHandle>, SubscribeError> {
@@ -248,7 +255,6 @@ impl LeaseState {
 }
 
 impl Leases {
-
     /// Leases a message to the first receive that wants more.
     fn lend(&self, delivery: Delivery) -> Option<(u64, oneshot::Receiver<Verdict>)> {
         let mut state = self.state.lock();

@@ -3,12 +3,15 @@
 //! Every process sweeps every topic, but each app has its own component file. So the apps' settings are stored, and a message stays
 //! as long as one of them keeps it.
 
-use outrigger_kernel::{whole_millis, StorageName};
 use crate::tables::{DeadLetterLimit, RETENTIONS, Retention};
+use outrigger_kernel::{StorageName, whole_millis};
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_work::{Scan, once::remember};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// How long the settings of an app apply after it has last run.
 const KEPT: Duration = Duration::from_secs(30 * 86_400);
@@ -35,11 +38,11 @@ impl Retentions {
     /// Returns whether that is a change.
     pub(crate) fn set(&self, app: &StorageName, kept: KeepHandled) -> bool {
         let KeepHandled { time, messages, bytes, newest_of } = kept;
-        self.change(app, |own| {
-            own.time_ms = whole_millis(time);
-            own.messages = messages;
-            own.bytes = bytes;
-            own.newest_of = Vec::from_iter(newest_of);
+        self.change(app, |retention| {
+            retention.time_ms = whole_millis(time);
+            retention.messages = messages;
+            retention.bytes = bytes;
+            retention.newest_of = Vec::from_iter(newest_of);
         })
     }
 
@@ -51,19 +54,19 @@ impl Retentions {
         time: Option<Duration>,
     ) -> bool {
         let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: whole_millis(time) };
-        self.change(app, |own| own.dead_letters = time.map(limit))
+        self.change(app, |retention| retention.dead_letters = time.map(limit))
     }
 
     fn change(&self, app: &StorageName, change: impl FnOnce(&mut Retention)) -> bool {
-        let mut all = self.0.lock();
-        let own = all.entry(app.clone()).or_default();
-        let before = own.clone();
-        change(own);
-        *own != before
+        let mut by_app = self.0.lock();
+        let retention = by_app.entry(app.clone()).or_default();
+        let before = retention.clone();
+        change(retention);
+        *retention != before
     }
 
     pub(crate) fn is_compacted(&self, topic: &str) -> bool {
-        self.0.lock().values().any(|one| one.compacts(topic))
+        self.0.lock().values().any(|retention| retention.compacts(topic))
     }
 
     /// Stores these settings where they differ, or with `renew` in any case. Returns those of all apps of `broker`.
@@ -77,15 +80,16 @@ impl Retentions {
         let rows = Scan::new(&*snapshot, &RETENTIONS, RETENTIONS.range(&(broker.to_owned(),)))
             .rows()
             .await?;
-        let mut all: BTreeMap<_, _> = rows.into_iter().map(|row| (row.key.1, row.value)).collect();
+        let mut by_app: BTreeMap<_, _> =
+            rows.into_iter().map(|row| (row.key.1, row.value)).collect();
         let mut writes = Vec::new();
-        for (app, own) in self.0.lock().iter() {
+        for (app, retention) in self.0.lock().iter() {
             let key = RETENTIONS.key(&(broker.to_owned(), app.clone()));
-            let stored = all.insert(app.clone(), own.clone());
-            if *own == Retention::default() {
+            let stored = by_app.insert(app.clone(), retention.clone());
+            if *retention == Retention::default() {
                 writes.extend(stored.map(|_| Write::Delete { key }));
-            } else if renew || stored.as_ref() != Some(own) {
-                writes.push(remember(space, key, own, KEPT));
+            } else if renew || stored.as_ref() != Some(retention) {
+                writes.push(remember(space, key, retention, KEPT));
             }
         }
         // A full store has to be swept all the same.
@@ -94,12 +98,12 @@ impl Retentions {
         {
             tracing::warn!(broker, %error, "the retention was not stored for the other runtimes");
         }
-        Ok(all.into_values().collect())
+        Ok(by_app.into_values().collect())
     }
 }
 
 impl Retention {
     pub(crate) fn compacts(&self, topic: &str) -> bool {
-        self.newest_of.iter().any(|one| one == topic)
+        self.newest_of.iter().any(|name| name == topic)
     }
 }

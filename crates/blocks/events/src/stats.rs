@@ -74,7 +74,7 @@ pub(crate) async fn without_consumers(
     prefix: &str,
 ) -> Result<Vec<(String, String)>, StoreError> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let mut found = Vec::new();
+    let mut all_stats = Vec::new();
     let mut scan = Scan::new(&*snapshot, &GROUPS, GROUPS.range(&(broker.to_owned(),)));
     while let Some(Row { key: (_, topic, group), .. }) = scan.next().await? {
         if !group.starts_with(prefix) {
@@ -82,10 +82,10 @@ pub(crate) async fn without_consumers(
         }
         let counters = dispatchers.counters(&topic, &group);
         if counters.is_none_or(|counters| counters.read().consumers == 0) {
-            found.push((topic, group));
+            all_stats.push((topic, group));
         }
     }
-    Ok(found)
+    Ok(all_stats)
 }
 
 async fn group(

@@ -1,7 +1,7 @@
 //! The options of a subscription.
 
-use outrigger_kernel::StorageName;
 use crate::{error::SubscribeError, names::check_name};
+use outrigger_kernel::StorageName;
 use outrigger_resilience::{Backoff, Matching, Retry};
 use outrigger_resources::spellings;
 use std::{collections::BTreeMap, time::Duration};
@@ -37,18 +37,18 @@ pub struct SubscribeOptions {
     /// Settings for the connector of another system's broker.
     pub metadata: BTreeMap<String, String>,
     /// The app under which the group's backlog and problems are shown.
-pub app: StorageName,
-/// What a rollout divides the messages by.
-pub instance_of: AppVersion,
+    pub app: StorageName,
+    /// What a rollout divides the messages by.
+    pub instance_of: AppVersion,
 }
 
 /// One version of an app, as a rollout knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppVersion {
-/// The app as `id.namespace`.
-pub address: String,
-/// The version that the instance runs.
-pub version: String,
+    /// The app as `id.namespace`.
+    pub address: String,
+    /// The version that the instance runs.
+    pub version: String,
 }
 
 impl SubscribeOptions {

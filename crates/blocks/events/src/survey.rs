@@ -89,9 +89,11 @@ pub async fn find_waiting_group(
     snapshot: &dyn Snapshot,
     broker: &str,
 ) -> Result<Option<(String, String)>, StoreFault> {
-    for one in groups(snapshot, Some(broker)).await? {
-        if !one.group.starts_with(TAIL_GROUP) && one.oldest_event(snapshot).await?.is_some() {
-            return Ok(Some((one.topic, one.group)));
+    for registered in groups(snapshot, Some(broker)).await? {
+        if !registered.group.starts_with(TAIL_GROUP)
+            && registered.oldest_event(snapshot).await?.is_some()
+        {
+            return Ok(Some((registered.topic, registered.group)));
         }
     }
     Ok(None)
@@ -173,7 +175,11 @@ impl Registered {
             KeyRange::prefix(GroupKeys::new(&self.broker, &self.topic, &self.group).parked);
         let first_parked = end_of(snapshot, &parked, Direction::Forward).await?;
         let first_unsettled = end_of(snapshot, &unsettled, Direction::Forward).await?;
-        Ok(first_parked.iter().chain(&first_unsettled).map(|message| Wall(message.published_at_ms)).min())
+        Ok(first_parked
+            .iter()
+            .chain(&first_unsettled)
+            .map(|message| Wall(message.published_at_ms))
+            .min())
     }
 
     pub(crate) fn lag<'a>(
@@ -192,7 +198,8 @@ impl Registered {
                 let after = Stamp::from(cursor.floor)
                     .max(read(snapshot, &TRIMS, &partition).await?.start().0);
                 let Group { reached, unreached_since_ms, .. } = self.record;
-                let unreached = reached.map(|stamp| (after.max(stamp.into()), Wall(unreached_since_ms)));
+                let unreached =
+                    reached.map(|stamp| (after.max(stamp.into()), Wall(unreached_since_ms)));
                 for (after, since) in
                     [(after, self.record.reads_since())].into_iter().chain(unreached)
                 {
@@ -286,7 +293,7 @@ pub(crate) async fn unsent(
 ) -> Result<BTreeMap<String, Lag>, StoreFault> {
     let mut names = stored_apps(snapshot, &LATER, |key| key.0).await?;
     names.extend(stored_apps(snapshot, &OUTGOING, |key| key.0).await?);
-    let mut all = BTreeMap::new();
+    let mut lags = BTreeMap::new();
     for name in names.into_iter().filter(|name| name.contains('/')) {
         let due =
             Scan::new(snapshot, &LATER, due_range(&name, now)).limit(DELAYED_MAX).rows().await?;
@@ -299,12 +306,12 @@ pub(crate) async fn unsent(
             .map(|row| row.key.1)
             .chain(queued.iter().map(|row| row.value.published_at_ms));
         let count = (due.len() + queued.len()) as u64;
-        all.insert(
+        lags.insert(
             name,
             Lag { events: count, due: count, oldest: times.min().map(Wall), ..Lag::default() },
         );
     }
-    Ok(all)
+    Ok(lags)
 }
 
 /// The dead letters of `broker`, or of all brokers.
@@ -312,7 +319,7 @@ pub(crate) async fn dead_letters(
     snapshot: &dyn Snapshot,
     broker: Option<&str>,
 ) -> Result<Vec<DeadLetters>, StoreFault> {
-    let mut found = Vec::new();
+    let mut all_letters = Vec::new();
     let mut topics = Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, broker)).limit(NAMES_MAX);
     while let Some(Row { key: (broker, topic), .. }) = topics.next().await? {
         let trim = read(snapshot, &TRIMS, &(broker.clone(), topic.clone(), PARTITION)).await?;
@@ -327,16 +334,19 @@ pub(crate) async fn dead_letters(
         {
             let scan = || Scan::new(snapshot, &STORED_MESSAGES, range.clone()).limit(LETTERS_MAX);
             let mut from_end = scan().backward();
-let mut letters = count(&mut from_end, &broker, &topic).await?;
-if from_end.has_more() { let mut oldest = count(&mut scan(), &broker, &topic).await?;
-                let group = |one: &DeadLetters| (one.namespace.clone(), one.newest.group.clone());
+            let mut letters = count(&mut from_end, &broker, &topic).await?;
+            if from_end.has_more() {
+                let mut oldest = count(&mut scan(), &broker, &topic).await?;
+                let group = |letters: &DeadLetters| {
+                    (letters.namespace.clone(), letters.newest.group.clone())
+                };
                 oldest.retain(|old| letters.iter().all(|new| group(new) != group(old)));
                 letters.extend(oldest);
             }
-            found.extend(letters);
+            all_letters.extend(letters);
         }
     }
-    Ok(found)
+    Ok(all_letters)
 }
 
 /// The dead letters that `scan` finds, by group.

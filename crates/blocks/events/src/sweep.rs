@@ -9,9 +9,22 @@
 //! Each commit conflicts with changes to the list of groups: a group that registers concurrently either sees the
 //! messages, or their deletion was committed before it registered.
 
-use crate::{compaction, dead_letter::Notes, error::StoreError, limits::COMMIT_WITHIN, names::TAIL_GROUP, retention::{KeepHandled, Retentions}, settings::BrokerSettings, tables::{CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally, TopicKeys, Trim, full_size, stamp_of}, writes::Deletions};
+use crate::{
+    compaction,
+    dead_letter::Notes,
+    error::StoreError,
+    limits::COMMIT_WITHIN,
+    names::TAIL_GROUP,
+    retention::{KeepHandled, Retentions},
+    settings::BrokerSettings,
+    tables::{
+        CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
+        TopicKeys, Trim, full_size, stamp_of,
+    },
+    writes::Deletions,
+};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, whole_millis, StorageName};
+use outrigger_kernel::{Deadline, StorageName, Wall, whole_millis};
 use outrigger_keyspace::{
     Direction, Entry, KeyRange, Level, Record, Snapshot, Space, Stamp, TransactError, Tx, Write,
 };
@@ -125,8 +138,11 @@ impl Sweeper {
             let name = |entry: &Entry| Ok(TOPICS.decode_key(&entry.key)?.1);
             let topics =
                 page.entries.iter().map(name).collect::<Result<Vec<String>, StoreError>>()?;
-            let rest = match page.entries.last() { Some(last) if page.more => Some(range.after(&last.key)), _ => None };
-Ok::<_, StoreError>((topics, rest))
+            let rest = match page.entries.last() {
+                Some(last) if page.more => Some(range.after(&last.key)),
+                _ => None,
+            };
+            Ok::<_, StoreError>((topics, rest))
         };
         let (topics, left) = match page.await {
             Ok(page) => page,
@@ -163,13 +179,20 @@ Ok::<_, StoreError>((topics, rest))
             messages: retention.messages.unwrap_or(u64::MAX),
             bytes: retention.bytes,
         };
-        let dead_letters = retentions.iter().filter_map(|retention| retention.dead_letters.as_ref());
+        let dead_letters =
+            retentions.iter().filter_map(|retention| retention.dead_letters.as_ref());
         let kept = Retained {
-            dead_letters: dead_letters.map(|limit| (limit.group.clone(), before(limit.time_ms))).collect(),
+            dead_letters: dead_letters
+                .map(|limit| (limit.group.clone(), before(limit.time_ms)))
+                .collect(),
             has_copies: self.settings.copies_of.is_some(),
             awaits_subscribers: self.settings.keeps_without_subscribers,
             without_groups: before(whole_millis(self.settings.retention)),
-            handled: retentions.iter().filter(|retention| retention.time_ms > 0).map(limits).collect(),
+            handled: retentions
+                .iter()
+                .filter(|retention| retention.time_ms > 0)
+                .map(limits)
+                .collect(),
             newest: retentions.iter().any(|retention| retention.compacts(topic)),
         };
         loop {
@@ -202,7 +225,8 @@ struct Retained {
 impl Retained {
     /// The limit that an app has set for the dead letters of `group`. The copies of a broker all belong to one app.
     fn cutoff_for(&self, group: &str) -> Option<Wall> {
-        let limits = self.dead_letters.iter().filter(|(limited, _)| self.has_copies || limited == group);
+        let limits =
+            self.dead_letters.iter().filter(|(limited, _)| self.has_copies || limited == group);
         limits.map(|(_, cutoff)| *cutoff).min()
     }
 
@@ -399,7 +423,9 @@ async fn delete_front(
     let urgent = keys.urgent_through(last);
     let any_urgent = !snapshot.scan(&urgent, 1, Direction::Forward).await?.entries.is_empty();
     let mut writes = Vec::new();
-    if any_urgent { writes.push(Write::DeleteRange { range: urgent }); }
+    if any_urgent {
+        writes.push(Write::DeleteRange { range: urgent });
+    }
     trim.floor = last.into();
     trim.count += u64::try_from(leaving.len()).unwrap_or(u64::MAX);
     if trim.weighed_to.is_some_and(|to| Stamp::from(to) > last) {

@@ -39,7 +39,7 @@
 
 use crate::message::NewMessage;
 use bytes::Bytes;
-use outrigger_kernel::{Wall, logical::HybridStamp, StorageName};
+use outrigger_kernel::{StorageName, Wall, logical::HybridStamp};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
 use prost::encoding;
 use std::{collections::BTreeMap, sync::LazyLock};
@@ -318,8 +318,10 @@ pub fn id(stamp: Stamp) -> String {
 pub fn parse_id(id: &str) -> Option<Stamp> {
     let (revision, index) = id.split_at_checked(16).filter(|(_, index)| index.len() == 4)?;
     // `from_str_radix` would also take a sign.
-if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) { return None; }
-let revision = u64::from_str_radix(revision, 16).ok()?;
+    if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    let revision = u64::from_str_radix(revision, 16).ok()?;
     Some(Stamp { revision, index: u16::from_str_radix(index, 16).ok()? })
 }
 
@@ -753,5 +755,3 @@ impl From<StoredStamp> for Stamp {
 
 #[cfg(test)]
 mod tests;
-
-

@@ -76,7 +76,9 @@ pub(crate) async fn grants_of<'a>(
 /// # Errors
 /// When the store cannot be read.
 pub async fn spaces(store: &Space) -> Result<Vec<Space>, StoreFault> {
-    let ranges = BTreeSet::from_iter(all(store).await?.values().map(|namespace| namespace.range).chain([COMMON]));
+    let ranges = BTreeSet::from_iter(
+        all(store).await?.values().map(|namespace| namespace.range).chain([COMMON]),
+    );
     Ok(ranges.into_iter().map(|range| store.under(prefix_of(range))).collect())
 }
 
@@ -411,7 +413,8 @@ impl Draft {
             }
             let mut row = row.clone();
             for grant in &mut row.grants {
-                grant.from_range = self.catalog.get(&grant.from).map_or(COMMON, |sender| sender.range);
+                grant.from_range =
+                    self.catalog.get(&grant.from).map_or(COMMON, |sender| sender.range);
             }
             if row == Namespace::default() {
                 tx.delete(&NAMESPACES, &(name.clone(),));

@@ -35,15 +35,17 @@ fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
 }
 
 impl Rights {
-    fn new(known: Arc<Known>, namespace: &str, blocks: &Blocks) -> Self {
+    fn new(index: Arc<Known>, namespace: &str, blocks: &Blocks) -> Self {
         let mut read_only =
             vec![KeyRange::prefix(PROBES), NAMESPACES.range(&(namespace.to_owned(),))];
         read_only.extend(Revocations::ranges());
         read_only.extend(blocks.storage().flat_map(|block| block.read_by_all()));
-        let row = known.catalog.get(namespace).filter(|row| row.range != COMMON);
+        let row = index.catalog.get(namespace).filter(|row| row.range != COMMON);
         if let Some(row) = row {
             read_only.push(USAGE.range(&(row.range,)));
-            for grant in row.grants.iter().filter(|grant| grant.to == namespace && grant.calls().is_some()) {
+            for grant in
+                row.grants.iter().filter(|grant| grant.to == namespace && grant.calls().is_some())
+            {
                 let ranges = blocks.storage().flat_map(|block| block.read_by_callers(&grant.from));
                 read_only.extend(
                     ranges
@@ -59,7 +61,7 @@ impl Rights {
         Self {
             own: row.map(|row| keys_of(row.range)),
             read_only,
-            known,
+            known: index,
             namespace: namespace.to_owned(),
         }
     }
@@ -77,11 +79,11 @@ impl Rights {
     }
 
     fn may_write(&self, write: &Write) -> bool {
-        self.own.as_ref().is_some_and(|own| match write {
+        self.own.as_ref().is_some_and(|own_range| match write {
             Write::DeleteRange { range } => {
-                range.start.starts_with(&own.start) && covers(own, range)
+                range.start.starts_with(&own_range.start) && covers(own_range, range)
             }
-            write => write.start().starts_with(&own.start),
+            write => write.start().starts_with(&own_range.start),
         })
     }
 
@@ -119,11 +121,13 @@ impl Confined {
     }
 
     async fn rights(&self) -> Result<Arc<Rights>, ReadError> {
-        let known = self.catalog.get(|_| true).await?;
-        if let Some(rights) = self.rights.load_full().filter(|rights| Arc::ptr_eq(&rights.known, &known)) {
+        let index = self.catalog.get(|_| true).await?;
+        if let Some(rights) =
+            self.rights.load_full().filter(|rights| Arc::ptr_eq(&rights.known, &index))
+        {
             return Ok(rights);
         }
-        let rights = Arc::new(Rights::new(known, &self.namespace, self.blocks));
+        let rights = Arc::new(Rights::new(index, &self.namespace, self.blocks));
         self.rights.store(Some(Arc::clone(&rights)));
         Ok(rights)
     }

@@ -47,7 +47,9 @@ pub async fn request(
 ) -> Result<u64, NamespaceError> {
     // An interrupted command leaves copies of rows, which no delete through the API has reached.
     catalog::drop_unfinished(store, may_cancel).await?;
-    for (name, _) in catalog::all(store).await?.iter().filter(|(_, namespace)| namespace.originals.is_some()) {
+    for (name, _) in
+        catalog::all(store).await?.iter().filter(|(_, namespace)| namespace.originals.is_some())
+    {
         transfer::delete_originals(store, blocks, name).await?;
     }
     let put =

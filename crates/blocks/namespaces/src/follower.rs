@@ -40,15 +40,16 @@ pub(crate) struct GrantedTopic {
 
 impl Known {
     fn new(catalog: Catalog) -> Self {
-        let mut known = Self::default();
+        let mut index = Self::default();
         for (name, row) in &catalog {
-            let ranges = row.next_range.into_iter().chain([row.range]).filter(|range| *range != COMMON);
-            known.names.extend(ranges.map(|range| (range, name.clone())));
+            let ranges =
+                row.next_range.into_iter().chain([row.range]).filter(|range| *range != COMMON);
+            index.names.extend(ranges.map(|range| (range, name.clone())));
             for grant in row.grants.iter().filter(|grant| grant.to == *name) {
-                known.add_receiver(grant, row.range);
+                index.add_receiver(grant, row.range);
             }
         }
-        Self { catalog, ..known }
+        Self { catalog, ..index }
     }
 
     fn add_receiver(&mut self, grant: &Grant, to: u32) {
@@ -100,16 +101,16 @@ impl CatalogFollower {
         self: &Arc<Self>,
         is_enough: impl Fn(&Known) -> bool,
     ) -> Result<Arc<Known>, ReadError> {
-        let enough = || self.known.load_full().filter(|known| is_enough(known));
-        if let Some(known) = enough() {
-            return Ok(known);
+        let enough = || self.known.load_full().filter(|index| is_enough(index));
+        if let Some(index) = enough() {
+            return Ok(index);
         }
         self.following.call_once(|| self.follow());
         // If the store is down, requests fail side by side instead of queueing for the lock.
         self.store.ping().await?;
         let _reading = self.reading.lock().await;
         match enough() {
-            Some(known) => Ok(known),
+            Some(index) => Ok(index),
             None => Box::pin(self.read()).await,
         }
     }
@@ -119,9 +120,9 @@ impl CatalogFollower {
             StoreFault::Unavailable(why) => ReadError::Unavailable(why),
             fault => ReadError::Damaged(fault.to_string()),
         })?;
-        let known = Arc::new(Known::new(catalog));
-        self.known.store(Some(Arc::clone(&known)));
-        Ok(known)
+        let index = Arc::new(Known::new(catalog));
+        self.known.store(Some(Arc::clone(&index)));
+        Ok(index)
     }
 
     fn follow(self: &Arc<Self>) {

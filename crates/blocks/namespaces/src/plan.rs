@@ -167,9 +167,9 @@ impl Plan {
         let leaving = Leaving::read(store, name).await?;
         let survey = Survey::read(rows).await?;
         let apps = survey.apps().into_iter().filter(|app| !has_left(app.namespace()));
-        let (own, others) = apps.partition(|app| leaving.contains(*app));
+        let (own_apps, others) = apps.partition(|app| leaving.contains(*app));
         let are_complete = has_left(name) || Registry::knows_all_apps(&*rows.snapshot).await?;
-        let traces = Traces { namespace, own, others, are_complete };
+        let traces = Traces { namespace, own: own_apps, others, are_complete };
         let mut plan = Self {
             was_in_use: !are_complete || !traces.own.is_empty(),
             knows_all_users: are_complete,
@@ -194,7 +194,8 @@ impl Plan {
     /// A lone `*` decides only what is undecided. Other patterns overrule the traces too.
     fn apply(&mut self, choices: &[Choice]) -> Result<(), NamespaceError> {
         let mut unused = Vec::from_iter(choices.iter().filter(|choice| !choice.is_for_the_rest()));
-        for (dataset, (extent, action)) in self.datasets.iter_mut().filter(|(dataset, _)| is_shared(dataset))
+        for (dataset, (extent, action)) in
+            self.datasets.iter_mut().filter(|(dataset, _)| is_shared(dataset))
         {
             let name = dataset.to_string();
             unused.retain(|choice| choice.closeness(&name).is_none());
@@ -203,7 +204,8 @@ impl Plan {
                 .groups
                 .iter()
                 .any(|group| matches!(self.groups.get(group), Some(Users::Own | Users::Both)));
-            let leaves_the_rest = |choice: &Choice| choice.is_for_the_rest() && choice.action == Action::Leave;
+            let leaves_the_rest =
+                |choice: &Choice| choice.is_for_the_rest() && choice.action == Action::Leave;
             let closest = choices
                 .iter()
                 .filter(|choice| !(has_own_group && leaves_the_rest(choice)))
@@ -215,7 +217,9 @@ impl Plan {
                 *action = choice.action;
             }
         }
-        unused.first().map_or(Ok(()), |choice| Err(NamespaceError::UnusedPattern(choice.pattern.clone())))
+        unused
+            .first()
+            .map_or(Ok(()), |choice| Err(NamespaceError::UnusedPattern(choice.pattern.clone())))
     }
 
     /// Checks that it can be carried out.
@@ -245,8 +249,8 @@ impl Plan {
                 _ => {}
             }
         }
-        let all = |action| with_payloads.values().all(|chosen| *chosen == action);
-        if all(Action::Move) || all(Action::Leave) {
+        let are_all = |action| with_payloads.values().all(|chosen| *chosen == action);
+        if are_all(Action::Move) || are_all(Action::Leave) {
             return Ok(());
         }
         Err(NamespaceError::PayloadsSplit(Vec::from_iter(with_payloads.into_keys()).join(", ")))
@@ -259,7 +263,10 @@ impl Plan {
     /// Whether the new range gets `row`. A group that nobody reads there would hold its topic's events for ever.
     pub(crate) fn takes(&self, row: &Ownership) -> bool {
         let is_foreign = self.knows_all_users
-            && row.group.as_ref().is_some_and(|group| self.is_group(&row.dataset, group, Users::Others));
+            && row
+                .group
+                .as_ref()
+                .is_some_and(|group| self.is_group(&row.dataset, group, Users::Others));
         row.mobility == Mobility::Annotation
             || self.action(&row.dataset) != Action::Leave && !is_foreign
     }

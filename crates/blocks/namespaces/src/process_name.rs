@@ -13,8 +13,9 @@ pub(crate) fn hash(namespace: &str) -> u64 {
 /// A name for a process, which serves only `namespace` if that is given.
 #[must_use]
 pub fn new(namespace: Option<&str>, random: u64) -> String {
-    let number = namespace
-        .map_or(random, |namespace| hash(namespace) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS));
+    let number = namespace.map_or(random, |namespace| {
+        hash(namespace) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
+    });
     format!("{number:016x}")
 }
 

@@ -79,7 +79,8 @@ pub async fn check_no_duplicates(store: &Space, grant: &Grant) -> Result<(), Nam
         let Some(last) = page.entries.last() else { return Ok(()) };
         rest = rest.after(&last.key);
         let keys = Vec::from_iter(page.entries.into_iter().map(|entry| entry.key));
-        if sender.get_many(&keys).await?.iter().flatten().any(|value| log.has_delayed(&value.bytes)) {
+        if sender.get_many(&keys).await?.iter().flatten().any(|value| log.has_delayed(&value.bytes))
+        {
             return Err(NamespaceError::Duplicates(name.clone()));
         }
     }

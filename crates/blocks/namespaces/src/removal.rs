@@ -56,8 +56,9 @@ impl<'a> Removal<'a> {
         app: AppName<'a>,
     ) -> Result<Self, NamespaceError> {
         let catalog = catalog::all(store).await?;
-        let range_of =
-            |name: &str| catalog.get(name).map_or(Ok(COMMON), |namespace| namespace.usable_range(name));
+        let range_of = |name: &str| {
+            catalog.get(name).map_or(Ok(COMMON), |namespace| namespace.usable_range(name))
+        };
         let range = range_of(app.namespace())?;
         let namespace = crate::pods::app_namespace(app.namespace());
         if range == COMMON && namespace != app.namespace() {
@@ -146,7 +147,7 @@ impl<'a> Removal<'a> {
     /// # Errors
     /// When the store cannot be read.
     pub async fn list(&self) -> Result<BTreeMap<(Fate, String), Extent>, StoreFault> {
-        let mut found = BTreeMap::<_, Extent>::new();
+        let mut extents = BTreeMap::<_, Extent>::new();
         let mut rows = Rows::of(self.store, self.range, self.blocks).await?;
         while let Some(page) = rows.next_page().await? {
             for (entry, row) in page {
@@ -155,10 +156,10 @@ impl<'a> Removal<'a> {
                     Some(group) => row.dataset.name_of_group(group),
                     None => row.dataset.to_string(),
                 };
-                found.entry((fate, name)).or_default().add(&entry);
+                extents.entry((fate, name)).or_default().add(&entry);
             }
         }
-        Ok(found)
+        Ok(extents)
     }
 
     /// Deletes what only the app uses.

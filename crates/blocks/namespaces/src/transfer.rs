@@ -95,7 +95,9 @@ async fn fill_from_common(
 
     let revision = rows.snapshot.revision();
     let now = Survey::of(store, COMMON, blocks).await?;
-    for (dataset, (copied, _)) in plan.datasets.iter().filter(|(_, (_, action))| *action == Action::Move) {
+    for (dataset, (copied, _)) in
+        plan.datasets.iter().filter(|(_, (_, action))| *action == Action::Move)
+    {
         let extent = now.0.get(dataset).cloned().unwrap_or_default();
         // Topics are trimmed by any runtime. But a key of state that is gone was deleted by an app, and must not come back.
         let has_lost_rows =

@@ -38,22 +38,25 @@ impl Sharded {
     pub(crate) async fn has_actors(&self, shard: &str) -> Result<bool, GetError> {
         let mut walk = self.store(shard)?.walk(&self.prefix.0);
         while let Some(page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
-            if page.iter().any(|entry| self.prefix.actor(&entry.key).is_some() && !is_fence(&entry.key)) {
+            if page
+                .iter()
+                .any(|entry| self.prefix.actor(&entry.key).is_some() && !is_fence(&entry.key))
+            {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Whether the map may have taken keys of actors to other shards than `own`. Each shard has `time` to tell.
-    pub(crate) async fn may_have_actors_beyond(&self, own: &str, time: Duration) -> bool {
+    /// Whether the map may have taken keys of actors to other shards than `own_shard`. Each shard has `time` to tell.
+    pub(crate) async fn may_have_actors_beyond(&self, own_shard: &str, time: Duration) -> bool {
         // A store that is down does not stop a start.
-        let Ok(Some((map, _))) = self.in_time(time, own, self.fetch(own)).await else {
+        let Ok(Some((map, _))) = self.in_time(time, own_shard, self.fetch(own_shard)).await else {
             return false;
         };
         for shard in &map.shards {
             if map.places_actors
-                && shard.name != own
+                && shard.name != own_shard
                 && self.in_time(time, &shard.name, self.has_actors(&shard.name)).await != Ok(false)
             {
                 return true;

@@ -14,7 +14,8 @@ use outrigger_state::GetError;
 
 /// By how much a shard may miss its share before a rebalancing moves keys.
 const TOLERANCE: f64 = 0.1;
-const PINS_MAX: usize = 1_000; const RANGES_MAX: usize = 4_096;
+const PINS_MAX: usize = 1_000;
+const RANGES_MAX: usize = 4_096;
 const PATTERN_BYTES_MAX: usize = 256;
 
 fn index_of(map: &Map, name: &str) -> Result<usize, GetError> {
@@ -27,9 +28,11 @@ fn index_of(map: &Map, name: &str) -> Result<usize, GetError> {
 /// Refuses a split at a key that has nothing to do with its two shards.
 fn check_cut(map: &Map, (from, to): (&str, &str), at: Option<&str>) -> Result<(), GetError> {
     let Some(at) = at else { return Ok(()) };
-let owner = &*map.layout.range_at(at).shard;
-if owner == from || owner == to { return Ok(()); }
-Err(refused(format!("that key is in a range of {owner}, not of {from}")))
+    let owner = &*map.layout.range_at(at).shard;
+    if owner == from || owner == to {
+        return Ok(());
+    }
+    Err(refused(format!("that key is in a range of {owner}, not of {from}")))
 }
 
 impl Sharded {
@@ -60,8 +63,11 @@ impl Sharded {
         let survey = if needs_survey { Some(self.survey(map).await?) } else { None };
         let cut = if let MapChange::Split { at, .. } = change { at.as_deref() } else { None };
         let mut units = Units::of(&map.layout, survey.as_ref().map(|survey| &survey.costs), cut);
-        let weights = |map: &Map| -> Vec<u32> { map.shards.iter().map(|shard| shard.weight).filter(|weight| *weight > 0).collect() };
-match change { MapChange::Add { .. } if weights(&next) == weights(map) => {}
+        let weights = |map: &Map| -> Vec<u32> {
+            map.shards.iter().map(|shard| shard.weight).filter(|weight| *weight > 0).collect()
+        };
+        match change {
+            MapChange::Add { .. } if weights(&next) == weights(map) => {}
             MapChange::Add { .. } | MapChange::Remove { .. } => units.balance(&next.shards, 0.0),
             MapChange::Rebalance => units.balance(&next.shards, TOLERANCE),
             MapChange::Split { from, to, .. } => units.split((from, to), cut),
@@ -97,7 +103,11 @@ match change { MapChange::Add { .. } if weights(&next) == weights(map) => {}
         for taker in units.moves().into_keys().map(|(_, to)| to).chain(pinned) {
             self.check_keeps_keys(&taker).await?;
         }
-        if changes && !is_dry_run { for shard in &map.shards { self.check_movable(&shard.name, map).await?; } }
+        if changes && !is_dry_run {
+            for shard in &map.shards {
+                self.check_movable(&shard.name, map).await?;
+            }
+        }
         let plan = plan(&next, &units, survey.as_ref(), changes);
         if changes && !is_dry_run && !self.advance(map, next).await? {
             return Err(busy());
@@ -141,7 +151,8 @@ match change { MapChange::Add { .. } if weights(&next) == weights(map) => {}
                     )));
                 }
                 let at = index_of(next, shard)?;
-                next.shards[at].weight = 0; next.shards[at].is_leaving = true;
+                next.shards[at].weight = 0;
+                next.shards[at].is_leaving = true;
             }
             MapChange::Split { from, to, .. } if from == to => {
                 return Err(refused("name two shards"));
@@ -245,14 +256,20 @@ match change { MapChange::Add { .. } if weights(&next) == weights(map) => {}
     async fn check_last_copies(&self, map: &Map) -> Result<(), GetError> {
         let mut behind = Vec::new();
         for shard in &map.shards {
-            if self.read_guard(&shard.name).await?.is_none_or(|(epoch, _)| epoch < shard.epoch_min) {
+            if self.read_guard(&shard.name).await?.is_none_or(|(epoch, _)| epoch < shard.epoch_min)
+            {
                 behind.push(&shard.name);
             }
         }
-        if behind.len() <= 1 { return Ok(()); } for shard in &behind {
+        if behind.len() <= 1 {
+            return Ok(());
+        }
+        for shard in &behind {
             let owner = |key: &str| &map.layout.place(self.shard_key(key)).shard;
             if let Some(key) = self
-                .find(shard, |entry| owner(&entry.key) != *shard && behind.contains(&owner(&entry.key)))
+                .find(shard, |entry| {
+                    owner(&entry.key) != *shard && behind.contains(&owner(&entry.key))
+                })
                 .await?
             {
                 return Err(refused(format!(
@@ -280,7 +297,8 @@ match change { MapChange::Add { .. } if weights(&next) == weights(map) => {}
             self.check_last_copies(map).await?;
         }
         if changes && !is_dry_run {
-            let phase = Phase::Sweeping(map.shards.iter().map(|shard| shard.name.clone()).collect());
+            let phase =
+                Phase::Sweeping(map.shards.iter().map(|shard| shard.name.clone()).collect());
             let first = &map.shards[0].name;
             let mut next = Map { epoch: map.epoch + 1, phase, ..map.clone() };
             // Only this store gets that epoch. So the one that it replaces is refused, if another runtime still reaches it.

@@ -1,6 +1,10 @@
 //! `outrigger shard`: shows and changes the map of a sharded store.
 
-use crate::{MapChange, api::http::{ChangeShards, GetShards}, messages::{ChangeQuery, ShardQuery, ShardStatus, PlannedMove}};
+use crate::{
+    MapChange,
+    api::http::{ChangeShards, GetShards},
+    messages::{ChangeQuery, PlannedMove, ShardQuery, ShardStatus},
+};
 use outrigger_command::{
     Commands, Context, Outcome,
     client::Client,
@@ -130,7 +134,9 @@ impl Commands for Command {
             ShardCommand::Status { at, wait } => {
                 let client = &at.args.runtime.client(&context)?;
                 print(at.args.output.format(), &status(client, &at, &context, wait).await?);
-                if wait { output::note("No keys are moving."); }
+                if wait {
+                    output::note("No keys are moving.");
+                }
                 return Ok(ExitCode::SUCCESS);
             }
             ShardCommand::Where { at, key } => {
@@ -179,7 +185,9 @@ impl Commands for Command {
                 &columns.into_iter().chain(shares).collect::<Vec<_>>(),
                 &plan.shards,
             );
-            for PlannedMove { from, to, percent } in &plan.moves { let share = percent.map_or("keys".to_owned(), |percent| format!("{percent} %")); output::line(&format!("{share} from {from} to {to}"));
+            for PlannedMove { from, to, percent } in &plan.moves {
+                let share = percent.map_or("keys".to_owned(), |percent| format!("{percent} %"));
+                output::line(&format!("{share} from {from} to {to}"));
             }
         } else {
             output::document(format, &plan);
@@ -227,7 +235,11 @@ async fn status(
 /// Empty if no keys move.
 fn progress(status: &ShardStatus) -> String {
     let Some(moving) = &status.moving else { return String::new() };
-    match status.shards.iter().find(|shard| !["ready", "leaving", "not added"].contains(&&*shard.state)) {
+    match status
+        .shards
+        .iter()
+        .find(|shard| !["ready", "leaving", "not added"].contains(&&*shard.state))
+    {
         Some(shard) => format!("the move waits for {}: {}", shard.shard, shard.state),
         None if let Some(why) = &moving.failure => format!("the move is held up: {why}"),
         None if moving.shard.is_empty() => format!("{} ...", moving.step),
@@ -259,7 +271,11 @@ fn print(format: OutputFormat, status: &ShardStatus) {
         output::line("");
         output::rows(format, &[Column(title, "keys"), Column("SHARD", "shard")], places);
     }
-    for shard in &status.shards { if let Some(warning) = &shard.warning { output::note(&format!("{} may lose keys: {warning}", shard.shard)); } }
+    for shard in &status.shards {
+        if let Some(warning) = &shard.warning {
+            output::note(&format!("{} may lose keys: {warning}", shard.shard));
+        }
+    }
     if status.moving.is_some() {
         output::note(&progress(status));
     }

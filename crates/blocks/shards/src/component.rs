@@ -6,7 +6,10 @@ use outrigger_server::{
     hold::held_store,
     problems::{ListedProblem, Severity, command_line},
 };
-use std::{sync::{Arc, OnceLock, Weak}, time::Duration};
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The shards behind the state store of the same name.
@@ -73,11 +76,10 @@ impl ShardedComponent {
                 .next(command_line("shard status", &[name], Some(app.as_str())))
                 .about("target", name)
         };
-        if let Some((since, cause)) =
-            store.trouble.lock().lasting(host.world.wall())
-        {
+        if let Some((since, cause)) = store.trouble.lock().lasting(host.world.wall()) {
             let what = format!("a shard of {name} cannot be used, and no keys can move");
-            problems.push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));
+            problems
+                .push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));
         }
         for (shard, why) in store.evicting() {
             let what = format!("the shard {shard} of {name} may lose keys");
@@ -93,7 +95,10 @@ impl ShardedComponent {
             .iter()
             .filter(|(keys, shard)| !is_mapped(keys, shard))
             .map(|(keys, shard)| format!("the pin {keys}={shard}"));
-        let mut lacking: Vec<_> = pins.collect(); if store.settings.strategy != map.layout.strategy { lacking.push("its strategy".to_owned()); }
+        let mut lacking: Vec<_> = pins.collect();
+        if store.settings.strategy != map.layout.strategy {
+            lacking.push("its strategy".to_owned());
+        }
         if !lacking.is_empty() {
             let cause = format!(
                 "the file gives only the first map, and this is not in force: {}",

@@ -92,9 +92,9 @@ impl Sharded {
         let mut at_once = COPIED_AT_ONCE;
         let mut copied = 0;
         while !rest.is_empty() {
-            let (some, later) = rest.split_at(at_once.min(rest.len()));
+            let (batch, later) = rest.split_at(at_once.min(rest.len()));
             let Some(guard) = self.guard(target, map).await? else { return Ok(None) };
-            let Some(missing) = self.unmoved(map, target, some).await? else { return Ok(None) };
+            let Some(missing) = self.unmoved(map, target, batch).await? else { return Ok(None) };
             let items = match self.at_sources(map, &missing).await {
                 Err(GetError::AnswerTooLarge) if at_once > 1 => {
                     at_once /= 2;
@@ -125,9 +125,9 @@ impl Sharded {
                     at_once = (at_once / 2).max(1)
                 }
                 // It may be the fault of one key.
-                Err(_) if some.len() > 1 => at_once = some.len() / 2,
+                Err(_) if batch.len() > 1 => at_once = batch.len() / 2,
                 Err(error) => {
-                    let key = some[0].strip_prefix(&self.prefix.0).unwrap_or_default();
+                    let key = batch[0].strip_prefix(&self.prefix.0).unwrap_or_default();
                     return Err(StoreFault::Unavailable(format!(
                         "{target} does not take the key {key:.200?}: {error}"
                     ))
@@ -163,11 +163,12 @@ impl Sharded {
                 .or_default()
                 .push(key.clone());
         }
-        let mut found = BTreeMap::new();
+        let mut old_items = BTreeMap::new();
         for (source, keys) in groups {
             let items = self.store(source)?.get_many(&keys).await?;
-            found.extend(keys.into_iter().zip(items).filter_map(|(key, item)| Some((key, item?))));
+            old_items
+                .extend(keys.into_iter().zip(items).filter_map(|(key, item)| Some((key, item?))));
         }
-        Ok(found)
+        Ok(old_items)
     }
 }

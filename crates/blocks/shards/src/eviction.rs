@@ -20,17 +20,17 @@ impl Sharded {
     /// An existing store becomes the first shard whatever its settings, and operators change them.
     pub(crate) async fn watch_eviction(&self) -> Infallible {
         loop {
-            let known = self.evicting();
-            let mut found = BTreeMap::new();
+            let before = self.evicting();
+            let mut evicting = BTreeMap::new();
             for (shard, _, store) in &self.settings.stores {
                 let Some(store) = store.guarded() else { continue };
                 let Some(why) = store.evicts().await else { continue };
-                if !known.contains_key(shard) {
+                if !before.contains_key(shard) {
                     tracing::warn!(shard, why, "a shard may lose keys");
                 }
-                found.insert(shard.clone(), why);
+                evicting.insert(shard.clone(), why);
             }
-            *self.evicting.lock() = found;
+            *self.evicting.lock() = evicting;
             self.world.sleep(ASKED_EVERY).await;
         }
     }

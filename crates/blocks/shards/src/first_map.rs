@@ -33,9 +33,12 @@ impl Sharded {
     /// Reads all guards, and returns whether there is a map. It fails only if it finds none.
     async fn look(&self, timeout: Duration) -> Result<bool, GetError> {
         let names = self.settings.stores.iter().map(|(name, ..)| name);
-        let replies = join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
+        let replies =
+            join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
         self.check_one_map(&replies).await?;
-        let guards: Vec<_> = names.zip(replies).map(|(name, reply)| reply?.map(|guard| self.learn(name, guard)).transpose())
+        let guards: Vec<_> = names
+            .zip(replies)
+            .map(|(name, reply)| reply?.map(|guard| self.learn(name, guard)).transpose())
             .collect();
         if self.known_map().is_some() {
             Ok(true)
@@ -84,7 +87,9 @@ impl Sharded {
             )));
         }
         let is_adopted = !self.is_empty(first).await?;
-        if !is_adopted { self.check_fresh_start().await?; } else if !pins.is_empty() {
+        if !is_adopted {
+            self.check_fresh_start().await?;
+        } else if !pins.is_empty() {
             tracing::warn!(
                 "{first} keeps all its keys, so the setting pins has no effect: make each pin with outrigger shard pin"
             );
@@ -102,8 +107,11 @@ impl Sharded {
             shard: shard.to_owned(),
             since: 0,
         };
-        let pins =
-            if is_adopted { Vec::new() } else { pins.iter().map(|(keys, shard)| place(keys, shard)).collect() };
+        let pins = if is_adopted {
+            Vec::new()
+        } else {
+            pins.iter().map(|(keys, shard)| place(keys, shard)).collect()
+        };
         let mut layout =
             Layout { version: 0, strategy: *strategy, ranges: vec![place("", first)], pins };
         let mut units = Units::of(&layout, None, None);
@@ -124,24 +132,31 @@ impl Sharded {
     }
 
     /// With an empty first shard, no other place may have keys of the app, and all shards must keep theirs.
-async fn check_fresh_start(&self) -> Result<(), GetError> {
-let stores = &self.settings.stores;
-let (first, ..) = &stores[0];
-if let Some((name, store)) = &self.settings.former && has_values(store, &self.prefix.0).await? {
-return Err(unusable(format!(
+    async fn check_fresh_start(&self) -> Result<(), GetError> {
+        let stores = &self.settings.stores;
+        let (first, ..) = &stores[0];
+        if let Some((name, store)) = &self.settings.former
+            && has_values(store, &self.prefix.0).await?
+        {
+            return Err(unusable(format!(
                 "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
             )));
-}
-for (name, ..) in &stores[1..] {
-// Another runtime may have made the map meanwhile.
-if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {
-return Err(unusable(format!("{name} has keys of the app, which only the first shard may have")));
-} }
-for (name, ..) in stores { self.check_keeps_keys(name).await.map_err(|why| unusable(why.to_string()))?; }
-Ok(())
-}
+        }
+        for (name, ..) in &stores[1..] {
+            // Another runtime may have made the map meanwhile.
+            if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {
+                return Err(unusable(format!(
+                    "{name} has keys of the app, which only the first shard may have"
+                )));
+            }
+        }
+        for (name, ..) in stores {
+            self.check_keeps_keys(name).await.map_err(|why| unusable(why.to_string()))?;
+        }
+        Ok(())
+    }
 
-/// The newest map that this runtime has seen.
+    /// The newest map that this runtime has seen.
     pub(crate) async fn map(&self) -> Result<Arc<Map>, GetError> {
         match self.known_map().filter(|map| !matches!(map.phase, Phase::Joining)) {
             Some(map) => Ok(map),

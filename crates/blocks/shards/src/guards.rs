@@ -13,9 +13,15 @@ use outrigger_state::{
     AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Set, Store, StoredKey,
 };
 use outrigger_work::{Streak, planted::Bug};
-use serde::{Deserialize, Serialize};
 use parking_lot::Mutex;
-use std::{borrow::Cow, collections::BTreeMap, fmt, sync::{Arc, OnceLock}, time::Duration};
+use serde::{Deserialize, Serialize};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// The timeout of a request to a shard that no app waits for.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -108,8 +114,8 @@ impl Sharded {
     }
 
     pub(crate) fn store(&self, shard: &str) -> Result<&AnyStore, GetError> {
-        let found = self.settings.stores.iter().find(|(name, ..)| name == shard);
-        found
+        let entry = self.settings.stores.iter().find(|(name, ..)| name == shard);
+        entry
             .map(|(.., store)| store)
             .ok_or_else(|| unusable(format!("the setting shards of this runtime lacks {shard}")))
     }
@@ -141,8 +147,8 @@ impl Sharded {
     pub(crate) async fn fetch(&self, shard: &str) -> Result<Option<(Map, String)>, GetError> {
         let Some(item) = self.store(shard)?.get(&self.guard_key).await? else { return Ok(None) };
         let guard = serde_json::from_slice::<Guard<'_>>(&item.data).ok();
-        let guard =
-            guard.filter(|guard| !guard.map.shards.is_empty() && !guard.map.layout.ranges.is_empty());
+        let guard = guard
+            .filter(|guard| !guard.map.shards.is_empty() && !guard.map.layout.ranges.is_empty());
         match guard.ok_or_else(|| {
             unusable(format!("the map in {shard} is damaged, or of a later release"))
         })? {
@@ -161,10 +167,10 @@ impl Sharded {
         let mut known = self.known.lock();
         let guard = (map.epoch, Arc::<str>::from(etag));
         match &known.map {
-            Some(own) if own.id != map.id => {
+            Some(newest) if newest.id != map.id => {
                 return Err(unusable(format!("{shard} is a shard of another store")));
             }
-            Some(own) if own.epoch >= map.epoch => {}
+            Some(newest) if newest.epoch >= map.epoch => {}
             _ => known.map = Some(Arc::new(map)),
         }
         known.guards.insert(shard.to_owned(), guard.clone());
@@ -176,7 +182,7 @@ impl Sharded {
         &self,
         shard: &str,
     ) -> Result<Option<(u64, Arc<str>)>, GetError> {
-        self.fetch(shard).await?.map(|found| self.learn(shard, found)).transpose()
+        self.fetch(shard).await?.map(|guard| self.learn(shard, guard)).transpose()
     }
 
     /// Replaces the guard with this etag, or creates it. Returns whether that condition held.
@@ -211,11 +217,12 @@ impl Sharded {
 
     /// Notes that a shard's guard no longer has this etag.
     pub(crate) fn forget(&self, shard: &str, etag: &str) {
-        self.known.lock().guards.retain(|name, (_, known)| name != shard || **known != *etag);
+        self.known.lock().guards.retain(|name, (_, cached)| name != shard || **cached != *etag);
     }
 
     fn known_guard(&self, shard: &str, map: &Map) -> Option<Arc<str>> {
-        self.known.lock()
+        self.known
+            .lock()
             .guards
             .get(shard)
             .filter(|(epoch, _)| *epoch == map.epoch)

@@ -75,18 +75,19 @@ impl Sharded {
             self.prefix.stored(prefix)
         };
         let mut parts = after.unwrap_or_default().splitn(3, ' ');
-        let given = parts.next().unwrap_or_default();
+        let token_layout = parts.next().unwrap_or_default();
         let name = parts.next().unwrap_or_default();
         let inner = parts.next();
         loop {
             let map = &self.map().await?;
             self.check_actors_placed(map, [&*prefix])?;
-            let names = || map.shards.iter().map(|shard| &*shard.name).filter(|name| !lost.contains(*name));
+            let names =
+                || map.shards.iter().map(|shard| &*shard.name).filter(|name| !lost.contains(*name));
             // The shard of the token may have left the map.
             let following = names().filter(|other| *other >= name).min();
             let shard = following.or(names().next()).unwrap_or(&map.shards[0].name);
             let pass = match map.phase {
-                Phase::Moving(_) if given.ends_with(SECOND_PASS) => SECOND_PASS,
+                Phase::Moving(_) if token_layout.ends_with(SECOND_PASS) => SECOND_PASS,
                 Phase::Moving(_) => FIRST_PASS,
                 _ => "",
             };
@@ -94,18 +95,20 @@ impl Sharded {
             let next_pass =
                 (pass == FIRST_PASS).then(|| format!("{}{SECOND_PASS}", map.layout.version));
             let Some(guard) = self.guard(shard, map).await? else { continue };
-            let token = if shard == name { inner } else { None }; let page = self.store(shard)?.list(&prefix, token, limit).await?;
+            let token = if shard == name { inner } else { None };
+            let page = self.store(shard)?.list(&prefix, token, limit).await?;
             let entries = self.current(map, shard, pass, page.entries).await?;
             if self.confirmed(shard, map).await? != Some(guard) {
                 continue;
-            } else if after.is_some() && given != layout {
+            } else if after.is_some() && token_layout != layout {
                 let why = "keys have moved between shards since the page before".to_owned();
                 return Err(GetError::Refused(Refusal::interrupted(why)));
             } else if following.is_none() {
                 return Ok(Listing { entries: Vec::new(), next: next_pass });
             }
-            let following =
-                || names().filter(|other| *other > shard).min().map(|next| format!("{layout} {next}"));
+            let following = || {
+                names().filter(|other| *other > shard).min().map(|next| format!("{layout} {next}"))
+            };
             return Ok(Listing {
                 entries,
                 next: page

@@ -99,7 +99,8 @@ impl Layout {
     }
 
     pub(crate) fn range_at(&self, position: &str) -> &Place {
-        &self.ranges[self.ranges.partition_point(|range| *range.keys <= *position).saturating_sub(1)]
+        &self.ranges
+            [self.ranges.partition_point(|range| *range.keys <= *position).saturating_sub(1)]
     }
 
     /// The pin of the key itself, or else that with the longest prefix.
@@ -117,7 +118,9 @@ impl Layout {
 
     /// The shards that may gain or lose keys between the two layouts.
     pub(crate) fn differing(&self, other: &Self) -> BTreeSet<String> {
-        let places = || [self, other].into_iter().flat_map(|layout| layout.ranges.iter().chain(&layout.pins));
+        let places = || {
+            [self, other].into_iter().flat_map(|layout| layout.ranges.iter().chain(&layout.pins))
+        };
         let pins = |layout: &Self| {
             layout.pins.iter().map(|pin| (pin.keys.clone(), pin.shard.clone())).collect::<Vec<_>>()
         };
@@ -126,17 +129,19 @@ impl Layout {
         }
         let owners =
             places().map(|place| [self, other].map(|layout| &layout.range_at(&place.keys).shard));
-        owners.filter(|[one, other]| one != other).flatten().cloned().collect()
+        owners.filter(|[owner, other]| owner != other).flatten().cloned().collect()
     }
 
     /// How many slots a shard has, or with the strategy `range` how many ranges.
     pub(crate) fn count(&self, shard: &str) -> usize {
         let is_own = |place: &Place| place.shard == shard;
         match self.strategy {
-            Strategy::Hash => (0..SLOTS).filter(|number| is_own(self.range_at(&slot(*number)))).count(),
+            Strategy::Hash => {
+                (0..SLOTS).filter(|number| is_own(self.range_at(&slot(*number)))).count()
+            }
             Strategy::Range => self
                 .ranges
-                .chunk_by(|one, next| one.shard == next.shard)
+                .chunk_by(|range, next| range.shard == next.shard)
                 .filter(|run| is_own(&run[0]))
                 .count(),
         }

@@ -12,7 +12,11 @@ use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::Mono;
 use outrigger_state::{Change, Delete, GetError, Listed, StoredKey};
 use serde::{Deserialize, Serialize};
-use std::{collections::{BTreeMap, BTreeSet}, convert::Infallible, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
 
 /// The pause between two looks at the shards.
 const POLL: Duration = Duration::from_secs(1);
@@ -38,9 +42,9 @@ pub(crate) struct Progress {
 
 /// The stored progress as a mover has last read it.
 struct SeenProgress {
-progress: Option<Progress>,
-/// Since when it is the same.
-since: Mono,
+    progress: Option<Progress>,
+    /// Since when it is the same.
+    since: Mono,
 }
 
 /// One mover's work for one map. A step returns `None` when that has passed to another mover, or to another map.
@@ -85,11 +89,7 @@ impl Sharded {
     }
 
     /// Returns whether it has brought on the next phase.
-    async fn work(
-        &self,
-        mover: u64,
-        seen: &mut SeenProgress,
-    ) -> Result<bool, GetError> {
+    async fn work(&self, mover: u64, seen: &mut SeenProgress) -> Result<bool, GetError> {
         let map = &*self.map().await?;
         let guards = join_all(
             map.shards
@@ -150,7 +150,8 @@ impl Run<'_> {
         self.save().await?;
         for shard in shards.range(self.progress.shard.clone()..) {
             if self.progress.shard != *shard {
-                self.progress.shard.clone_from(shard); self.progress.after = None;
+                self.progress.shard.clone_from(shard);
+                self.progress.after = None;
             }
             // The token of a store may not outlast its restart, so only a whole pass that finds nothing to do counts.
             loop {
@@ -193,11 +194,22 @@ impl Run<'_> {
             let Some(count) = store.in_time(2 * TIMEOUT, "a shard", work).await? else {
                 return Ok(None);
             };
-            handled += count; after = page.next;
-if count > 0 { self.progress.failure = None; }
-if is_of_markers { self.progress.after = None; } else { self.progress.handled += count; self.progress.after.clone_from(&after); }
+            handled += count;
+            after = page.next;
+            if count > 0 {
+                self.progress.failure = None;
+            }
+            if is_of_markers {
+                self.progress.after = None;
+            } else {
+                self.progress.handled += count;
+                self.progress.after.clone_from(&after);
+            }
             if store.world.mono().since(self.reported) >= REPORT_INTERVAL {
-                if store.progress(self.map).await?.is_none_or(|progress| progress.mover != self.progress.mover)
+                if store
+                    .progress(self.map)
+                    .await?
+                    .is_none_or(|progress| progress.mover != self.progress.mover)
                 {
                     return Ok(None);
                 }
@@ -253,8 +265,12 @@ if is_of_markers { self.progress.after = None; } else { self.progress.handled +=
         let (true, Some(guard)) = (store.spread(map).await?, store.guard(shard, map).await?) else {
             return Ok(None);
         };
-        if count > 0 && !store.commit((shard, &guard), changes, store.deadline()).await.map_err(unwritten)? { return Ok(None); }
-Ok(Some(count))
+        if count > 0
+            && !store.commit((shard, &guard), changes, store.deadline()).await.map_err(unwritten)?
+        {
+            return Ok(None);
+        }
+        Ok(Some(count))
     }
 
     async fn save(&mut self) -> Result<(), GetError> {

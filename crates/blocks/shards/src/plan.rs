@@ -28,13 +28,13 @@ impl Units {
     ) -> Self {
         let mut starts: BTreeSet<_> =
             layout.ranges.iter().map(|range| &*range.keys).chain(cut).map(str::to_owned).collect();
-        let all = costs.into_iter().flatten().map(|(_, cost)| cost).sum::<f64>();
+        let total = costs.into_iter().flatten().map(|(_, cost)| cost).sum::<f64>();
         let mut part = 0.0;
         match layout.strategy {
             Strategy::Hash => starts = (0..SLOTS).map(slot).collect(),
             Strategy::Range => {
                 for (position, cost) in costs.into_iter().flatten() {
-                    if part > 0.0 && part + cost > all / PARTS {
+                    if part > 0.0 && part + cost > total / PARTS {
                         starts.insert(position.clone());
                         part = 0.0;
                     }
@@ -64,26 +64,29 @@ impl Units {
 
     /// The share of all costs that a shard has now, and the one that it is to have.
     pub(crate) fn shares(&self, shard: &str) -> (f64, f64) {
-        let all = self.cost(|_| true).max(f64::MIN_POSITIVE);
-        (self.cost(|unit| unit.place.shard == shard) / all, self.cost(|unit| unit.shard == shard) / all)
+        let total = self.cost(|_| true).max(f64::MIN_POSITIVE);
+        (
+            self.cost(|unit| unit.place.shard == shard) / total,
+            self.cost(|unit| unit.shard == shard) / total,
+        )
     }
 
     /// The share of all costs that moves from one shard to another.
     pub(crate) fn moves(&self) -> BTreeMap<(String, String), f64> {
-        let all = self.cost(|_| true).max(f64::MIN_POSITIVE);
+        let total = self.cost(|_| true).max(f64::MIN_POSITIVE);
         let mut moves = BTreeMap::new();
         for unit in self.0.iter().filter(|unit| unit.shard != unit.place.shard) {
             *moves.entry((unit.place.shard.clone(), unit.shard.clone())).or_default() +=
-                unit.cost / all;
+                unit.cost / total;
         }
         moves
     }
 
     /// Gives each shard the share of its weight, unless all are within `tolerance` of it. Only those that have too much give.
     pub(crate) fn balance(&mut self, shards: &[Shard], tolerance: f64) {
-        let all = self.cost(|_| true);
+        let total = self.cost(|_| true);
         let weights = shards.iter().map(|shard| f64::from(shard.weight)).sum::<f64>();
-        let goal = |shard: &Shard| all * f64::from(shard.weight) / weights;
+        let goal = |shard: &Shard| total * f64::from(shard.weight) / weights;
         let mut lacks: Vec<_> = shards
             .iter()
             .map(|shard| goal(shard) - self.cost(|unit| unit.shard == shard.name))
@@ -94,7 +97,7 @@ impl Units {
             .all(|(shard, lack)| shard.weight == 0 || lack.abs() <= tolerance * goal(shard));
         // What a shard lacks only by earlier rounding is not worth a move.
         let is_taker: Vec<_> =
-            lacks.iter().map(|lack| *lack >= all / self.0.len() as f64).collect();
+            lacks.iter().map(|lack| *lack >= total / self.0.len() as f64).collect();
         let mut to = 0;
         // First what brings both shards nearer to their goals, then what rounding has left.
         for is_strict in [true, false] {
@@ -110,7 +113,7 @@ impl Units {
                 {
                     let taking = (0..shards.len()).filter(|at| shards[*at].weight > 0);
                     to = taking
-                        .max_by(|one, other| lacks[*one].total_cmp(&lacks[*other]))
+                        .max_by(|left, other| lacks[*left].total_cmp(&lacks[*other]))
                         .unwrap_or(from);
                 }
                 let surplus = -lacks[from];
@@ -148,7 +151,9 @@ impl Units {
             since: if *shard == place.shard { place.since } else { epoch },
         };
         let mut ranges: Vec<_> = self.0.iter().map(place).collect();
-        ranges.dedup_by(|next, one| (&next.shard, next.since) == (&one.shard, one.since));
+        ranges.dedup_by(|next, previous| {
+            (&next.shard, next.since) == (&previous.shard, previous.since)
+        });
         ranges
     }
 }

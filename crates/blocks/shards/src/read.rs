@@ -41,7 +41,7 @@ impl Sharded {
             self.check_actors_placed(map, keys.iter().map(String::as_str))?;
             if let [key] = keys {
                 match self.read_at(map, &map.layout.place(self.shard_key(key)).shard, keys).await? {
-                    Some(found) => return Ok(found),
+                    Some(items) => return Ok(items),
                     None => continue,
                 }
             }
@@ -52,15 +52,15 @@ impl Sharded {
                 .iter()
                 .zip(keys)
                 .for_each(|(place, key)| groups.entry(&place.shard).or_default().push(key.clone()));
-            let all =
+            let replies =
                 try_join_all(groups.iter().map(|(shard, keys)| self.read_at(map, shard, keys)))
                     .await?;
-            let mut found = BTreeMap::new();
-            for (shard, items) in groups.keys().zip(all) {
+            let mut by_shard = BTreeMap::new();
+            for (shard, items) in groups.keys().zip(replies) {
                 let Some(items) = items else { continue 'attempt };
-                found.insert(*shard, items.into_iter());
+                by_shard.insert(*shard, items.into_iter());
             }
-            let item = |place: &&Place| found.get_mut(&*place.shard)?.next()?;
+            let item = |place: &&Place| by_shard.get_mut(&*place.shard)?.next()?;
             return Ok(places.iter().map(item).collect());
         }
     }
@@ -104,16 +104,16 @@ impl Sharded {
         };
         let Some(unmoved) = self.unmoved(map, shard, keys).await? else { return Ok(None) };
         let old = self.at_sources(map, &unmoved).await?;
-        let mut all = Vec::new();
+        let mut results = Vec::new();
         for key in keys {
             let (item, layout) = if unmoved.contains(key) {
                 (old.get(key).cloned(), before)
             } else {
                 (self.store(shard)?.get(key).await?, &map.layout)
             };
-            all.push(item.map(|item| with_epoch(item, layout.place(self.shard_key(key)))));
+            results.push(item.map(|item| with_epoch(item, layout.place(self.shard_key(key)))));
         }
-        Ok((self.confirmed(shard, map).await? == Some(guard)).then_some(all))
+        Ok((self.confirmed(shard, map).await? == Some(guard)).then_some(results))
     }
 
     /// The etag of a shard's guard, once those of `keys` that are moving there have arrived. `None` if the guard has changed.

@@ -21,10 +21,10 @@ pub(crate) struct Recent(Mutex<VecDeque<(Mono, String)>>);
 impl Recent {
     pub(crate) fn note(&self, shard_key: &str, world: &dyn World) {
         if world.random().is_multiple_of(NOTED_ONE_IN)
-            && let Some(mut all) = self.0.try_lock()
+            && let Some(mut requests) = self.0.try_lock()
         {
-            all.truncate(KEPT_MAX - 1);
-            all.push_front((world.mono(), shard_key.chars().take(256).collect()));
+            requests.truncate(KEPT_MAX - 1);
+            requests.push_front((world.mono(), shard_key.chars().take(256).collect()));
         }
     }
 

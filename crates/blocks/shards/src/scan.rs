@@ -39,11 +39,11 @@ impl Sharded {
     /// A key in a store that would move with the app's, and may belong to another program.
     pub(crate) async fn find_foreign(&self, shard: &str) -> Result<Option<String>, GetError> {
         let AnyStore::External(store) = self.store(shard)? else { return Ok(None) };
-        let select = async |page: Vec<Listed>| match page.iter().find(|entry| self.may_be_foreign(entry))
-        {
-            Some(plain) => Ok(Some(plain.key.clone())),
-            None => store.find_foreign(&page).await,
-        };
+        let select =
+            async |page: Vec<Listed>| match page.iter().find(|entry| self.may_be_foreign(entry)) {
+                Some(plain) => Ok(Some(plain.key.clone())),
+                None => store.find_foreign(&page).await,
+            };
         if self.prefix.0.is_empty() { self.find_in_pages(shard, select).await } else { Ok(None) }
     }
 
@@ -58,8 +58,8 @@ impl Sharded {
         let mut walk = self.store(shard)?.walk(&self.prefix.0);
         while let Some(mut page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
             page.retain(|entry| self.prefix.placed(&entry.key, has_actors).is_some());
-            if let Some(found) = select(page).await? {
-                return Ok(Some(found));
+            if let Some(selected) = select(page).await? {
+                return Ok(Some(selected));
             }
         }
         Ok(None)

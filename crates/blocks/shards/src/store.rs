@@ -22,8 +22,8 @@ const OLD_IDS_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The shard's own etag; `None` if `etag` is from before the key came there.
 fn without_epoch<'a>(etag: &'a str, place: &Place) -> Option<&'a str> {
-    let (since, own) = etag.split_once('.').unwrap_or(("0", etag));
-    (since.parse() == Ok(place.since) && !own.is_empty()).then_some(own)
+    let (since, of_shard) = etag.split_once('.').unwrap_or(("0", etag));
+    (since.parse() == Ok(place.since) && !of_shard.is_empty()).then_some(of_shard)
 }
 
 impl Sharded {
@@ -61,14 +61,14 @@ impl Sharded {
             if groups.len() > 1 && !has_effect {
                 Box::pin(self.check_etags(groups.values().flatten().collect())).await?;
             }
-            let all = join_all(
+            let results = join_all(
                 groups.iter().map(|(shard, changes)| self.write_at(map, shard, changes, deadline)),
             )
             .await;
-            has_effect |= all.iter().any(|result| {
+            has_effect |= results.iter().any(|result| {
                 result.as_ref().map_or_else(ApplyError::may_have_effect, |is_written| *is_written)
             });
-            for (group, is_written) in groups.into_values().zip(all) {
+            for (group, is_written) in groups.into_values().zip(results) {
                 if !is_written.map_err(|error| failed(error, has_effect))? {
                     changes.extend(group);
                 }
@@ -80,12 +80,12 @@ impl Sharded {
     /// Refuses a bulk save with an outdated etag before any shard has taken its part.
     async fn check_etags(&self, mut changes: Vec<&Change>) -> Result<(), ApplyError> {
         changes.retain(|change| change.etag().is_some());
-        for some in changes.chunks(16) {
-            let keys: Vec<_> = some.iter().map(|change| change.key().to_owned()).collect();
-            for (change, found) in
-                some.iter().zip(self.read(&keys).await.map_err(GetError::before_write)?)
+        for chunk in changes.chunks(16) {
+            let keys: Vec<_> = chunk.iter().map(|change| change.key().to_owned()).collect();
+            for (change, stored) in
+                chunk.iter().zip(self.read(&keys).await.map_err(GetError::before_write)?)
             {
-                if found.is_some_and(|item| Some(&*item.etag) != change.etag()) {
+                if stored.is_some_and(|item| Some(&*item.etag) != change.etag()) {
                     return Err(ApplyError::EtagMismatch { key: change.key().to_owned() });
                 }
             }
@@ -118,8 +118,12 @@ impl Sharded {
         };
         let mut changes = changes.to_vec();
         for (key, etag) in changes.iter_mut().map(Change::key_and_etag) {
-            let Some(given) = etag.as_deref().filter(|etag| !etag.is_empty()) else { continue };
-            let Some(own) = without_epoch(given, map.layout.place(self.shard_key(key))) else {
+            let Some(client_etag) = etag.as_deref().filter(|etag| !etag.is_empty()) else {
+                continue;
+            };
+            let Some(shard_etag) =
+                without_epoch(client_etag, map.layout.place(self.shard_key(key)))
+            else {
                 // The etag may be of a map that this runtime has not seen yet.
                 let is_current =
                     self.confirmed(shard, map).await.map_err(GetError::before_write)?.is_some();
@@ -129,7 +133,7 @@ impl Sharded {
                     Ok(false)
                 };
             };
-            *etag = Some(own.to_owned());
+            *etag = Some(shard_etag.to_owned());
         }
         // Until keys have moved, runtimes may still use the store directly, and know an inbox id only by its old key.
         let is_shared = map.adopted_at_ms > 0 && map.layout.version == 0;
@@ -138,7 +142,10 @@ impl Sharded {
                 set.key.clone(),
                 Set { key: self.old_key(&set.key)?.to_owned(), ..set.clone() },
             )),
-            _ => None, }; let twin = if is_shared { changes.iter().find_map(twin_of) } else { None }; changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
+            _ => None,
+        };
+        let twin = if is_shared { changes.iter().find_map(twin_of) } else { None };
+        changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
         match (self.commit((shard, &guard), changes, deadline).await, twin) {
             (Err(ApplyError::EtagMismatch { key }), Some((id, old))) if key == old.key => {
                 Err(ApplyError::EtagMismatch { key: id })
@@ -149,11 +156,12 @@ impl Sharded {
 
     /// The key that an inbox id has in a store without shards, if `key` is that of an id.
     fn old_key<'a>(&self, key: &'a str) -> Option<&'a str> {
-        let StoredKey::InboxId { prefix, key: own, shard_key: Some(_) } = self.prefix.parse(key)?
+        let StoredKey::InboxId { prefix, key: inbox_key, shard_key: Some(_) } =
+            self.prefix.parse(key)?
         else {
             return None;
         };
-        Some(&key[..prefix.len() + own.len()])
+        Some(&key[..prefix.len() + inbox_key.len()])
     }
 
     /// The marker of an inbox id from before the store was sharded, if `key` is that of an id.
@@ -180,19 +188,22 @@ impl Sharded {
             *key = self.checked(key).map_err(GetError::before_write)?;
         }
         let is_immovable = |key: &str| key.len() > KEY_BYTES_MAX || key.contains('\0');
-        if changes.iter().any(|change| matches!(change, Change::Set(set) if is_immovable(&set.key))) {
+        if changes.iter().any(|change| matches!(change, Change::Set(set) if is_immovable(&set.key)))
+        {
             let why = format!(
                 "a key must fit every kind of shard: it has at most {KEY_BYTES_MAX} bytes with its prefix, and no null character"
             );
             return Err(ApplyError::Refused(Refusal::unsupported(why)));
         }
         if let (true, Some((last, others))) = (is_atomic, changes.split_last()) {
-            let one = self.shard_key(last.key());
-            if let Some(other) =
-                others.iter().map(|change| self.shard_key(change.key())).find(|shard_key| *shard_key != one)
+            let last_key = self.shard_key(last.key());
+            if let Some(other) = others
+                .iter()
+                .map(|change| self.shard_key(change.key()))
+                .find(|shard_key| *shard_key != last_key)
             {
                 return Err(ApplyError::Refused(Refusal::unsupported(format!(
-                    "a transaction has one shard key, and this has {other:.100?} and {one:.100?}: give its keys the same part in braces"
+                    "a transaction has one shard key, and this has {other:.100?} and {last_key:.100?}: give its keys the same part in braces"
                 ))));
             }
         }

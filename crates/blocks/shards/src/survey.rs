@@ -12,11 +12,14 @@ pub(crate) struct Survey {
     /// What the positions cost that are not pinned: their share of the bytes, and that of the requests.
     pub(crate) costs: BTreeMap<String, f64>,
     /// By shard.
-pub(crate) sizes: BTreeMap<String, ShardSize>,
+    pub(crate) sizes: BTreeMap<String, ShardSize>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ShardSize { pub(crate) keys: u64, pub(crate) bytes: u64 }
+pub(crate) struct ShardSize {
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+}
 
 impl Sharded {
     /// Reads all keys.
@@ -35,7 +38,11 @@ impl Sharded {
                     };
                     let bytes = entry.key.len() + entry.item.data.len();
                     let rank = self.world.random().trailing_zeros();
-                    size.keys += 1; size.bytes += bytes as u64; if rank >= halvings { samples.push((rank, shard_key.to_owned(), bytes as f64)); }
+                    size.keys += 1;
+                    size.bytes += bytes as u64;
+                    if rank >= halvings {
+                        samples.push((rank, shard_key.to_owned(), bytes as f64));
+                    }
                 }
                 if samples.len() > SAMPLES_MAX {
                     halvings += 1;

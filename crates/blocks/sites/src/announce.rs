@@ -57,7 +57,9 @@ impl Site {
         let (Some((last, _)), Some(host)) = (conflicts.last(), host.upgrade()) else {
             return Ok(false);
         };
-        for (at, conflict) in conflicts.iter().filter(|(_, conflict)| is_own(&conflict.row.key, prefix)) {
+        for (at, conflict) in
+            conflicts.iter().filter(|(_, conflict)| is_own(&conflict.row.key, prefix))
+        {
             let mut conflict = self.described(conflict, prefix);
             if self.settings.encryption.primary.is_some() {
                 // A topic is not encrypted, and other apps may read it.

@@ -70,7 +70,7 @@ impl Lifecycle for SitesBlock {
     }
 
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        let all: Vec<_> = host
+        let running: Vec<_> = host
             .components
             .load()
             .of::<ReplicatedComponent>()
@@ -78,8 +78,9 @@ impl Lifecycle for SitesBlock {
             .filter(|component| component.running.get().is_some())
             .map(|component| Arc::clone(&component.shared))
             .collect();
-        all.iter().for_each(|shared| shared.stop.cancel());
-        let stopped = join_all(all.iter().map(|shared| shared.stopped.clone().cancelled_owned()));
+        running.iter().for_each(|shared| shared.stop.cancel());
+        let stopped =
+            join_all(running.iter().map(|shared| shared.stopped.clone().cancelled_owned()));
         Box::pin(async {
             drop(within(&*host.world, Deadline::after(&*host.world, WATCHED_EVERY), stopped).await)
         })

@@ -66,16 +66,16 @@ struct StoreArgs {
 impl Commands for Command {
     async fn run(self, context: Context) -> Outcome {
         use SiteCommand::{Conflicts, Promote, Reset, Status};
-        let Self::Site(given) = self;
+        let Self::Site(args) = self;
         let (Status { at } | Conflicts { at } | Promote { at, .. } | Reset { at, .. }) =
-            &given.command;
+            &args.command;
         let client = &at.args.runtime.client(&context)?;
         let format = at.args.output.format();
         let store = &*at.store;
-        match &given.command {
+        match &args.command {
             Status { .. } => print(format, &GetSite::call(client, [store]).send("the site").await?),
             Conflicts { .. } => {
-                let mut all = Vec::new();
+                let mut listed = Vec::new();
                 let mut after = None;
                 loop {
                     let query = ConflictQuery { after: after.into() };
@@ -83,10 +83,10 @@ impl Commands for Command {
                         .query(&query)
                         .send("the conflicts")
                         .await?;
-                    all.extend(page.conflicts);
+                    listed.extend(page.conflicts);
                     after = page.next;
                     if after.is_none() {
-                        break conflicts(format, &all);
+                        break conflicts(format, &listed);
                     }
                 }
             }
@@ -150,7 +150,8 @@ fn conflicts(format: OutputFormat, all: &[SiteConflict]) {
     let rows = all.iter().flat_map(|conflict| {
         let key =
             conflict.field.iter().fold(conflict.key.clone(), |key, field| format!("{key}/{field}"));
-        conflict.versions.iter().enumerate().map(move |(at, version)| { Json::of(version).with("key", Json::of(&key)).with("read", Json::of(&(at == 0)))
+        conflict.versions.iter().enumerate().map(move |(at, version)| {
+            Json::of(version).with("key", Json::of(&key)).with("read", Json::of(&(at == 0)))
         })
     });
     let columns = [

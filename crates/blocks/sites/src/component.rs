@@ -10,7 +10,12 @@ use outrigger_server::{
 use outrigger_state::Store;
 use outrigger_work::{Slot, Slots};
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, convert::Infallible, sync::{Arc, OnceLock, Weak}, time::Duration};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How often the status is read for metrics and problems.
@@ -35,7 +40,8 @@ pub struct ReplicatedComponent {
 impl Component for ReplicatedComponent {
     fn keep(&mut self, old: &Self) {
         if self.whole == old.whole {
-            self.shared = Arc::clone(&old.shared); self.running = Arc::clone(&old.running);
+            self.shared = Arc::clone(&old.shared);
+            self.running = Arc::clone(&old.running);
         }
     }
 }
@@ -101,7 +107,11 @@ impl Shared {
             async move {
                 let Some(topic) = &shared.conflict_topic else { return };
                 slot.draining
-                    .run_until_cancelled(Box::pin(shared.site.announce(&host, &shared.prefix, topic)))
+                    .run_until_cancelled(Box::pin(shared.site.announce(
+                        &host,
+                        &shared.prefix,
+                        topic,
+                    )))
                     .await;
             }
         };
@@ -120,7 +130,8 @@ impl Shared {
             site.space.while_held().await;
             self.network.listen(site).await
         };
-        let in_every_runtime = async { futures_util::join!(answering, self.watch(&host), self.compare(&slots)) };
+        let in_every_runtime =
+            async { futures_util::join!(answering, self.watch(&host), self.compare(&slots)) };
         futures_util::join!(
             Box::pin(slots.run(self.stop.cancelled(), links)),
             Box::pin(announcing),
@@ -171,10 +182,7 @@ impl Shared {
                 true => format!("another runtime has other peers for {store}, and only one list is used"),
                 false => format!("another runtime calls this site {other} for {store}; both have the same data, writer and resets"),
             });
-            let before = std::mem::replace(
-                &mut *self.disagreement.lock(),
-                disagreement.clone(),
-            );
+            let before = std::mem::replace(&mut *self.disagreement.lock(), disagreement.clone());
             if let Some(what) = disagreement.filter(|mismatch| before.as_ref() != Some(mismatch)) {
                 tracing::warn!(target: "outrigger_sites::block", "{what}");
             }
@@ -197,8 +205,13 @@ impl Shared {
         let store = &*self.site.settings.store;
         let app = host.typed_storage_name();
         let status = self.status.lock();
-        let peers = match &*status { Some(status) if host.world.mono().since(self.started) >= STARTUP_GRACE => &status.peers[..], _ => &[] };
-let problems = peers.iter().filter_map(|peer| {
+        let peers = match &*status {
+            Some(status) if host.world.mono().since(self.started) >= STARTUP_GRACE => {
+                &status.peers[..]
+            }
+            _ => &[],
+        };
+        let problems = peers.iter().filter_map(|peer| {
             let problem = match (&peer.cause, Duration::from_millis(peer.lag_ms)) {
                 (Some(cause), _) => {
                     let what = format!("{store} is cut off from the site {}", peer.site);
@@ -242,8 +255,7 @@ let problems = peers.iter().filter_map(|peer| {
     }
 
     fn shared_name(&self, app: &StorageName) -> Option<ListedProblem> {
-        let (name, found_at) =
-            self.site.shared_name.lock().clone()?;
+        let (name, found_at) = self.site.shared_name.lock().clone()?;
         if self.site.world().mono().since(found_at) > SHARED_NAME_REPORTED {
             return None;
         }

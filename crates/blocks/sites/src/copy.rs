@@ -7,7 +7,14 @@
 //!    dot and lacks it.
 //! 4. The vectors are joined.
 
-use crate::{Link, Row, Site, SiteError, link::{Body, Versions, unexpected}, log::{BATCH_BYTES, BATCH_ENTRIES_MAX, LogPage}, site::{Step, View, abort, rolled_back, rest_after}, tables::{Copying, Entry, Floor, STAGED, Stored, VERSIONS}, vector::Origin};
+use crate::{
+    Link, Row, Site, SiteError,
+    link::{Body, Versions, unexpected},
+    log::{BATCH_BYTES, BATCH_ENTRIES_MAX, LogPage},
+    site::{Step, View, abort, rest_after, rolled_back},
+    tables::{Copying, Entry, Floor, STAGED, Stored, VERSIONS},
+    vector::Origin,
+};
 use outrigger_kernel::{Wall, logical};
 use outrigger_keyspace::{Direction, Record, Tx, Write};
 use outrigger_work::planted::Bug;
@@ -42,7 +49,9 @@ impl Site {
         link.send(Body::Copy(true)).await?;
         while let Some(range) = &rest {
             let page = self
-                .run(|tx, _| async move { Ok(tx.scan(range, BATCH_ENTRIES_MAX, Direction::Forward).await?) })
+                .run(|tx, _| async move {
+                    Ok(tx.scan(range, BATCH_ENTRIES_MAX, Direction::Forward).await?)
+                })
                 .await?;
             rest = rest_after(range, &page);
             let mut sent = Versions::default();
@@ -125,7 +134,8 @@ impl Site {
         view.expect(id)?;
         let mut state = view.state;
         let now = self.space.now();
-        let Some(copy) = state.copy.as_mut().filter(|copy| copy.token == token && copy.merging.is_none())
+        let Some(copy) =
+            state.copy.as_mut().filter(|copy| copy.token == token && copy.merging.is_none())
         else {
             return abort(SiteError::link("another copy has begun"));
         };
@@ -140,10 +150,17 @@ impl Site {
             }
             Body::Entries(batch) => {
                 let changes = || batch.entries.iter().flat_map(|entry| &entry.changes);
-                let replaced = changes().flat_map(|change| change.replaced.revisions.keys().copied());
-                let origins = replaced.chain(batch.entries.iter().map(|entry| entry.origin.id)).collect();
+                let replaced =
+                    changes().flat_map(|change| change.replaced.revisions.keys().copied());
+                let origins =
+                    replaced.chain(batch.entries.iter().map(|entry| entry.origin.id)).collect();
                 let mut rows = self
-                    .rows(&tx, &STAGED, changes().map(|change| change.row.clone()).collect(), &origins)
+                    .rows(
+                        &tx,
+                        &STAGED,
+                        changes().map(|change| change.row.clone()).collect(),
+                        &origins,
+                    )
                     .await?;
                 batch.entries.iter().for_each(|entry| rows.apply(entry));
                 rows.write(&tx, None).await?;
@@ -181,7 +198,9 @@ impl Site {
                 let mut last = None::<Row>;
                 for table in [&VERSIONS, &STAGED] {
                     let range = self.after(table, table.range(&self.name), copy.merged.as_ref());
-                    let page = self.scan(&tx, table, &range, MERGED_AT_ONCE).await?; last = last.into_iter().chain(page.next).min(); rows.extend(page.rows);
+                    let page = self.scan(&tx, table, &range, MERGED_AT_ONCE).await?;
+                    last = last.into_iter().chain(page.next).min();
+                    rows.extend(page.rows);
                 }
                 rows.retain(|row| last.as_ref().is_none_or(|last| row <= last));
                 rows.sort();
@@ -209,18 +228,22 @@ impl Site {
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
         let mut local = self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), origins).await?;
         for row in rows {
-            let is_staged = |version: &Stored| staged.of(row).any(|other| other.origin == version.origin);
-            let replaced = local
-                .of(row)
-                .filter(|version| theirs.vector.covers(&version.origin) && !is_staged(version) && !is_union);
+            let is_staged =
+                |version: &Stored| staged.of(row).any(|other| other.origin == version.origin);
+            let replaced = local.of(row).filter(|version| {
+                theirs.vector.covers(&version.origin) && !is_staged(version) && !is_union
+            });
             replaced
                 .map(|version| version.origin.id)
                 .collect::<Vec<_>>()
                 .into_iter()
                 .for_each(|id| local.remove(row, id));
             let is_known = local.of(row).next().is_some();
-            let new: Vec<_> = staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();
-            new.iter().for_each(|version| local.insert(row, version.origin.clone(), version.content.clone()));
+            let new: Vec<_> =
+                staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();
+            new.iter().for_each(|version| {
+                local.insert(row, version.origin.clone(), version.content.clone())
+            });
             if is_known && !new.is_empty() {
                 local.check(row);
             }

@@ -13,7 +13,9 @@ impl Site {
     fn hello(&self, view: &View, peer: &str, follows: bool) -> Body {
         let mut awaited = Vector::default();
         let others = self.settings.peers.iter().filter(|other| *other != peer);
-        others.filter_map(|other| view.state.first_met.get(other)).for_each(|vector| awaited.join(vector));
+        others
+            .filter_map(|other| view.state.first_met.get(other))
+            .for_each(|vector| awaited.join(vector));
         let store = self.settings.store.clone();
         let site = self.settings.site.clone();
         Body::Hello(Hello {
@@ -44,29 +46,29 @@ impl Site {
     ) -> Result<(Hello, View), SiteError> {
         let Body::Hello(mut peer) = link.receive().await? else { return Err(unexpected()) };
         let view = self.look().await?;
-        let own = &self.settings;
+        let settings = &self.settings;
         let name = &peer.site;
         Err(SiteError::Link(if peer.protocol != PROTOCOL {
             format!("the site {name:.100} is of a release that speaks another protocol")
-        } else if peer.store != own.store {
+        } else if peer.store != settings.store {
             format!(
                 "{} is connected to the store {:.100}: each store has a port of its own",
-                own.store, peer.store
+                settings.store, peer.store
             )
         } else if expected.is_some_and(|expected| expected != name) {
             format!("the address of {} leads to the site {name:.100}", expected.unwrap_or_default())
-        } else if !own.peers.contains(name) {
-            format!("the site {name:.100} is none of the peers of {}", own.site)
+        } else if !settings.peers.contains(name) {
+            format!("the site {name:.100} is none of the peers of {}", settings.site)
         } else if peer.id == view.id {
             format!(
                 "the sites {name} and {} have the same store, or copies of its files: reset one",
-                own.site
+                settings.site
             )
         } else if peer.vector.get(view.id) > view.vector.get(view.id) {
             return Err(self.note_rolled_back(name, view.id).await);
         } else {
             if peer.rules != self.rules() {
-                tracing::warn!(target: "outrigger_sites::link", store = own.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
+                tracing::warn!(target: "outrigger_sites::link", store = settings.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
             }
             // A site has not caught up with a peer that has not caught up itself.
             peer.vector.join(&peer.awaited.take().unwrap_or_default());

@@ -96,11 +96,17 @@ impl Site {
 
     /// Ends a link if another store has been followed under the name of its peer since its last batch.
     async fn check_alone(&self, peer: &Hello) -> Result<(), SiteError> {
-        if self.look().await?.state.positions.get(&peer.site).is_none_or(|position| position.site == peer.id) {
+        if self
+            .look()
+            .await?
+            .state
+            .positions
+            .get(&peer.site)
+            .is_none_or(|position| position.site == peer.id)
+        {
             return Ok(());
         }
-        *self.shared_name.lock() =
-            Some((peer.site.clone(), self.world().mono()));
+        *self.shared_name.lock() = Some((peer.site.clone(), self.world().mono()));
         let why = format!("two running sites are called {}: stop or rename one", peer.site);
         tracing::error!(store = self.settings.store, "{why}");
         Err(SiteError::Link(why))
@@ -168,13 +174,16 @@ impl Site {
             if view.vector.get(view.id) == seen {
                 return Ok(());
             }
-            let mut found = self.rows(&tx, &VERSIONS, rows.clone(), &view.origins()).await?;
+            let mut versions = self.rows(&tx, &VERSIONS, rows.clone(), &view.origins()).await?;
             for row in rows {
-                if found.of(row).any(|version| version.origin.id == view.id && version.origin.revision > seen) {
-                    found.check(row);
+                if versions
+                    .of(row)
+                    .any(|version| version.origin.id == view.id && version.origin.revision > seen)
+                {
+                    versions.check(row);
                 }
             }
-            match found.report(&tx) {
+            match versions.report(&tx) {
                 0 => Ok(()),
                 count => {
                     self.store(

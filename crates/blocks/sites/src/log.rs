@@ -16,7 +16,10 @@ pub(crate) const BATCH_ENTRIES_MAX: usize = 256;
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 /// What one read of the log returns.
-pub(crate) struct LogPage { pub(crate) batch: Entries, pub(crate) has_more: bool }
+pub(crate) struct LogPage {
+    pub(crate) batch: Entries,
+    pub(crate) has_more: bool,
+}
 
 impl Site {
     /// The entries after `position`, up to `end`. What is trimmed comes as a jump.
@@ -36,16 +39,24 @@ impl Site {
         }
         position.site = id;
         let page = tx
-            .scan(&LOG.range_after(&self.name, position.stamp()), BATCH_ENTRIES_MAX, Direction::Forward)
+            .scan(
+                &LOG.range_after(&self.name, position.stamp()),
+                BATCH_ENTRIES_MAX,
+                Direction::Forward,
+            )
             .await?;
         for row in page.entries {
             let (_, at) = LOG.decode_key(&row.key)?;
             let entry = LOG.decode(row.value.bytes)?;
             let is_past_end = end.is_some_and(|end| at > end);
             if is_past_end || bytes > bytes_max {
-                return Ok(LogPage { batch: Entries { entries, position }, has_more: !is_past_end });
+                return Ok(LogPage {
+                    batch: Entries { entries, position },
+                    has_more: !is_past_end,
+                });
             }
-            position = Position::of(id, at, entry.origin.stamp); bytes += entry.encoded_len();
+            position = Position::of(id, at, entry.origin.stamp);
+            bytes += entry.encoded_len();
             entries.push(Entry { origin: entry.origin.stored_at(at.revision), ..entry });
         }
         Ok(LogPage { batch: Entries { entries, position }, has_more: page.more })

@@ -122,7 +122,8 @@ impl Network {
                 .run(|tx, _| async move { tx.peek(&ACKNOWLEDGED, &site.and(peer.clone())).await })
                 .await;
             acknowledged.is_ok_and(|acknowledged| {
-                acknowledged.map(|acknowledgement| Wall(acknowledgement.at_ms))
+                acknowledged
+                    .map(|acknowledgement| Wall(acknowledgement.at_ms))
                     .is_some_and(|at| at > since && site.space.now().since(at) < SERVED_WITHIN)
             })
         };

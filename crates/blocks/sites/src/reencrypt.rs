@@ -1,7 +1,12 @@
 //! Changing the encryption key. Values are replaced in place and keep their dots, since a write would conflict with those of apps
 //! at other sites, and would replace siblings.
 
-use crate::{Row, Site, SiteError, announce::is_own, site::{Step, abort, rest_after}, tables::{CONFLICTS, Content, LOG, STAGED, VERSIONS}};
+use crate::{
+    Row, Site, SiteError,
+    announce::is_own,
+    site::{Step, abort, rest_after},
+    tables::{CONFLICTS, Content, LOG, STAGED, VERSIONS},
+};
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Entry, Record, Write};
 use outrigger_state::{Change, Item, Set};
@@ -14,7 +19,10 @@ type Visit<'a> = &'a (dyn Fn(&Entry, &mut dyn FnMut(&Row, &mut Content)) -> Step
 
 /// How many values were seen, and how many of them needed the new key.
 #[derive(Default)]
-struct Counts { read: usize, written: usize }
+struct Counts {
+    read: usize,
+    written: usize,
+}
 
 impl Site {
     /// Returns how many values under `prefix` it has seen in versions, the log and conflicts, and how many needed it.
@@ -34,8 +42,12 @@ impl Site {
         };
         // Staged versions become versions, and those become conflicts.
         let tables: [(_, Visit<'_>); 4] = [
-            (STAGED.range(&self.name), &|scanned, visit_value| version(&STAGED, scanned, visit_value)),
-            (VERSIONS.range(&self.name), &|scanned, visit_value| version(&VERSIONS, scanned, visit_value)),
+            (STAGED.range(&self.name), &|scanned, visit_value| {
+                version(&STAGED, scanned, visit_value)
+            }),
+            (VERSIONS.range(&self.name), &|scanned, visit_value| {
+                version(&VERSIONS, scanned, visit_value)
+            }),
             (LOG.range(&self.name), &|scanned, visit_value| {
                 let mut entry = LOG.decode(scanned.value.bytes.clone())?;
                 entry.changes.iter_mut().for_each(|change| {
@@ -45,7 +57,10 @@ impl Site {
             }),
             (CONFLICTS.range(&self.name), &|scanned, visit_value| {
                 let mut conflict = CONFLICTS.decode(scanned.value.bytes.clone())?;
-                conflict.versions.iter_mut().for_each(|version| visit_value(&conflict.row, &mut version.content));
+                conflict
+                    .versions
+                    .iter_mut()
+                    .for_each(|version| visit_value(&conflict.row, &mut version.content));
                 Ok(conflict.encode_record())
             }),
         ];
@@ -57,7 +72,9 @@ impl Site {
                     .run(|tx, _| async move { Ok(tx.scan(range, PAGE, Direction::Forward).await?) })
                     .await?;
                 rest = rest_after(range, &page);
-                let counts = self.reencrypt_rows(&page.entries, visit, prefix, is_dry_run).await?; total.read += counts.read; total.written += counts.written;
+                let counts = self.reencrypt_rows(&page.entries, visit, prefix, is_dry_run).await?;
+                total.read += counts.read;
+                total.written += counts.written;
             }
         }
         Ok((total.read, total.written))
@@ -67,7 +84,9 @@ impl Site {
         &self,
         rows: &[Entry],
         visit: Visit<'_>,
-        prefix: &str, is_dry_run: bool) -> Result<Counts, SiteError> {
+        prefix: &str,
+        is_dry_run: bool,
+    ) -> Result<Counts, SiteError> {
         self.run(|tx, _| async move {
             let mut read = 0;
             let mut written = 0;
@@ -114,7 +133,8 @@ impl Site {
         let mut changes = [Change::Set(Set { content_type, ..Set::new("", data) })];
         encryption.encrypt(&mut changes)?;
         if let [Change::Set(new)] = changes {
-            content.data = new.data; content.content_type = new.content_type;
+            content.data = new.data;
+            content.content_type = new.content_type;
         }
         Ok(true)
     }

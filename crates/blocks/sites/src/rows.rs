@@ -72,9 +72,9 @@ pub(crate) fn subtotal(version: &Stored) -> i64 {
 /// What one scan of a table returns.
 #[derive(Default)]
 pub(crate) struct RowPage {
-pub(crate) rows: Vec<Row>,
-/// The last of them, if more may follow.
-pub(crate) next: Option<Row>,
+    pub(crate) rows: Vec<Row>,
+    /// The last of them, if more may follow.
+    pub(crate) next: Option<Row>,
 }
 
 /// The versions of some rows at the snapshot of a transaction, by site id, with the changes that the transaction has made.
@@ -116,7 +116,13 @@ impl Site {
             }
             by_row.insert(row, versions);
         }
-        Ok(Rows { site: self, table, versions: by_row, changed: BTreeSet::new(), conflicts: Vec::new() })
+        Ok(Rows {
+            site: self,
+            table,
+            versions: by_row,
+            changed: BTreeSet::new(),
+            conflicts: Vec::new(),
+        })
     }
 
     /// The rows of `table` in `range`, up to about `limit`.
@@ -134,9 +140,10 @@ impl Site {
             rows.push(Row { kind: kind.into(), key, member });
         }
         rows.dedup();
-        let has_more = page.more || rows.len() > limit; rows.truncate(limit);
-let next = if has_more { rows.last().cloned() } else { None };
-Ok(RowPage { rows, next })
+        let has_more = page.more || rows.len() > limit;
+        rows.truncate(limit);
+        let next = if has_more { rows.last().cloned() } else { None };
+        Ok(RowPage { rows, next })
     }
 
     /// The part of `range` after all versions of `row`.
@@ -213,10 +220,12 @@ impl Rows<'_> {
 
     /// The versions that have not expired, the latest first.
     pub(crate) fn live(&self, row: &Row) -> Vec<Stored> {
-        let is_live =
-            |version: &&Stored| version.content.expires_at_ms.is_none_or(|at| at > self.site.space.now().0);
+        let is_live = |version: &&Stored| {
+            version.content.expires_at_ms.is_none_or(|at| at > self.site.space.now().0)
+        };
         let mut versions: Vec<_> = self.of(row).filter(is_live).cloned().collect();
-        versions.sort_by_key(|version| std::cmp::Reverse((version.origin.stamp, version.origin.id)));
+        versions
+            .sort_by_key(|version| std::cmp::Reverse((version.origin.stamp, version.origin.id)));
         versions
     }
 
@@ -278,10 +287,9 @@ impl Rows<'_> {
             let kept: Vec<_> = self.of(&change.row).map(dot).collect();
             let is_outdated = |conflict: &mut Conflict| {
                 conflict.row == change.row
-                    && conflict
-                        .versions
-                        .iter()
-                        .all(|version| version.origin.id == origin.id || kept.contains(&dot(version)))
+                    && conflict.versions.iter().all(|version| {
+                        version.origin.id == origin.id || kept.contains(&dot(version))
+                    })
             };
             if self.conflicts.extract_if(.., is_outdated).count() > 0
                 || change.content.is_some() && !self.losers(&change.row).is_subset(&lost)

@@ -60,17 +60,22 @@ impl Site {
                 if received.is_some() { received.take() } else { link.arrived()? }
             {
                 match body {
-                    Body::Has(newer) => { has = newer; is_fresh = true; }
+                    Body::Has(newer) => {
+                        has = newer;
+                        is_fresh = true;
+                    }
                     Body::Copy(_) => return Box::pin(self.send_copy(link, &peer.site, id)).await,
                     _ => return Err(unexpected()),
                 }
             }
             let is_due = |(at, old): &(Mono, Floor)| {
-                world.mono().since(*at) >= if *old == has { NOTE_INTERVAL_MAX } else { NOTE_INTERVAL_MIN }
+                world.mono().since(*at)
+                    >= if *old == has { NOTE_INTERVAL_MAX } else { NOTE_INTERVAL_MIN }
             };
             if is_fresh && noted.as_ref().is_none_or(is_due) {
                 self.note_acknowledged(&peer.site, id, &has).await?;
-                noted = Some((world.mono(), has.clone())); is_fresh = false;
+                noted = Some((world.mono(), has.clone()));
+                is_fresh = false;
             }
             let reading = self.run(|tx, view| async move {
                 view.expect(id)?;
@@ -79,7 +84,8 @@ impl Site {
             let LogPage { mut batch, has_more } = reading.await?;
             position = batch.position;
             batch.entries.retain(|entry| {
-                (entry.jump.is_some() || entry.origin.id != peer.id) && !entry.is_within(&has.vector)
+                (entry.jump.is_some() || entry.origin.id != peer.id)
+                    && !entry.is_within(&has.vector)
             });
             if !batch.entries.is_empty()
                 || sent.is_none_or(|at| world.mono().since(at) >= HEARTBEAT)

@@ -1,6 +1,12 @@
 //! [`Session`]: a site as the state store of one request, which waits for the request's context and gives it a new one.
 
-use crate::{Row, Site, SiteError, Vector, codes, rows::{etag, item, subtotal, RowPage}, site::{Step, View}, tables::{Content, STATE, Stored, VERSIONS}, write::{Condition, Edit}};
+use crate::{
+    Row, Site, SiteError, Vector, codes,
+    rows::{RowPage, etag, item, subtotal},
+    site::{Step, View},
+    tables::{Content, STATE, Stored, VERSIONS},
+    write::{Condition, Edit},
+};
 use outrigger_kernel::{BoxFuture, Deadline, logical, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Tx, limits};
 use outrigger_state::{
@@ -8,8 +14,8 @@ use outrigger_state::{
     ExternalStore, GetError, IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Store,
     expiry,
 };
-use prost::Message;
 use parking_lot::Mutex;
+use prost::Message;
 use std::{sync::Arc, time::Duration};
 
 /// The header with the number of a key's siblings.
@@ -146,11 +152,13 @@ impl Session {
         let site = &*self.site;
         let range = &self.site.after(&VERSIONS, range, after.as_ref());
         let reading = self.read_complete(|tx, view| async move {
-            let RowPage { rows, next } = if range.is_empty() { RowPage::default()
+            let RowPage { rows, next } = if range.is_empty() {
+                RowPage::default()
             } else {
                 site.scan(&tx, &VERSIONS, range, limit.max(1)).await?
             };
-            let versions = site.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
+            let versions =
+                site.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
             let values = rows
                 .into_iter()
                 .filter_map(|row| self.value(&row, &versions.live(&row)).map(|item| (row, item)));
@@ -180,7 +188,9 @@ impl Session {
             return Err(ApplyError::TooManyOperations { count: edits.len() });
         } else if edits
             .iter()
-            .map(|edit| edit.row.encoded_len() + edit.content.as_ref().map_or(0, Message::encoded_len))
+            .map(|edit| {
+                edit.row.encoded_len() + edit.content.as_ref().map_or(0, Message::encoded_len)
+            })
             .sum::<usize>()
             > WRITE_BYTES_MAX
         {
@@ -226,8 +236,8 @@ impl ExternalStore for Session {
                 .zip(self.read(&rows).await?)
                 .map(|(row, versions)| self.value(row, &versions))
                 .collect();
-            let fits =
-                items.iter().flatten().map(|item| item.data.len()).sum::<usize>() <= ANSWER_BYTES_MAX;
+            let fits = items.iter().flatten().map(|item| item.data.len()).sum::<usize>()
+                <= ANSWER_BYTES_MAX;
             if fits { Ok(items) } else { Err(GetError::AnswerTooLarge) }
         })
     }
@@ -255,7 +265,8 @@ impl ExternalStore for Session {
             };
             let whole = start(prefix);
             let longer = start(&format!("{prefix}a"));
-            let shared = whole.iter().zip(&longer).take_while(|(byte, other)| byte == other).count();
+            let shared =
+                whole.iter().zip(&longer).take_while(|(byte, other)| byte == other).count();
             let (values, next) = self
                 .page(KeyRange::prefix(whole.slice(..shared)), after.map(Row::state), limit)
                 .await?;
@@ -299,9 +310,12 @@ impl ExternalStore for Session {
 
     fn response_headers(&self) -> Vec<(&'static str, String)> {
         let Some((context, siblings)) = &*self.seen.lock() else { return Vec::new() };
-        let mut headers = vec![(CONTEXT, context.token(&self.site.settings.store) + &self.of_others)];
-if *siblings > 1 { headers.push((SIBLINGS, siblings.to_string())); }
-headers
+        let mut headers =
+            vec![(CONTEXT, context.token(&self.site.settings.store) + &self.of_others)];
+        if *siblings > 1 {
+            headers.push((SIBLINGS, siblings.to_string()));
+        }
+        headers
     }
 
     /// Each site has its own mark. A replicated one could be written only by the writer, and would show as a conflict.

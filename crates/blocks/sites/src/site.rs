@@ -8,10 +8,14 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, Mono, World};
-use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write, KeyRange, Page};
+use outrigger_keyspace::{KeyRange, Page, Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, sync::{Arc, OnceLock}, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// The timeout of a transaction that no app has set one for.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -113,7 +117,11 @@ impl View {
     /// The writes that its rows may show: also those of a copy that is being merged.
     pub(crate) fn context(&self) -> Vector {
         let mut context = self.vector.clone();
-        self.state.copy.iter().flat_map(|copy| &copy.merging).for_each(|merging| context.join(&merging.vector));
+        self.state
+            .copy
+            .iter()
+            .flat_map(|copy| &copy.merging)
+            .for_each(|merging| context.join(&merging.vector));
         context
     }
 
@@ -255,7 +263,9 @@ impl Site {
     /// # Errors
     /// When the key space fails.
     pub async fn seen(&self) -> Result<Option<(u64, Vector)>, SiteError> {
-        Ok(Some(self.look().await?).filter(|view| !view.is_merging()).map(|view| (view.id, view.vector)))
+        Ok(Some(self.look().await?)
+            .filter(|view| !view.is_merging())
+            .map(|view| (view.id, view.vector)))
     }
 
     /// Deletes all that this site has. It is a new site then, and gets everything from its peers.

@@ -1,6 +1,12 @@
 //! What an operator sees of a site: its peers, their lag, and the conflicts.
 
-use crate::{Row, Site, SiteError, messages::{PeerStatus, SiteConflict, SiteStatus, SiteVersion}, site::Step, tables::{ACKNOWLEDGED, CONFLICTS, Conflict, HEARD, Position, Stored}, log::BATCH_BYTES};
+use crate::{
+    Row, Site, SiteError,
+    log::BATCH_BYTES,
+    messages::{PeerStatus, SiteConflict, SiteStatus, SiteVersion},
+    site::Step,
+    tables::{ACKNOWLEDGED, CONFLICTS, Conflict, HEARD, Position, Stored},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Direction, KeyRange, Stamp, Tx};
@@ -77,7 +83,9 @@ impl Site {
             self.run(|tx, _| async move { Ok(tx.scan(range, limit, direction).await?) }).await?;
         page.entries
             .into_iter()
-            .map(|entry| Ok((CONFLICTS.decode_key(&entry.key)?.1, CONFLICTS.decode(entry.value.bytes)?)))
+            .map(|entry| {
+                Ok((CONFLICTS.decode_key(&entry.key)?.1, CONFLICTS.decode(entry.value.bytes)?))
+            })
             .collect()
     }
 

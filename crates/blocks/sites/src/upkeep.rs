@@ -144,7 +144,7 @@ impl Site {
     /// # Errors
     /// If all sites take writes, or the old writer does not answer in time.
     pub async fn promote(&self, is_forced: bool) -> Result<String, SiteError> {
-        let own = &self.settings.site;
+        let this_site = &self.settings.site;
         let world = self.world();
         let asking = self.run(|tx, view| async move {
             let Some(old) = self.writer(&tx, &view).await? else {
@@ -158,11 +158,11 @@ impl Site {
                     .await?;
             }
             let until = (!is_forced).then(|| self.space.now().plus(REQUEST_LIFETIME));
-            if old != *own {
+            if old != *this_site {
                 self.edit(
                     &tx,
                     &view,
-                    &[naming(if is_forced { "writer" } else { "request" }, Some(own), until)],
+                    &[naming(if is_forced { "writer" } else { "request" }, Some(this_site), until)],
                 )
                 .await?;
             }
@@ -171,7 +171,7 @@ impl Site {
         let old = asking.await?;
         let until = Deadline::after(world, REQUEST_LIFETIME + 4 * PAUSE);
         while self.run(|tx, view| async move { self.writer(&tx, &view).await }).await?.as_ref()
-            != Some(own)
+            != Some(this_site)
         {
             if until.expired(world.mono()) {
                 return Err(SiteError::Refused(Refusal(

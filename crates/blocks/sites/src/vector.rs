@@ -69,18 +69,18 @@ impl Vector {
 
     /// Joins those of the `tokens`, with commas between them, that are of `store`. It also returns the others, each after a comma.
     pub(crate) fn parse(tokens: &str, store: &str) -> Option<(Self, String)> {
-        let mut all = Self::default();
+        let mut vector = Self::default();
         let mut others = String::new();
         let tokens = Some(tokens).filter(|tokens| tokens.len() <= TOKEN_BYTES_MAX)?.split(',');
         for token in tokens.map(str::trim).filter(|token| !token.is_empty()) {
             let bytes = &*URL_SAFE_NO_PAD.decode(token.strip_prefix('1')?).ok()?;
             if [Owner::of(store), Owner::default()].contains(&Owner::decode(bytes).ok()?) {
-                all.join(&Self::decode(bytes).ok()?);
+                vector.join(&Self::decode(bytes).ok()?);
             } else {
                 others.extend([",", token]);
             }
         }
-        Some((all, others))
+        Some((vector, others))
     }
 }
 

@@ -95,7 +95,8 @@ impl Site {
     /// Adds edits to a transaction, as one entry of the log.
     pub(crate) async fn edit(&self, tx: &Tx, view: &View, edits: &[Edit]) -> Step<()> {
         // The write could get the dot of a lost one, and the reset that the site needs would delete it.
-        if self.settings.peers.iter().any(|peer| view.state.lost_writes.get(peer) == Some(&view.id)) {
+        if self.settings.peers.iter().any(|peer| view.state.lost_writes.get(peer) == Some(&view.id))
+        {
             let why = rolled_back(&self.settings.site).to_string();
             return abort(SiteError::Refused(Refusal(&codes::ROLLED_BACK, why)));
         }
@@ -117,11 +118,14 @@ impl Site {
                 content: content.clone(),
             };
             if let (true, Some(content)) = (row.is_counter(), &mut change.content) {
-                self.own_subtotal(content, live.iter().filter(|version| version.origin.id != view.id))?;
+                self.own_subtotal(
+                    content,
+                    live.iter().filter(|version| version.origin.id != view.id),
+                )?;
             } else {
-                rows.of(row)
-                    .filter(|version| version.origin.id != view.id)
-                    .for_each(|version| change.replaced.add(version.origin.id, version.origin.revision));
+                rows.of(row).filter(|version| version.origin.id != view.id).for_each(|version| {
+                    change.replaced.add(version.origin.id, version.origin.revision)
+                });
             }
             // Without a condition, writes of one key at one site do not conflict.
             let checked = origins.iter().filter(|id| {
@@ -193,7 +197,7 @@ impl Site {
     fn check(&self, row: &Row, condition: &Condition, live: &[Stored]) -> Step<()> {
         match condition {
             Condition::Absent if live.is_empty() => Ok(()),
-            Condition::Etag(given) if !live.is_empty() && *given == etag(live) => Ok(()),
+            Condition::Etag(expected) if !live.is_empty() && *expected == etag(live) => Ok(()),
             Condition::Nothing | Condition::Etag(_) if self.is_unresolved(row, live) => {
                 let key = row.key.rsplit("||").next().unwrap_or_default();
                 abort(SiteError::Refused(Refusal(

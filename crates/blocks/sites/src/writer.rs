@@ -15,7 +15,9 @@ impl Site {
         let keys: Vec<_> = origins.iter().map(|id| self.key(&VERSIONS, row, *id)).collect();
         try_join_all(keys.iter().map(|key| tx.get_raw(key))).await?;
         let versions = self.rows(tx, &VERSIONS, [row.clone()].into(), &origins).await?.live(row);
-        Ok(versions.first().map(|version| String::from_utf8_lossy(&version.content.data).into_owned()))
+        Ok(versions
+            .first()
+            .map(|version| String::from_utf8_lossy(&version.content.data).into_owned()))
     }
 
     /// The only site that takes writes, if there is one.

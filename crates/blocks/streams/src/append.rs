@@ -159,14 +159,15 @@ impl Stream {
         }
         let keyed = key.map(|key| {
             // No id of an event has a control character.
-            let id = digest([key]).iter().fold("\n".to_owned(), |id, byte| format!("{id}{byte:02x}"));
-            let all: Vec<_> = events.iter().flat_map(NewEvent::fingerprint).collect();
-            (IDS.key(&self.and(id)), digest([&*all]))
+            let id =
+                digest([key]).iter().fold("\n".to_owned(), |id, byte| format!("{id}{byte:02x}"));
+            let parts: Vec<_> = events.iter().flat_map(NewEvent::fingerprint).collect();
+            (IDS.key(&self.and(id)), digest([&*parts]))
         });
         if let Some((key, fingerprint)) = &keyed
-            && let Some(known) = view.get(key).await?
+            && let Some(row) = view.get(key).await?
         {
-            let KnownId { version, fingerprint: first } = IDS.decode(known.bytes)?;
+            let KnownId { version, fingerprint: first } = IDS.decode(row.bytes)?;
             if first != fingerprint {
                 return Err(StreamError::KeyReused(version));
             }
@@ -199,27 +200,29 @@ impl Stream {
             .filter_map(|(at, event)| Some((at, event.id.clone()?, event)))
             .collect();
         let keys: Vec<_> = named.iter().map(|(_, id, _)| IDS.key(&self.and(id.clone()))).collect();
-        let found = if keys.is_empty() { Vec::new() } else { view.get_many(&keys).await? };
-        let found = found
+        let rows = if keys.is_empty() { Vec::new() } else { view.get_many(&keys).await? };
+        let known_ids = rows
             .into_iter()
             .map(|row| row.map(|value| IDS.decode(value.bytes)).transpose())
             .collect::<Result<Vec<_>, _>>()?;
-        let Some((id, known)) =
-            named.iter().zip(&found).find_map(|((_, id, _), known)| Some((id, known.as_ref()?)))
+        let Some((id, known_id)) = named
+            .iter()
+            .zip(&known_ids)
+            .find_map(|((_, id, _), known_id)| Some((id, known_id.as_ref()?)))
         else {
             return Ok(None);
         };
-        let span = self.span(view, known.version).await?;
-        let duplicate = || StreamError::DuplicateId(id.clone(), known.version);
+        let span = self.span(view, known_id.version).await?;
+        let duplicate = || StreamError::DuplicateId(id.clone(), known_id.version);
         if span.last + 1 - span.first != events.len() as u64 {
             return Err(duplicate());
         }
         let stamps: Vec<_> = named.iter().map(|(at, ..)| span.stamp(span.first + at)).collect();
         let stored = self.broker.read_kept(view, self.topic(), &stamps).await?;
-        for (((at, _, event), known), stored) in named.iter().zip(&found).zip(stored) {
+        for (((at, _, event), known_id), stored) in named.iter().zip(&known_ids).zip(stored) {
             let stored = Envelope::parse(&stored.data)
                 .map_err(|why| StoreFault::Damaged(why.to_string()))?;
-            if known.as_ref().is_none_or(|known| known.version != span.first + at)
+            if known_id.as_ref().is_none_or(|known_id| known_id.version != span.first + at)
                 || fingerprint(&stored.event_type(), stored.raw("data")) != event.fingerprint()
             {
                 return Err(duplicate());
@@ -255,7 +258,10 @@ impl Stream {
             let schema = event.metadata.get_key_value(names::SCHEMA_VERSION);
             messages.push(NewMessage {
                 data: data.into(),
-                metadata: schema.into_iter().map(|(name, text)| (name.clone(), text.clone())).collect(),
+                metadata: schema
+                    .into_iter()
+                    .map(|(name, text)| (name.clone(), text.clone()))
+                    .collect(),
                 content_type: envelope::CONTENT_TYPE.to_owned(),
                 ..NewMessage::default()
             });

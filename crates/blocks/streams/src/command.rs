@@ -124,18 +124,18 @@ struct TopicArgs {
 impl Commands for Command {
     async fn run(self, context: Context) -> Outcome {
         use StreamCommand::{Append, Delete, List, Progress, Read, Rebuild};
-        let Self::Stream(given) = self;
+        let Self::Stream(args) = self;
         let (List { at, .. }
         | Read { at, .. }
         | Append { at, .. }
         | Delete { at, .. }
         | Progress { at, .. }
-        | Rebuild { at, .. }) = &given.command;
+        | Rebuild { at, .. }) = &args.command;
         let client = &at.args.runtime.client(&context)?;
         let format = at.args.output.format();
         let pubsub = &*at.pubsub;
         let topic = &*at.topic;
-        match &given.command {
+        match &args.command {
             List { prefix, after, .. } => list(client, at, prefix.clone(), after.clone()).await?,
             Read { stream, from, to, as_of, .. } => {
                 let query = ReadQuery {
@@ -146,14 +146,15 @@ impl Commands for Command {
                 };
                 read(client, at, stream, query).await?;
             }
-            Append { stream, r#type, data: given, id, expected_version, .. } => {
+            Append { stream, r#type, data: data_argument, id, expected_version, .. } => {
                 let event = StreamEvent {
                     id: id.clone(),
                     r#type: r#type.clone(),
                     data: None,
                     metadata: None,
                 };
-                append(client, at, (stream, *expected_version), event, given.as_deref()).await?;
+                append(client, at, (stream, *expected_version), event, data_argument.as_deref())
+                    .await?;
             }
             Delete { stream, expected_version, .. } => {
                 let call = DeleteStream::call(client, [pubsub, topic, stream])
@@ -209,10 +210,11 @@ async fn append(
     at: &TopicArgs,
     (stream, expected_version): (&str, Option<u64>),
     event: StreamEvent<'_>,
-    given: Option<&str>,
+    data_argument: Option<&str>,
 ) -> Result<(), Failure> {
-    let given = given.map(data).transpose()?.map_or(Json::NULL, |text| Json::or_text(&text));
-    let raw = serde_json::value::to_raw_value(&given).ok();
+    let payload =
+        data_argument.map(data).transpose()?.map_or(Json::NULL, |text| Json::or_text(&text));
+    let raw = serde_json::value::to_raw_value(&payload).ok();
     let request = AppendRequest {
         expected_version,
         events: vec![StreamEvent { data: raw.as_deref(), ..event }],
@@ -268,7 +270,7 @@ async fn progress(
 ) -> Result<(), Failure> {
     let mut wanted = None;
     let mut line = String::new();
-    let mut told = (String::new(), None);
+    let mut last_report = (String::new(), None);
     let details = loop {
         let what = format!("the topic {}", at.topic);
         let details = match GetTopic::call(client, [&at.pubsub, &at.topic]).send(&what).await {
@@ -292,27 +294,27 @@ async fn progress(
             context.world.sleep(PAUSE).await;
             continue;
         };
-        let all = details.counts.published;
+        let published = details.counts.published;
         let handled = details.counts.published.saturating_sub(group.lag);
         // A running dispatcher learns of a rebuild a moment later, so the first look does not count.
         if wanted.is_some_and(|wanted| handled >= wanted) && group.failed == 0 {
             break details;
         }
-        wanted.get_or_insert(all);
+        wanted.get_or_insert(published);
         let failing =
             if group.failed > 0 { format!("; failing: {}", group.failed) } else { String::new() };
         let paused = if group.paused { "; it is paused" } else { "" };
-        line = format!("{name} has handled {handled} of {all} events{failing}{paused}");
+        line = format!("{name} has handled {handled} of {published} events{failing}{paused}");
         let now = context.world.mono();
-        let is_news = line != told.0 && (handled < all || group.failed > 0);
-        if is_news && told.1.is_none_or(|at| now.since(at) >= 4 * PAUSE) {
+        let is_news = line != last_report.0 && (handled < published || group.failed > 0);
+        if is_news && last_report.1.is_none_or(|at| now.since(at) >= 4 * PAUSE) {
             output::note(&line);
-            told = (line.clone(), Some(now));
+            last_report = (line.clone(), Some(now));
         }
         context.world.sleep(PAUSE).await;
     };
-    let all = details.counts.published;
-    let rows = details.groups.iter().map(|group| json!({ "group": group.group, "handled": all.saturating_sub(group.lag), "lag": group.lag, "failed": group.failed, "paused": group.paused }));
+    let published = details.counts.published;
+    let rows = details.groups.iter().map(|group| json!({ "group": group.group, "handled": published.saturating_sub(group.lag), "lag": group.lag, "failed": group.failed, "paused": group.paused }));
     let columns = [
         Column("GROUP", "group"),
         Column("HANDLED", "handled"),

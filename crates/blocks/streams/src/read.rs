@@ -77,9 +77,7 @@ impl Stream {
         let mut events = Vec::new();
         let mut bytes = 0;
         while events.len() < stamps.len() && bytes < PAGE_BYTES_MAX {
-            let end = stamps
-                .len()
-                .min(events.len() + events.len().clamp(FETCH_MIN, FETCH_MAX));
+            let end = stamps.len().min(events.len() + events.len().clamp(FETCH_MIN, FETCH_MAX));
             let read =
                 self.broker.read_kept(view, self.topic(), &stamps[events.len()..end]).await?;
             events.extend(read.into_iter().take_while(|event| {

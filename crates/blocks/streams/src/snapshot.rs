@@ -33,7 +33,7 @@ impl Stream {
             if tx
                 .get(&SNAPSHOTS, key)
                 .await?
-                .is_none_or(|(known, _)| known.version <= snapshot.version)
+                .is_none_or(|(stored, _)| stored.version <= snapshot.version)
             {
                 tx.put(&SNAPSHOTS, key, snapshot, None);
             }

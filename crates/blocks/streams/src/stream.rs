@@ -118,14 +118,14 @@ impl Stream {
             .limit(Limit { rows: limit + 1, ..Limit::NONE })
             .rows()
             .await?;
-        let mut found: Vec<_> = rows
+        let mut heads: Vec<_> = rows
             .into_iter()
             .map(|row| (row.key.2, row.value))
             .take_while(|(name, _)| name.starts_with(prefix))
             .collect();
-        let has_more = found.len() > limit;
-        found.truncate(limit);
-        Ok((found, has_more))
+        let has_more = heads.len() > limit;
+        heads.truncate(limit);
+        Ok((heads, has_more))
     }
 
     pub(crate) fn topic(&self) -> &str {
@@ -183,8 +183,8 @@ impl Stream {
 
     /// The append of `version`, which exists.
     pub(crate) async fn span(&self, view: &dyn Snapshot, version: u64) -> Result<Span, StoreFault> {
-        let found = self.spans(view, version, 1).await?.pop().filter(|span| span.first <= version);
-        found.ok_or_else(|| {
+        let span = self.spans(view, version, 1).await?.pop().filter(|span| span.first <= version);
+        span.ok_or_else(|| {
             StoreFault::Damaged(format!("version {version} of the stream is not indexed"))
         })
     }

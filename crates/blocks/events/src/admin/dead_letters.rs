@@ -8,7 +8,23 @@
 //! A moved dead letter leaves a row with an empty value, which consumers skip, so that offsets and group statistics do
 //! not change.
 
-use crate::{broker::Broker, claim_check::BlobError, dead_letter::{NAMESPACE, Notes}, error::{IllegalName, StoreError}, groups::{claim::{is_answered, last_claim}, notice}, limits::COMMIT_WITHIN, names::check_name, tables::{Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, parse_id, stamped}, writes::referrers};
+use crate::{
+    broker::Broker,
+    claim_check::BlobError,
+    dead_letter::{NAMESPACE, Notes},
+    error::{IllegalName, StoreError},
+    groups::{
+        claim::{is_answered, last_claim},
+        notice,
+    },
+    limits::COMMIT_WITHIN,
+    names::check_name,
+    tables::{
+        Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, parse_id,
+        stamped,
+    },
+    writes::referrers,
+};
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, whole_millis};
 use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
@@ -141,11 +157,11 @@ impl Broker {
         scanned: &mut usize,
     ) -> Result<Option<DeadLetter>, DeadLetterError> {
         *scanned += 1;
-        let own = self.settings().copies_of.as_ref();
+        let copies_of = self.settings().copies_of.as_ref();
         let letter = letter.and_then(|mut letter| {
             // A copy without a namespace belongs to all.
             let noted = letter.metadata.remove(NAMESPACE);
-            let is_own = own.zip(noted).is_none_or(|(own, noted)| *own == noted);
+            let is_own = copies_of.zip(noted).is_none_or(|(namespace, noted)| *namespace == noted);
             (is_own && filter.fits(&letter.notes)).then_some(letter)
         });
         let (Some(candidate), Some(text)) = (&letter, &filter.text) else { return Ok(letter) };
@@ -156,7 +172,7 @@ impl Broker {
         }
         match self.payload(candidate).await {
             Ok(data) if crate::text_search::contains(&data, text) => Ok(letter),
-Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
+            Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -179,7 +195,7 @@ Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
         let after = filter.after.as_ref().map(stamp).transpose()?.unwrap_or_default();
         let ids = filter.ids.iter().map(stamp).collect::<Result<BTreeSet<Stamp>, _>>()?;
         let limit = if ids.is_empty() { limit.clamp(1, DEAD_LETTERS_MAX) } else { usize::MAX };
-        let mut found = DeadLetterPage::default();
+        let mut listing = DeadLetterPage::default();
         let ranges = if ids.is_empty() {
             vec![keys.between(after, None)]
         } else {
@@ -187,7 +203,7 @@ Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
             let mut left = Vec::from_iter(ids.into_iter().filter(|id| *id > after));
             if left.len() > DEAD_LETTERS_MAX {
                 left.truncate(DEAD_LETTERS_MAX);
-                found.next = left.last().copied().map(id);
+                listing.next = left.last().copied().map(id);
             }
             left.into_iter().map(of_id).collect()
         };
@@ -199,18 +215,18 @@ Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
                 let letter = DeadLetter::of(row.key.3, row.value.0);
                 if let Some(letter) = self.select(letter, filter, &mut scanned).await? {
                     bytes += row.bytes;
-                    found.letters.push(letter);
+                    listing.letters.push(letter);
                 }
-                if found.letters.len() >= limit
+                if listing.letters.len() >= limit
                     || bytes > DEAD_LETTERS_BYTES
                     || scanned > SCANNED_MAX
                 {
-                    found.next = Some(id(row.key.3));
-                    return Ok(found);
+                    listing.next = Some(id(row.key.3));
+                    return Ok(listing);
                 }
             }
         }
-        Ok(found)
+        Ok(listing)
     }
 
     /// Redrives or discards up to `limit` dead letters of `topic` that match `filter`. Each batch is one commit, so a

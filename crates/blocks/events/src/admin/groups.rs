@@ -10,7 +10,7 @@ use crate::{
     tables::{Cursor, GROUPS, Group, GroupKeys, Tally, TopicKeys, Trim, stamp_of},
     writes,
 };
-use outrigger_kernel::{Deadline, Wall, StorageName};
+use outrigger_kernel::{Deadline, StorageName, Wall};
 use outrigger_keyspace::{Direction, Level, Record, Stamp, StoreFault, TransactError, Tx, Write};
 use outrigger_work::Scan;
 use std::collections::BTreeMap;

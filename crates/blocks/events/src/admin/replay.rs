@@ -153,16 +153,16 @@ impl Broker {
         let of_topic = TopicKeys::new(self.name(), topic);
         let of_group = GroupKeys::new(self.name(), topic, group);
         let (floor, offset) = loop {
-            let found = self.locate(&of_topic, place).await?;
-            match set(space, &of_topic, &of_group, (place, found), is_anew).await? {
-                CursorMove::At(offset) => break (found.1, offset),
+            let location = self.locate(&of_topic, place).await?;
+            match set(space, &of_topic, &of_group, (place, location), is_anew).await? {
+                CursorMove::At(offset) => break (location.1, offset),
                 CursorMove::NoGroup => return Err(no_group(topic, group)),
                 CursorMove::Outdated => {}
             }
         };
         if *place == Place::End {
-            let all = KeyRange::prefix(of_group.attempts.clone());
-            let skipping = remove_parked(space, &of_group, all, |stamp, parked| {
+            let attempts = KeyRange::prefix(of_group.attempts.clone());
+            let skipping = remove_parked(space, &of_group, attempts, |stamp, parked| {
                 parked.is_spilled() && stamp <= floor
             });
             skipping.await.map_err(StoreError::from)?;
@@ -206,8 +206,8 @@ impl Broker {
             Ok::<_, TransactError<StoreError>>(true)
         };
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-        let (known, _) = space.transact(deadline, body).await.map_err(StoreError::from)?;
-        if known { Ok(()) } else { Err(no_group(topic, group)) }
+        let (exists, _) = space.transact(deadline, body).await.map_err(StoreError::from)?;
+        if exists { Ok(()) } else { Err(no_group(topic, group)) }
     }
 
     /// Returns the topic's trim record, the stamp of the last message before `place`, and the offset of `place`.
@@ -249,15 +249,15 @@ impl Broker {
     }
 }
 
-/// Moves a group's cursor to the position `found`, in one commit that also ends its dispatcher.
+/// Moves a group's cursor to the position `location`, in one commit that also ends its dispatcher.
 async fn set(
     space: &Space,
     of_topic: &TopicKeys,
     of_group: &GroupKeys,
-    (place, found): (&Place, (Trim, Stamp, u64)),
+    (place, location): (&Place, (Trim, Stamp, u64)),
     is_anew: bool,
 ) -> Result<CursorMove, StoreError> {
-    let (seen, floor, offset) = found;
+    let (seen, floor, offset) = location;
     // Not in the transaction, which would conflict with every commit of a busy dispatcher.
     let old = space.snapshot(Level::Linearizable).await?.get(&of_group.cursor).await?;
     let old = old.map(|value| Cursor::decode_record(value.bytes)).transpose()?;

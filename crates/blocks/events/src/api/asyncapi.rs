@@ -117,11 +117,13 @@ async fn get(
 ) -> Result<OrRefusal<AsyncApiDocument>, Fault> {
     let mut channels = BTreeMap::new();
     let mut operations = BTreeMap::new();
-    for one in Subscriptions::of(x.host).list() {
-        let reference = AsyncApiReference { target: format!("#/channels/{}", pointer(&one.topic)) };
+    for subscription in Subscriptions::of(x.host).list() {
+        let reference =
+            AsyncApiReference { target: format!("#/channels/{}", pointer(&subscription.topic)) };
         let action = AsyncApiOperation { action: "receive", channel: reference };
-        operations.insert(format!("receive {} {}", one.pubsub_name, one.topic), action);
-        channel(&mut channels, &one.topic);
+        operations
+            .insert(format!("receive {} {}", subscription.pubsub_name, subscription.topic), action);
+        channel(&mut channels, &subscription.topic);
     }
     for (name, component) in x.host.components.load_full().of::<PubsubComponent>() {
         let AnyBroker::Embedded(broker) = &component.broker else { continue };

@@ -1,7 +1,7 @@
 //! A pub/sub component, and which apps may use its topics.
 
-use outrigger_kernel::StorageName;
 use crate::{external::AnyBroker, tables::Protection};
+use outrigger_kernel::StorageName;
 use outrigger_resilience::Policy;
 use outrigger_resources::TopicScopes;
 use outrigger_server::{Component, policies::ComponentPolicy};
@@ -23,7 +23,7 @@ pub struct PubsubComponent {
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
     /// The app that has the component.
-pub app: StorageName,
+    pub app: StorageName,
     /// `components.<name>.outbound`.
     pub outbound: ComponentPolicy,
     /// `components.<name>.inbound`. If it has no retry policy, a failed event gets a few quick retries before it is
@@ -52,7 +52,9 @@ impl PubsubComponent {
     pub fn can_publish(&self, app_id: &str, topic: &str) -> bool {
         self.scopes.can_publish(app_id, topic)
             && self
-                .with_protection(topic, |protection| protection.publishers.iter().any(|id| id == app_id))
+                .with_protection(topic, |protection| {
+                    protection.publishers.iter().any(|id| id == app_id)
+                })
                 .unwrap_or(true)
     }
 
@@ -61,7 +63,9 @@ impl PubsubComponent {
     pub fn can_subscribe(&self, app_id: &str, topic: &str) -> bool {
         self.scopes.can_subscribe(app_id, topic)
             && self
-                .with_protection(topic, |protection| protection.subscribers.iter().any(|id| id == app_id))
+                .with_protection(topic, |protection| {
+                    protection.subscribers.iter().any(|id| id == app_id)
+                })
                 .unwrap_or(true)
     }
 
@@ -76,17 +80,23 @@ impl PubsubComponent {
     ///
     /// # Errors
     /// When it holds event streams.
-    pub fn check_dead_letter_topic(&self, topic: Option<&str>) -> Result<(), DeadLetterTopicHoldsStreams> {
-match topic {
-Some(topic) if self.streams.contains(topic) => Err(DeadLetterTopicHoldsStreams { topic: topic.to_owned() }),
-_ => Ok(()),
-}
+    pub fn check_dead_letter_topic(
+        &self,
+        topic: Option<&str>,
+    ) -> Result<(), DeadLetterTopicHoldsStreams> {
+        match topic {
+            Some(topic) if self.streams.contains(topic) => {
+                Err(DeadLetterTopicHoldsStreams { topic: topic.to_owned() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The end of a refusal's message, which names the owner if that is another app.
     pub(super) fn protected_by(&self, topic: &str) -> String {
-        let owner =
-            self.with_protection(topic, |protection| protection.owner.clone()).filter(|owner| owner != self.app.as_str());
+        let owner = self
+            .with_protection(topic, |protection| protection.owner.clone())
+            .filter(|owner| owner != self.app.as_str());
         owner.map(|owner| format!(": the component of {owner} protects it")).unwrap_or_default()
     }
 

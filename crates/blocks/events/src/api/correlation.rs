@@ -23,7 +23,8 @@ pub(super) fn baggage_of(event: &Envelope) -> Option<String> {
         &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b':').remove(b'@');
     let baggage = event.text(BAGGAGE);
     let Some(correlation) = event.text(CORRELATION_ID) else { return baggage };
-    let others = baggage.iter().flat_map(|header| header.split(',')).filter(|entry| own(entry).is_none());
+    let others =
+        baggage.iter().flat_map(|header| header.split(',')).filter(|entry| own(entry).is_none());
     let mut entries: Vec<_> = others.filter(|entry| !entry.is_empty()).map(str::to_owned).collect();
     for (name, id) in [(CORRELATION_ID, correlation), (CAUSATION_ID, event.id())] {
         if (1..=ID_BYTES_MAX).contains(&id.len()) {
@@ -35,7 +36,8 @@ pub(super) fn baggage_of(event: &Envelope) -> Option<String> {
 
 /// Gives the envelope `json` the ids in `baggage` that it lacks.
 pub(super) fn apply(baggage: Option<&str>, json: Bytes) -> Bytes {
-    let mut ids = baggage.into_iter().flat_map(|header| header.split(',')).filter_map(own).peekable();
+    let mut ids =
+        baggage.into_iter().flat_map(|header| header.split(',')).filter_map(own).peekable();
     let Some(Ok(mut event)) = ids.peek().map(|_| Envelope::parse(&json)) else { return json };
     for (name, id) in ids {
         if event.raw(name).is_none() {

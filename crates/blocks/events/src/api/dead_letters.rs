@@ -90,23 +90,23 @@ async fn list(
     let [pubsub, topic] = request.path()?;
     let query = request.query();
     let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
-    let given = |parameter: &Parameter| parameter.get().map(str::to_owned);
+    let text_of = |parameter: &Parameter| parameter.get().map(str::to_owned);
     let limit = query.limit.get().map(str::parse);
     let limit = limit.transpose().map_err(|_| malformed("limit is a whole number"))?;
     let mut selection = SelectionBody {
-        ids: given(&query.id).into_iter().collect(),
-        text: given(&query.text),
-        reason: given(&query.reason),
-        group: given(&query.group),
-        from: given(&query.from),
-        until: given(&query.until),
-        after: given(&query.after),
+        ids: text_of(&query.id).into_iter().collect(),
+        text: text_of(&query.text),
+        reason: text_of(&query.reason),
+        group: text_of(&query.group),
+        from: text_of(&query.from),
+        until: text_of(&query.until),
+        after: text_of(&query.after),
         ..SelectionBody::default()
     };
     let filter = selection.filter(&*x.host.world)?;
-    let found = embedded.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
-    let found = found.map_err(|error| fault(&error))?;
-    let mut letters = found.letters.into_iter();
+    let page = embedded.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
+    let page = page.map_err(|error| fault(&error))?;
+    let mut letters = page.letters.into_iter();
     if let [id] = &filter.ids[..] {
         let letter = letters.next().ok_or_else(|| not_found(id))?;
         let data = embedded.broker.payload(&letter).await.map_err(|error| fault(&error))?;
@@ -116,7 +116,7 @@ async fn list(
         return Ok(Json(FoundDeadLetters::One(Box::new(details))));
     }
     let dead_letters = letters.map(Into::into).collect();
-    Ok(Json(FoundDeadLetters::Page(DeadLetterList { dead_letters, next: found.next })))
+    Ok(Json(FoundDeadLetters::Page(DeadLetterList { dead_letters, next: page.next })))
 }
 
 async fn redrive(
@@ -187,8 +187,8 @@ async fn settle(
             Some(data) => Some(edited(x, &embedded, &topic, &filter, &data).await?),
             None => None,
         };
-        let seconds = |given: Option<f64>| {
-            let time = Duration::try_from_secs_f64(given.unwrap_or_default());
+        let seconds = |seconds: Option<f64>| {
+            let time = Duration::try_from_secs_f64(seconds.unwrap_or_default());
             time.map_err(|_| {
                 malformed("rate must be a number above 0, and delayInSeconds 0 or more")
             })
@@ -224,9 +224,9 @@ async fn edited(
     let [id] = &filter.ids[..] else {
         return Err(malformed("data is for one dead letter: name its id"));
     };
-    let found =
+    let page =
         embedded.broker.dead_letters(topic, filter, 1).await.map_err(|error| fault(&error))?;
-    let letter = found.letters.first().ok_or_else(|| not_found(id))?;
+    let letter = page.letters.first().ok_or_else(|| not_found(id))?;
     // Editing an event counts as publishing one.
     embedded.may_publish(x.host, &letter.notes.topic)?;
     let published = embedded.broker.payload(letter).await.map_err(|error| fault(&error))?;
@@ -245,8 +245,10 @@ async fn edited(
     // Other payloads than JSON are shown, and given, as a string.
     let is_json = envelope::Form::of(&letter.content_type) == envelope::Form::Json
         && serde_json::from_slice::<&RawValue>(&published).is_ok();
-    if !is_json && let Ok(text) = serde_json::from_str::<String>(data.get()) { return Ok(Bytes::from(text)); }
-Ok(Bytes::copy_from_slice(data.get().as_bytes()))
+    if !is_json && let Ok(text) = serde_json::from_str::<String>(data.get()) {
+        return Ok(Bytes::from(text));
+    }
+    Ok(Bytes::copy_from_slice(data.get().as_bytes()))
 }
 
 /// Validates an edited `event` as of the schema version that it was published with.

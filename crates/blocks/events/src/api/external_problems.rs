@@ -7,7 +7,7 @@ use crate::{
     external::held::{Held, HeldState},
     survey::FAILURES_MIN,
 };
-use outrigger_kernel::{Wall, StorageName};
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_server::{
     Host,
     problems::{ListedProblem, Severity, command_line, most_urgent},
@@ -18,8 +18,9 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     let components = host.components.load();
     let now = host.world.wall();
     let components = components.of::<PubsubComponent>().values();
-    let mut problems: Vec<_> =
-        components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
+    let mut problems: Vec<_> = components
+        .flat_map(|component| of_broker(&component.broker, &component.name, &component.app, now))
+        .collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
         if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
             let app = host.typed_storage_name();
@@ -42,14 +43,21 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             },
         ));
     }
-    problems.extend(Subscriptions::without_port(host).iter().map(|one| {
-        let what = format!("the subscription to {}/{} gets no events", one.pubsub_name, one.topic);
+    problems.extend(Subscriptions::without_port(host).iter().map(|subscription| {
+        let what = format!(
+            "the subscription to {}/{} gets no events",
+            subscription.pubsub_name, subscription.topic
+        );
         ListedProblem::without_port("subscription-failing", host, what)
     }));
     most_urgent(problems)
 }
 
-fn unread(app: &StorageName, (pubsub, topic): (&str, &str), (since, cause): (Wall, &str)) -> ListedProblem {
+fn unread(
+    app: &StorageName,
+    (pubsub, topic): (&str, &str),
+    (since, cause): (Wall, &str),
+) -> ListedProblem {
     let what = format!("the subscription to {pubsub}/{topic} gets no events");
     let problem = ListedProblem::new(Severity::Error, "subscription-failing", app, what);
     let next = command_line("metadata", &[], Some(app.as_str()));

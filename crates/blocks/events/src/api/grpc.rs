@@ -245,9 +245,11 @@ fn responses(
 ) -> ResponseStream {
     let initial_response = Some(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
     let opened = stream::iter([Message { initial_response, event_message: None }]);
-    let all = opened
+    let responses = opened
         .chain(events.map(|event| Message { initial_response: None, event_message: Some(event) }))
         .map(Ok);
     let last = stream::once(async move { failure.await.map(Err) });
-    Box::pin(all.chain(last.filter_map(std::future::ready)).take_until(stop.cancelled_owned()))
+    Box::pin(
+        responses.chain(last.filter_map(std::future::ready)).take_until(stop.cancelled_owned()),
+    )
 }

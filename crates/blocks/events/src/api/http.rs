@@ -181,9 +181,9 @@ fn events<'a>(
         let raw = entry.event.map_or("null", RawValue::get);
         let (data, content_type) = payload(raw, entry.content_type.as_deref())
             .map_err(|why| fault(format!("entry {id:?} {why}")))?;
-        let own = entry.metadata.iter().flat_map(|metadata| metadata.0.clone());
-        let all = metadata_of(metadata, own, index);
-        events.push(NewMessage { data, content_type, metadata: all, ..NewMessage::default() });
+        let of_entry = entry.metadata.iter().flat_map(|metadata| metadata.0.clone());
+        let merged = metadata_of(metadata, of_entry, index);
+        events.push(NewMessage { data, content_type, metadata: merged, ..NewMessage::default() });
     }
     let id = |entry: &'a BulkEntry<'_>| entry.entry_id.as_deref().unwrap_or_default();
     Ok((entries.iter().map(id).collect(), events))
@@ -202,7 +202,7 @@ enum PayloadError {
 fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), PayloadError> {
     let json = Bytes::copy_from_slice(event.as_bytes());
     let text = serde_json::from_str::<String>(event);
-    let Some(content_type) = content_type.filter(|given| !given.is_empty()) else {
+    let Some(content_type) = content_type.filter(|text| !text.is_empty()) else {
         return Ok(match text {
             Ok(text) => (text.into(), "text/plain".to_owned()),
             Err(_) => (json, names::JSON.to_owned()),

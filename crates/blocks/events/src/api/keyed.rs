@@ -36,10 +36,10 @@ impl Topic<'_> {
         deadline: Deadline,
     ) -> Result<(), NotPublished> {
         let mut results = Vec::new();
-        let found = &mut results;
+        let results_so_far = &mut results;
         let publish = |deadline| async move {
             self.publish_all(events, trace, deadline).await.map_err(|failure| {
-                *found = failure.results;
+                *results_so_far = failure.results;
                 failure.fault
             })
         };

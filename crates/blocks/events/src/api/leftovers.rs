@@ -10,7 +10,7 @@ use crate::{
     tables::{LATER, Later, OUTGOING},
 };
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{Wall, StorageName};
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Adopts, Component, Components, Host,
@@ -56,7 +56,7 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
         let why = "a broker in memory would lose the events";
         return Err(spec.settings.unusable(Adopts::SETTING, why).into());
     }
-    let namesakes = assembly.names_in_files.iter().filter(|known| **known == name).count();
+    let namesakes = assembly.names_in_files.iter().filter(|other| **other == name).count();
     if namesakes > usize::from(name == spec.name) {
         let why = format!("the files still have a component {name}, whose events it would take");
         return Err(spec.settings.unusable(Adopts::SETTING, &why).into());
@@ -74,15 +74,21 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
 
 pub(crate) fn start_adoptions(host: &Host, components: &Components) {
     for (name, adoption) in components.of::<Adoption>() {
-        let own = components.of::<PubsubComponent>().get(name).and_then(|component| component.broker.delayed());
-        let Some(own) = own.filter(|own| own.name != adoption.former.name) else { continue };
+        let of_component = components
+            .of::<PubsubComponent>()
+            .get(name)
+            .and_then(|component| component.broker.delayed());
+        let Some(delayed) = of_component.filter(|delayed| delayed.name != adoption.former.name)
+        else {
+            continue;
+        };
         adoption.running.get_or_init(|| {
-            let own = Delayed::new(own.space.clone(), &own.name);
+            let adopter = Delayed::new(delayed.space.clone(), &delayed.name);
             let former = adoption.former.clone();
             let stop = CancellationToken::new();
             let guard = stop.clone().drop_guard();
             let adopting = async move {
-                stop.run_until_cancelled(own.adopt_all_of(&former)).await;
+                stop.run_until_cancelled(adopter.adopt_all_of(&former)).await;
             };
             drop(host.world.spawn("adopted events", Box::pin(adopting)));
             guard
@@ -92,7 +98,11 @@ pub(crate) fn start_adoptions(host: &Host, components: &Components) {
 
 /// The broker of this stored name, if one of `components` adopts its events.
 fn adopted<'a>(components: &'a Components, stored_name: &str) -> Option<&'a Former> {
-    components.of::<Adoption>().values().map(|adoption| &adoption.former).find(|former| former.name == stored_name)
+    components
+        .of::<Adoption>()
+        .values()
+        .map(|adoption| &adoption.former)
+        .find(|former| former.name == stored_name)
 }
 
 /// The name of the external broker whose delayed events the broker `component` adopts.
@@ -124,7 +134,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
             names.remove(&served.name);
         }
     }
-    let mut found = Vec::new();
+    let mut backlogs = Vec::new();
     for stored in names.iter().filter(|name| !name.starts_with(OUTBOX)) {
         let owner = match stored.rsplit_once('/') {
             Some((owner, _)) if app != owner => continue,
@@ -149,13 +159,14 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
             .iter()
             .find_map(|row| remedy_for_other(stored, &row.value, Wall(row.key.1), now));
         let (remedy, work) = if !is_adopted && (!adoptable.is_empty() || !owner.is_embedded) {
-            let work = if owner.is_embedded && groups.iter().any(|group| readers.owner_of(group) != app) {
-                // The runtimes of that subscriber move the events into their topics.
-                Work::OfOtherApps
-            } else {
-                // Without a row here, the events are overdue and queue for their broker.
-                Work::Due(Wall(first.first().map_or(0, |row| row.key.1)))
-            };
+            let work =
+                if owner.is_embedded && groups.iter().any(|group| readers.owner_of(group) != app) {
+                    // The runtimes of that subscriber move the events into their topics.
+                    Work::OfOtherApps
+                } else {
+                    // Without a row here, the events are overdue and queue for their broker.
+                    Work::Due(Wall(first.first().map_or(0, |row| row.key.1)))
+                };
             (owner.advice("a broker"), work)
         } else if has_used && let Some(remedy) = remedy_for_others {
             (remedy, Work::OfOtherApps)
@@ -164,9 +175,9 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
         };
         let place = if owner.is_embedded { Place::Embedded } else { Place::External(None) };
         let queue = Queue { name: owner.name, content: Content::Delayed(place) };
-        found.push(Backlog { queue, work, remedy });
+        backlogs.push(Backlog { queue, work, remedy });
     }
-    Ok(found)
+    Ok(backlogs)
 }
 
 /// What to do about an event of the embedded `broker` that this app cannot adopt. `None` while another app may yet do that.

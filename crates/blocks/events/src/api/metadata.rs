@@ -66,8 +66,8 @@ pub(super) fn delivery_time(
     metadata: &BTreeMap<String, String>,
     now: Wall,
 ) -> Result<Option<Wall>, MetadataError> {
-    let given = |name| find_entry(metadata, name).filter(|text| !text.is_empty());
-    let time = match (given(names::DELIVER_AT), given(names::DELIVER_AFTER)) {
+    let entry = |name| find_entry(metadata, name).filter(|text| !text.is_empty());
+    let time = match (entry(names::DELIVER_AT), entry(names::DELIVER_AFTER)) {
         (None, None) => return Ok(None),
         (Some(at), None) => {
             clock::instant(at).ok_or_else(|| MetadataError::DeliverAt(at.to_owned()))?
@@ -86,10 +86,14 @@ pub(super) fn delivery_time(
 
 /// The ordering key of an event: from its metadata, or else from its attribute.
 pub(super) fn key(metadata: &BTreeMap<String, String>, event: Option<&Envelope>) -> String {
-    if let Some(key) = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name)) { return key.to_owned(); }
-if let Some(event) = event { return event.text(names::PARTITION_KEY_ATTRIBUTE).unwrap_or_default(); }
-let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
-find_entry(metadata, &attribute).unwrap_or_default().to_owned()
+    if let Some(key) = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name)) {
+        return key.to_owned();
+    }
+    if let Some(event) = event {
+        return event.text(names::PARTITION_KEY_ATTRIBUTE).unwrap_or_default();
+    }
+    let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
+    find_entry(metadata, &attribute).unwrap_or_default().to_owned()
 }
 
 /// Whether an event has no payload, which with a key makes it a tombstone.
@@ -103,11 +107,11 @@ pub(super) fn is_empty(data: &[u8], event: Option<&Envelope>) -> bool {
 /// suffix `/index`, also if the client repeats the request's metadata in each event.
 pub(super) fn metadata_of(
     request: &BTreeMap<String, String>,
-    own: impl IntoIterator<Item = (String, String)>,
+    of_entry: impl IntoIterator<Item = (String, String)>,
     index: usize,
 ) -> BTreeMap<String, String> {
     let mut metadata = request.clone();
-    metadata.extend(own);
+    metadata.extend(of_entry);
     if let Some(of_all) = find_entry(request, names::MESSAGE_ID).filter(|id| !id.is_empty()) {
         let ids = metadata
             .iter_mut()

@@ -29,7 +29,9 @@ pub(crate) mod subscriber_wait;
 pub mod topics;
 mod upcast;
 
-pub use component::{CAPABILITIES as PUBSUB_CAPABILITIES, DeadLetterTopicHoldsStreams, PubsubComponent};
+pub use component::{
+    CAPABILITIES as PUBSUB_CAPABILITIES, DeadLetterTopicHoldsStreams, PubsubComponent,
+};
 pub use deliver::attach;
 pub use deliver::{DeliveryTarget, HandledBy, Subscriptions, in_process, retry_policy};
 pub use event_types::EventTypes;
@@ -43,7 +45,7 @@ pub use subscriber_wait::awaits_subscribers;
 pub use upcast::upcast_all;
 
 use crate::AppVersion;
-use outrigger_server::{grpc::Rpc, http::route::Route, Host};
+use outrigger_server::{Host, grpc::Rpc, http::route::Route};
 
 pub(crate) static ROUTES: &[&[Route]] = &[
     http::ROUTES,
@@ -56,5 +58,8 @@ pub(crate) static ROUTES: &[&[Route]] = &[
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];
 
 fn instance_of(host: &Host) -> AppVersion {
-AppVersion { address: host.name().address(), version: host.metadata.profile().borrow().version.clone() }
+    AppVersion {
+        address: host.name().address(),
+        version: host.metadata.profile().borrow().version.clone(),
+    }
 }

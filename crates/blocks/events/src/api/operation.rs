@@ -35,9 +35,14 @@ use outrigger_server::{
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
-use serde_json::value::RawValue;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, fmt, sync::{Arc, OnceLock}, time::Duration};
+use serde_json::value::RawValue;
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tonic::Code;
 
 /// The metadata entries that delay an event.
@@ -550,7 +555,11 @@ impl<'a> Topic<'a> {
             baggage,
             time: now,
             // External brokers do not expire messages themselves.
-            expires_at: if self.component.broker.is_external() { delivery_options.expires_at } else { None },
+            expires_at: if self.component.broker.is_external() {
+                delivery_options.expires_at
+            } else {
+                None
+            },
         };
         let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
@@ -602,8 +611,8 @@ impl<'a> Topic<'a> {
         let results = || results.lock();
         let publishing = |due| {
             let mut open = if once { std::mem::take(&mut messages) } else { messages.clone() };
-            let mut known = results().clone().into_iter();
-            open.retain(|_| known.next() != Some(Ok(())));
+            let mut earlier = results().clone().into_iter();
+            open.retain(|_| earlier.next() != Some(Ok(())));
             async move {
                 let sent = open.len();
                 attempts.begin();
@@ -615,14 +624,15 @@ impl<'a> Topic<'a> {
                 };
                 let is_open = |error| self.not_published(error).effect() == Some(Effect::Unknown);
                 attempts.end(result.as_ref().err().is_none_or(is_open));
-                let mut all = results();
-                if all.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {
+                let mut recorded = results();
+                if recorded.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {
                     return result;
                 }
                 let mut new = PublishError::each(result, sent).into_iter();
-                let merged = |at| all.get(at).cloned().filter(Result::is_ok).or_else(|| new.next());
-                *all = (0..count).filter_map(merged).collect();
-                PublishError::of_each(all.clone())
+                let merged =
+                    |at| recorded.get(at).cloned().filter(Result::is_ok).or_else(|| new.next());
+                *recorded = (0..count).filter_map(merged).collect();
+                PublishError::of_each(recorded.clone())
             }
         };
         let started = host.world.mono();

@@ -7,9 +7,13 @@ use crate::{
     survey::{self, DeadLetters, Lag, Registered},
     tables::{Attempts, RELAY_QUEUES},
 };
-use outrigger_kernel::{BoxFuture, Wall, StorageName};
+use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Level, Snapshot, StoreFault};
-use outrigger_server::{Host, metrics::{Declared, Sample}, problems::{Apps, ListedProblem, Severity, command_line, most_urgent}};
+use outrigger_server::{
+    Host,
+    metrics::{Declared, Sample},
+    problems::{Apps, ListedProblem, Severity, command_line, most_urgent},
+};
 use outrigger_work::{Limit, Scan};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -82,24 +86,23 @@ pub(crate) async fn backlog(readers: &Readers, app: &StorageName) -> Result<u64,
         }
     }
     for (name, lag) in survey::unsent(&*snapshot, now).await? {
-        if name.rsplit_once('/').is_some_and(|(owner, _)| owner == app.as_str()) { due += lag.due; }
+        if name.rsplit_once('/').is_some_and(|(owner, _)| owner == app.as_str()) {
+            due += lag.due;
+        }
     }
     Ok(due)
 }
 
 /// What a queue of an outbox belongs to.
 struct Outbox {
-app: StorageName,
-/// The name of the state store.
-store: String,
-/// The topic that the events are for.
-topic: String,
+    app: StorageName,
+    /// The name of the state store.
+    store: String,
+    /// The topic that the events are for.
+    topic: String,
 }
 
-async fn outbox_of(
-    snapshot: &dyn Snapshot,
-    queue: &Registered,
-) -> Result<Outbox, StoreFault> {
+async fn outbox_of(snapshot: &dyn Snapshot, queue: &Registered) -> Result<Outbox, StoreFault> {
     let range = RELAY_QUEUES.range(&(queue.broker.clone(),));
     let rows = Scan::new(snapshot, &RELAY_QUEUES, range).limit(QUEUES_MAX).rows().await?;
     let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
@@ -110,7 +113,10 @@ async fn outbox_of(
     Ok(Outbox { app: StorageName::new(namespace, &app_id), store: store.to_owned(), topic })
 }
 
-async fn lags_of(readers: &Readers, app: &StorageName) -> Result<Vec<(Registered, Lag)>, StoreFault> {
+async fn lags_of(
+    readers: &Readers,
+    app: &StorageName,
+) -> Result<Vec<(Registered, Lag)>, StoreFault> {
     let mut lags = Vec::new();
     for (space, broker) in readers.spaces() {
         let snapshot = space.snapshot(Level::Linearizable).await?;
@@ -149,8 +155,10 @@ impl Findings {
                     continue;
                 }
                 let app = readers.owner_of(&registered);
-                owners
-                    .insert([&registered.broker, &registered.topic, &registered.group].map(String::clone), app.clone());
+                owners.insert(
+                    [&registered.broker, &registered.topic, &registered.group].map(String::clone),
+                    app.clone(),
+                );
                 if apps.contains(&app) && !registered.group.starts_with(TAIL_GROUP) {
                     let lag = registered.lag(&*snapshot, now).await?;
                     findings.groups.push((app, registered, lag));
@@ -158,8 +166,8 @@ impl Findings {
             }
             for (name, lag) in survey::unsent(&*snapshot, now).await? {
                 let (app, component) = name.rsplit_once('/').unwrap_or_default();
-let app = StorageName::from_text(app);
-if apps.contains(&app)
+                let app = StorageName::from_text(app);
+                if apps.contains(&app)
                     && lag.oldest.is_some_and(|since| since.plus(LATE_AFTER) <= now)
                 {
                     findings.unsent.push((app, component.to_owned(), lag));
@@ -169,7 +177,8 @@ if apps.contains(&app)
                 let copied =
                     letters.broker.strip_suffix(COPIES).and_then(|name| name.split_once('/'));
                 let (app, broker) = match copied {
-                    Some((app_id, name)) => { (StorageName::new(letters.namespace.as_deref().unwrap_or(""), app_id), name)
+                    Some((app_id, name)) => {
+                        (StorageName::new(letters.namespace.as_deref().unwrap_or(""), app_id), name)
                     }
                     None => {
                         let broker = &letters.broker;
@@ -183,7 +192,9 @@ if apps.contains(&app)
                     }
                 };
                 letters.broker = broker.to_owned();
-                if apps.contains(&app) { findings.letters.push((app, letters)); }
+                if apps.contains(&app) {
+                    findings.letters.push((app, letters));
+                }
             }
         }
         Ok(findings)
@@ -215,7 +226,8 @@ if apps.contains(&app)
         };
         let [events, seconds, dead] = &GAUGES;
         let mut samples = Vec::new();
-        for (app, registered, lag) in &self.groups { let labels = [app.as_str(), &registered.broker, &registered.topic, &registered.group];
+        for (app, registered, lag) in &self.groups {
+            let labels = [app.as_str(), &registered.broker, &registered.topic, &registered.group];
             samples.push(sample(events, labels, lag.events as f64));
             samples.push(sample(
                 seconds,
@@ -238,7 +250,8 @@ if apps.contains(&app)
         for (app, registered, lag) in &self.groups {
             let Registered { broker, topic, group, record, .. } = registered;
             let app_to_ask = readers.app_to_ask(app, broker);
-            let show = command_line("topic show", &[broker, topic], app_to_ask.map(StorageName::as_str));
+            let show =
+                command_line("topic show", &[broker, topic], app_to_ask.map(StorageName::as_str));
             let mut of_group = Vec::new();
             if record.paused {
                 let what = format!("the group {group} of {broker}/{topic} is paused");
@@ -247,7 +260,11 @@ if apps.contains(&app)
                         "an operator has paused it; it has not handled {}",
                         counted(lag.events, "event")
                     ))
-                    .next(command_line("topic resume", &[broker, topic, group], app_to_ask.map(StorageName::as_str)));
+                    .next(command_line(
+                        "topic resume",
+                        &[broker, topic, group],
+                        app_to_ask.map(StorageName::as_str),
+                    ));
                 let since = (record.paused_at_ms > 0).then_some(Wall(record.paused_at_ms));
                 of_group.push(since.into_iter().fold(problem, ListedProblem::since));
             } else {
@@ -256,10 +273,14 @@ if apps.contains(&app)
                         .iter()
                         .map(|(id, failed)| failing(app, registered, id, failed).next(&show)),
                 );
-                of_group.extend(late(readers, app, registered, lag, now).map(|problem| problem.next(&show)));
+                of_group.extend(
+                    late(readers, app, registered, lag, now).map(|problem| problem.next(&show)),
+                );
             }
             problems.extend(
-                of_group.into_iter().map(|problem| about(problem, app_to_ask, [broker, topic, group])),
+                of_group
+                    .into_iter()
+                    .map(|problem| about(problem, app_to_ask, [broker, topic, group])),
             );
         }
         for (app, Registered { broker, topic, .. }, lag) in &self.outboxes {
@@ -287,7 +308,12 @@ if apps.contains(&app)
     }
 }
 
-fn failing(app: &StorageName, registered: &Registered, id: &str, attempts: &Attempts) -> ListedProblem {
+fn failing(
+    app: &StorageName,
+    registered: &Registered,
+    id: &str,
+    attempts: &Attempts,
+) -> ListedProblem {
     let Registered { broker, topic, group, .. } = registered;
     let Attempts { failed, key, reason, .. } = attempts;
     let blocks =
@@ -336,14 +362,19 @@ fn dead(readers: &Readers, app: &StorageName, letters: &DeadLetters) -> ListedPr
         if letters.is_complete { ("", "") } else { ("at least ", ", and perhaps of others") };
     let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}{more}");
     // Only its own app reaches the copies for an external broker.
-    let app_to_ask = if letters.namespace.is_some() { Some(app) } else { readers.app_to_ask(app, broker) };
+    let app_to_ask =
+        if letters.namespace.is_some() { Some(app) } else { readers.app_to_ask(app, broker) };
     let problem = ListedProblem::new(Severity::Error, "dead-letters", app, what)
         .since(letters.since)
         .cause(format!(
             "the last one came from {} ({}): {}",
             newest.topic, newest.cause, newest.reason
         ))
-        .next(command_line("dead-letter list", &[broker, topic], app_to_ask.map(StorageName::as_str)))
+        .next(command_line(
+            "dead-letter list",
+            &[broker, topic],
+            app_to_ask.map(StorageName::as_str),
+        ))
         .about("origin", &newest.topic);
     about(problem, app_to_ask, [broker, topic, group])
 }
@@ -355,7 +386,10 @@ fn about(
     [broker, topic, group]: [&str; 3],
 ) -> ListedProblem {
     let problem = problem.about("pubsub", broker).about("topic", topic).about("group", group);
-    match app_to_ask { Some(app) => problem.about("runtime", app.as_str()), None => problem }
+    match app_to_ask {
+        Some(app) => problem.about("runtime", app.as_str()),
+        None => problem,
+    }
 }
 
 fn counted(count: u64, noun: &str) -> String {

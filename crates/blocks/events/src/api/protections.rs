@@ -80,19 +80,19 @@ pub(crate) struct Protections {
 impl Protections {
     /// Stores the app's protections and reads those of the others, after a start or a reload.
     pub(crate) async fn reload(host: &Arc<Host>, space: &Space) {
-        let own: &Arc<Self> = host.part().get_or_init(|| {
-            let own = Arc::<Self>::default();
-            let following = own.stop.clone().run_until_cancelled_owned(Box::pin(
-                Arc::clone(&own).follow(Arc::clone(host), space.clone()),
+        let protections: &Arc<Self> = host.part().get_or_init(|| {
+            let protections = Arc::<Self>::default();
+            let following = protections.stop.clone().run_until_cancelled_owned(Box::pin(
+                Arc::clone(&protections).follow(Arc::clone(host), space.clone()),
             ));
             drop(host.world.spawn(
                 "protected topics",
                 Box::pin(async { following.await.unwrap_or_default() }),
             ));
-            own
+            protections
         });
-        let exchanged = own.exchanged.notified();
-        own.reloaded.notify_one();
+        let exchanged = protections.exchanged.notified();
+        protections.reloaded.notify_one();
         if space.hold() != Hold::Unknown && !space.is_unavailable() {
             within(&*host.world, Deadline::after(&*host.world, STORE_TIMEOUT), exchanged)
                 .await
@@ -136,7 +136,8 @@ async fn exchange(
     is_reload: bool,
 ) -> Result<(), StoreFault> {
     let mut stored = read(broker).await?;
-    let setting = components.of::<StoresProtections>().get(&*component.name).map(|setting| setting.0);
+    let setting =
+        components.of::<StoresProtections>().get(&*component.name).map(|setting| setting.0);
     let stores = setting.unwrap_or_else(|| Placement::of(host).borrow().is_isolated());
     for topic in BTreeSet::from_iter(stored.keys().chain(&component.scopes.protected).cloned()) {
         let declared =

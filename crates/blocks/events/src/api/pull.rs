@@ -92,7 +92,8 @@ impl Pullers {
     /// Hands out no more events, and gives those that are leased `grace` to be settled.
     pub(crate) async fn stop(&self, grace: Duration) {
         self.stopping.cancel();
-        let pullers: Vec<_> = self.all.lock().iter().map(|(_, puller)| Arc::clone(puller)).collect();
+        let pullers: Vec<_> =
+            self.all.lock().iter().map(|(_, puller)| Arc::clone(puller)).collect();
         join_all(pullers.iter().map(|puller| puller.stop(grace))).await;
     }
 
@@ -101,18 +102,18 @@ impl Pullers {
         source: PullSource,
         make: impl FnOnce(&PullSource) -> Arc<Puller>,
     ) -> Arc<Puller> {
-        let mut all = self.all.lock();
-        if let Some((_, puller)) = all.iter().find(|(known, _)| known.is(&source)) {
+        let mut pullers = self.all.lock();
+        if let Some((_, puller)) = pullers.iter().find(|(other, _)| other.is(&source)) {
             return Arc::clone(puller);
         }
-        all.retain(|(_, puller)| !puller.is_idle());
-        for (known, puller) in all.iter() {
-            if known.pubsub == source.pubsub && !known.broker.is(&source.broker) {
+        pullers.retain(|(_, puller)| !puller.is_idle());
+        for (other, puller) in pullers.iter() {
+            if other.pubsub == source.pubsub && !other.broker.is(&source.broker) {
                 puller.leave(LEASE_MAX);
             }
         }
         let puller = make(&source);
-        all.push((source, Arc::clone(&puller)));
+        pullers.push((source, Arc::clone(&puller)));
         puller
     }
 
@@ -123,10 +124,10 @@ impl Pullers {
         receipts: Vec<String>,
         done: impl Fn(&Puller, &str) -> bool,
     ) -> Vec<String> {
-        let all = self.all.lock();
+        let pullers = self.all.lock();
         let of_topic = |source: &PullSource| source.topic == topic && *source.pubsub == *pubsub;
-        let pullers: Vec<_> = all.iter().filter(|(source, _)| of_topic(source)).collect();
-        let unknown = |receipt: &String| !pullers.iter().any(|(_, one)| done(one, receipt));
+        let pullers: Vec<_> = pullers.iter().filter(|(source, _)| of_topic(source)).collect();
+        let unknown = |receipt: &String| !pullers.iter().any(|(_, puller)| done(puller, receipt));
         receipts.into_iter().filter(unknown).collect()
     }
 }
@@ -161,7 +162,8 @@ async fn receive(
     })?;
     let lease = lease(wanted.lease_in_seconds)?;
     component
-        .check_dead_letter_topic(wanted.dead_letter_topic.as_deref()).map_err(|error| malformed(&error.to_string()))?;
+        .check_dead_letter_topic(wanted.dead_letter_topic.as_deref())
+        .map_err(|error| malformed(&error.to_string()))?;
     let source = PullSource {
         pubsub: Arc::clone(&component.name),
         broker: component.broker.clone(),
@@ -196,8 +198,8 @@ async fn receive(
     let pulled = pulled.map_err(|error| refused(&error))?;
     // A reload may have taken the topic from the app while it waited.
     if let Err(forbidden) = subscribable(x.host, &pubsub, &topic) {
-        for one in &pulled {
-            puller.settle(&one.receipt, Verdict::Release);
+        for event in &pulled {
+            puller.settle(&event.receipt, Verdict::Release);
         }
         return Err(forbidden);
     }

@@ -11,14 +11,14 @@ use outrigger_server::{
 use std::sync::Arc;
 
 pub(crate) fn open(space: Option<&Space>, components: &Components) -> Vec<OpenQueue> {
-    let mut all = Vec::new();
+    let mut queues = Vec::new();
     for (component, pubsub) in components.of::<PubsubComponent>() {
         let Some(delayed) = pubsub.broker.delayed() else { continue };
         let place = match pubsub.broker {
             AnyBroker::Embedded(_) => Place::of(&delayed.space, space),
             AnyBroker::External(_) => Place::External(None),
         };
-        all.push(OpenQueue {
+        queues.push(OpenQueue {
             component: component.clone(),
             queue: Queue { name: component.clone(), content: Content::Delayed(place) },
             carrier: Box::new(DelayedEvents(Arc::clone(pubsub))),
@@ -26,14 +26,14 @@ pub(crate) fn open(space: Option<&Space>, components: &Components) -> Vec<OpenQu
         // The queue of an embedded broker is shared. An app that adopts from it takes only its own events, and not the queue.
         if let Some(name) = adopted_from_external(components, component) {
             let content = Content::Delayed(Place::External(None));
-            all.push(OpenQueue {
+            queues.push(OpenQueue {
                 component: component.clone(),
                 queue: Queue { name: name.to_owned(), content },
                 carrier: Box::new(Adopted),
             });
         }
     }
-    all
+    queues
 }
 
 struct DelayedEvents(Arc<PubsubComponent>);

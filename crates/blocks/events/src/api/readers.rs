@@ -24,7 +24,7 @@ pub(crate) struct Readers {
     pub(crate) store: Option<Space>,
     pub(crate) is_store_full: bool,
     /// The apps that run in any process.
-pub(crate) running: BTreeSet<StorageName>,
+    pub(crate) running: BTreeSet<StorageName>,
     /// The ids of the other processes that send heartbeats.
     pub(crate) elsewhere: BTreeSet<String>,
     pub(crate) local: Vec<LocalReader>,
@@ -33,9 +33,9 @@ pub(crate) running: BTreeSet<StorageName>,
 /// An app of this process, with one of its embedded brokers and its group there.
 #[derive(Clone)]
 pub(crate) struct LocalReader {
-pub(crate) broker: Arc<Broker>,
-pub(crate) app: StorageName,
-pub(crate) group: String,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) app: StorageName,
+    pub(crate) group: String,
 }
 
 impl Readers {
@@ -44,7 +44,11 @@ impl Readers {
         for host in local_hosts(host) {
             for component in host.components.load().of::<PubsubComponent>().values() {
                 if let AnyBroker::Embedded(broker) = &component.broker {
-                    local.push(LocalReader { broker: Arc::clone(broker), app: host.typed_storage_name(), group: component.consumer_group.clone() });
+                    local.push(LocalReader {
+                        broker: Arc::clone(broker),
+                        app: host.typed_storage_name(),
+                        group: component.consumer_group.clone(),
+                    });
                 }
             }
         }
@@ -76,48 +80,59 @@ impl Readers {
     }
 
     /// The app that a group is shown under.
-pub(crate) fn owner_of(&self, registered: &Registered) -> StorageName {
-if registered.claim.app.is_empty() { self.app_of(&registered.broker, &registered.group) } else { StorageName::from_text(&registered.claim.app) }
-}
+    pub(crate) fn owner_of(&self, registered: &Registered) -> StorageName {
+        if registered.claim.app.is_empty() {
+            self.app_of(&registered.broker, &registered.group)
+        } else {
+            StorageName::from_text(&registered.claim.app)
+        }
+    }
 
-/// The same by the group's name alone.
-pub(crate) fn app_of(&self, broker: &str, group: &str) -> StorageName {
-if let Some(reader) = self.local_readers(broker).find(|reader| reader.group == group) {
-return reader.app.clone();
-}
-match self.running.iter().find(|app| app.name().id() == group) {
-Some(app) => app.clone(),
-None => StorageName::from_text(group),
-}
-}
+    /// The same by the group's name alone.
+    pub(crate) fn app_of(&self, broker: &str, group: &str) -> StorageName {
+        if let Some(reader) = self.local_readers(broker).find(|reader| reader.group == group) {
+            return reader.app.clone();
+        }
+        match self.running.iter().find(|app| app.name().id() == group) {
+            Some(app) => app.clone(),
+            None => StorageName::from_text(group),
+        }
+    }
 
-/// Whether the group is one of `app`.
-pub(crate) fn reads(&self, app: &StorageName, registered: &Registered) -> bool {
-if !registered.claim.app.is_empty() {
-return registered.claim.app == app.as_str();
-}
-match self.local_readers(&registered.broker).find(|reader| reader.app == *app) {
-Some(reader) => reader.group == registered.group,
-None => app.name().id() == registered.group,
-}
-}
+    /// Whether the group is one of `app`.
+    pub(crate) fn reads(&self, app: &StorageName, registered: &Registered) -> bool {
+        if !registered.claim.app.is_empty() {
+            return registered.claim.app == app.as_str();
+        }
+        match self.local_readers(&registered.broker).find(|reader| reader.app == *app) {
+            Some(reader) => reader.group == registered.group,
+            None => app.name().id() == registered.group,
+        }
+    }
 
-/// Whether the group has a consumer here, or was claimed by another process that still runs.
-pub(crate) fn may_have_consumer(&self, registered: &Registered) -> bool {
-let Registered { broker, topic, group, claim, .. } = registered;
-let mut counters = self.local_readers(broker).filter_map(|reader| reader.broker.dispatchers.counters(topic, group));
-counters.any(|counters| counters.read().consumers > 0) || self.elsewhere.contains(&claim.owner)
-}
+    /// Whether the group has a consumer here, or was claimed by another process that still runs.
+    pub(crate) fn may_have_consumer(&self, registered: &Registered) -> bool {
+        let Registered { broker, topic, group, claim, .. } = registered;
+        let mut counters = self
+            .local_readers(broker)
+            .filter_map(|reader| reader.broker.dispatchers.counters(topic, group));
+        counters.any(|counters| counters.read().consumers > 0)
+            || self.elsewhere.contains(&claim.owner)
+    }
 
-/// The app whose runtime a command about `broker` should ask: `app` if it runs, or else one that has this broker.
-pub(crate) fn app_to_ask<'a>(&'a self, app: &'a StorageName, broker: &str) -> Option<&'a StorageName> {
-if self.running.contains(app) {
-return Some(app);
-}
-self.local_readers(broker).next().map(|reader| &reader.app)
-}
+    /// The app whose runtime a command about `broker` should ask: `app` if it runs, or else one that has this broker.
+    pub(crate) fn app_to_ask<'a>(
+        &'a self,
+        app: &'a StorageName,
+        broker: &str,
+    ) -> Option<&'a StorageName> {
+        if self.running.contains(app) {
+            return Some(app);
+        }
+        self.local_readers(broker).next().map(|reader| &reader.app)
+    }
 
-fn local_readers(&self, broker: &str) -> impl Iterator<Item = &LocalReader> {
-self.local.iter().filter(move |reader| reader.broker.name() == broker)
-}
+    fn local_readers(&self, broker: &str) -> impl Iterator<Item = &LocalReader> {
+        self.local.iter().filter(move |reader| reader.broker.name() == broker)
+    }
 }

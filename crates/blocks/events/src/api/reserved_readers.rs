@@ -17,7 +17,8 @@ impl ReservedTopics {
     /// its subscriptions gets none, so it is in nobody's way.
     #[must_use]
     pub fn gives_up_on_app(host: &Host, pubsub: &str, waited: Duration) -> bool {
-        if host.components.load().of::<Self>().get(pubsub).is_some_and(|readers| readers.is_strict) {
+        if host.components.load().of::<Self>().get(pubsub).is_some_and(|readers| readers.is_strict)
+        {
             return false;
         }
         match Subscriptions::of(host).discovery_failure() {
@@ -38,7 +39,9 @@ impl ReservedTopics {
         }
         // A refused stream is not listed, and a paused subscription is not refused.
         let is_wanted = reservation.is_contested.load(Ordering::Acquire)
-            || subscriptions.list().iter().any(|subscription| subscription.pubsub_name == pubsub && subscription.topic == topic);
+            || subscriptions.list().iter().any(|subscription| {
+                subscription.pubsub_name == pubsub && subscription.topic == topic
+            });
         is_wanted.then(|| GroupConflict::With(reservation.reader.clone()))
     }
 }

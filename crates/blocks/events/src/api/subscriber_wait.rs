@@ -51,7 +51,10 @@ pub(super) fn gate(broker: &dyn ExternalBroker, delay: Option<Duration>) -> Gate
 #[must_use]
 pub fn awaits_subscribers(host: &Host, pubsub: &str) -> bool {
     let components = host.components.load();
-    components.of::<PubsubComponent>().get(pubsub).is_some_and(|component| component.broker.awaits_subscribers())
+    components
+        .of::<PubsubComponent>()
+        .get(pubsub)
+        .is_some_and(|component| component.broker.awaits_subscribers())
 }
 
 /// Starts the wait for each broker of `components` that is new.
@@ -219,7 +222,9 @@ fn ask_other_instances(
     let ask = |process: &str| {
         let pubsub = Arc::clone(pubsub);
         let response = (registry.send)(process, request.clone());
-        response.map(move |result| result.is_ok_and(|response| has_subscribed(&response.body, &pubsub))).boxed()
+        response
+            .map(move |result| result.is_ok_and(|response| has_subscribed(&response.body, &pubsub)))
+            .boxed()
     };
     nodes.iter().map(|node| ask(&node.instance.id)).collect()
 }

@@ -165,8 +165,9 @@ async fn list(
     let [pubsub] = request.path()?;
     let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &pubsub)?;
     let stats = broker.stats().await.map_err(|error| unreadable(&error))?;
-    let seen = stats.iter().filter(|one| component.can_subscribe(&x.host.app_id, &one.topic));
-    let topics = seen.map(|one| TopicSummary { counts: one.into(), groups: one.groups.len() });
+    let seen = stats.iter().filter(|topic| component.can_subscribe(&x.host.app_id, &topic.topic));
+    let topics =
+        seen.map(|topic| TopicSummary { counts: topic.into(), groups: topic.groups.len() });
     Ok(Json(TopicList { topics: topics.collect() }))
 }
 
@@ -176,12 +177,12 @@ async fn get(
 ) -> Result<Json<TopicDetails>, Fault> {
     let [pubsub, topic] = request.path()?;
     let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
-    let found = embedded.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
-    let found = found.ok_or_else(|| {
+    let stats = embedded.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
+    let stats = stats.ok_or_else(|| {
         Fault::new(&codes::TOPIC_NOT_FOUND, format!("{pubsub} has no topic {topic:?}"))
     })?;
-    let counts = (&found).into();
-    Ok(Json(TopicDetails { counts, groups: found.groups.into_iter().map(Into::into).collect() }))
+    let counts = (&stats).into();
+    Ok(Json(TopicDetails { counts, groups: stats.groups.into_iter().map(Into::into).collect() }))
 }
 
 impl ReplayBody {
@@ -317,20 +318,25 @@ async fn delete_embedded_group(
         survey::groups(&*snapshot, Some(broker.name())).await
     };
     let groups = reading.await.map_err(|fault| unreadable(&fault.into()))?;
-    let found = groups.iter().find(|one| one.topic == topic && one.group == group);
+    let registered =
+        groups.iter().find(|registered| registered.topic == topic && registered.group == group);
     let missing =
         || Fault::new(&codes::TOPIC_NOT_FOUND, format!("the topic {topic} has no group {group}"));
-    if readers.may_have_consumer(found.ok_or_else(missing)?) {
+    if readers.may_have_consumer(registered.ok_or_else(missing)?) {
         let why = format!(
             "the group {group} may have a consumer; stop or restart the runtimes that have read as it"
         );
         return Err(Fault::new(&codes::GROUP_IN_USE, why));
     }
-    let lasting = groups.iter().filter(|one| !one.group.starts_with(TAIL_GROUP));
-    let is_last = lasting.filter(|one| one.topic == topic).count() == 1;
+    let lasting = groups.iter().filter(|registered| !registered.group.starts_with(TAIL_GROUP));
+    let is_last = lasting.filter(|registered| registered.topic == topic).count() == 1;
     // The backlog of a last group stays in the topic, but not its spilled part. Redriven messages have failed before.
     let is_only_here = |attempts: &Attempts| {
-        if attempts.is_spilled() { is_last } else { attempts.failed == 0 && attempts.first_failed_ms > 0 }
+        if attempts.is_spilled() {
+            is_last
+        } else {
+            attempts.failed == 0 && attempts.first_failed_ms > 0
+        }
     };
     if !is_forced
         && broker

@@ -40,13 +40,13 @@ pub(crate) async fn upcast(
             continue;
         }
         let subject = match subjects.entry(sender(delivery).cloned()) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(unknown) => {
-                let found = match unknown.key() {
+                let subject = match unknown.key() {
                     Some(sender) => checker.subject_of_sender(sender, topic).await,
                     None => checker.subject(topic).await,
                 };
-                unknown.insert(found)
+                unknown.insert(subject)
             }
         };
         let converted = match subject {
@@ -92,8 +92,8 @@ fn convert(subject: &Subject, delivery: &mut Delivery) -> Result<(), Mismatch> {
 /// # Errors
 /// If the schemas cannot be read, or one of the events cannot be upcast.
 pub async fn upcast_all(host: &Host, topic: &str, events: &mut [Delivery]) -> Result<(), Mismatch> {
-    let Some(checker) =
-        Checker::of(host).filter(|checker| checker.may_upcast(topic) && events.iter().any(has_version))
+    let Some(checker) = Checker::of(host)
+        .filter(|checker| checker.may_upcast(topic) && events.iter().any(has_version))
     else {
         return Ok(());
     };

@@ -7,10 +7,15 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use outrigger_kernel::{BoxFuture, Deadline, World, within, StorageName};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, World, within};
 use outrigger_keyspace::{Record, Space, StoreFault, Write};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Most concurrent requests to the blob store for one publish, delivery or collection.

@@ -26,11 +26,11 @@ const PAUSE_FACTOR: u32 = 20;
 
 /// Collects until it is stopped. While there are no blobs, nothing runs.
 pub(crate) async fn run(claim_checks: Arc<ClaimChecks>) {
-    let all = BLOBS.range(&(claim_checks.broker.to_string(),));
-    let mut changes = claim_checks.space.watch(all.clone());
+    let range = BLOBS.range(&(claim_checks.broker.to_string(),));
+    let mut changes = claim_checks.space.watch(range.clone());
     loop {
         claim_checks.space.world().sleep(INTERVAL).await;
-        match pass(&claim_checks, all.clone()).await {
+        match pass(&claim_checks, range.clone()).await {
             Ok(true) => {}
             Ok(false) => drop(changes.changed().await),
             Err(error) => {
@@ -150,13 +150,13 @@ pub async fn all_blobs(space: &Space) -> Result<BTreeMap<String, String>, StoreF
 pub async fn stored_blobs(space: &Space) -> Result<BTreeMap<String, String>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let mut blobs = Scan::new(&*snapshot, &BLOBS, BLOBS.range(&()));
-    let mut found = BTreeMap::new();
+    let mut by_name = BTreeMap::new();
     while let Some(Row { key: (_, name), value, .. }) = blobs.next().await? {
         let referrers =
             snapshot.scan(&REFERRERS.range(&(name.clone(),)), 1, Direction::Forward).await?;
         if !referrers.entries.is_empty() {
-            found.insert(name, value.location);
+            by_name.insert(name, value.location);
         }
     }
-    Ok(found)
+    Ok(by_name)
 }

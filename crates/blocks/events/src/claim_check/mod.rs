@@ -47,11 +47,12 @@ pub(crate) struct Downloader {
 impl Downloader {
     async fn fill(&self, batch: &mut [Delivery]) -> Result<(), (usize, Verdict)> {
         for chunk in self.blobs.chunks(CONCURRENCY) {
-            let downloads = chunk.iter().map(|(_, one)| self.claim_checks.download(&one.blob));
-            for (data, (index, one)) in join_all(downloads).await.into_iter().zip(chunk) {
+            let downloads =
+                chunk.iter().map(|(_, download)| self.claim_checks.download(&download.blob));
+            for (data, (index, download)) in join_all(downloads).await.into_iter().zip(chunk) {
                 let delivery = &mut batch[*index];
                 match data {
-                    Ok(data) if one.was_given_up => delivery.data = without_expiration(data),
+                    Ok(data) if download.was_given_up => delivery.data = without_expiration(data),
                     Ok(data) => delivery.data = data,
                     Err(error) => return Err((*index, self.verdict(delivery, error).await)),
                 }

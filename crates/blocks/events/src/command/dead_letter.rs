@@ -82,9 +82,18 @@ impl Selection {
         }
     }
 
-    fn into_body(self, ids: Vec<String>, all: bool) -> SelectionBody {
+    fn into_body(self, ids: Vec<String>, selects_all: bool) -> SelectionBody {
         let Self { text, reason, group, from, until } = self;
-        SelectionBody { ids, all, text, reason, group, from, until, ..SelectionBody::default() }
+        SelectionBody {
+            ids,
+            all: selects_all,
+            text,
+            reason,
+            group,
+            from,
+            until,
+            ..SelectionBody::default()
+        }
     }
 }
 
@@ -184,12 +193,12 @@ pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
             all,
             selection,
             rate,
-            data: given,
+            data: data_argument,
             to_group,
             client_args,
         } => {
-            let data = given.as_deref().map(data).transpose()?;
-            let data = data.and_then(|given| to_raw_value(&Json::or_text(&given)).ok());
+            let data = data_argument.as_deref().map(data).transpose()?;
+            let data = data.and_then(|text| to_raw_value(&Json::or_text(&text)).ok());
             let request = SelectionBody { rate, data, ..selection.into_body(ids, all) };
             let redrive = async |client: &Client, request: &SelectionBody| {
                 let done = match &to_group {
@@ -231,19 +240,19 @@ async fn list(
 ) -> Result<(), Failure> {
     let client = client_args.runtime.client(context)?;
     let mut query = selection.into_query();
-    let mut found = Vec::new();
-    while found.len() < limit {
-        query.limit = Some((limit - found.len()).min(1_000)).into();
+    let mut letters = Vec::new();
+    while letters.len() < limit {
+        query.limit = Some((limit - letters.len()).min(1_000)).into();
         query.after = after.into();
         let response = ListDeadLetters::call(&client, at.path()).query(&query).response().await?;
         let page = answer::Json::<DeadLetterList>::decode(response, WHAT)?;
-        found.extend(page.dead_letters);
+        letters.extend(page.dead_letters);
         after = page.next;
         if after.is_none() {
             break;
         }
     }
-    output::rows(client_args.output.format(), &COLUMNS, &found);
+    output::rows(client_args.output.format(), &COLUMNS, &letters);
     if let Some(after) = after {
         output::note(&format!("there may be more: --after {after}"));
     }

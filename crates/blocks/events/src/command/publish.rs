@@ -54,7 +54,8 @@ pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
     let app_id = args.publish_app_id.or(args.target.app_id);
     let client = args.target.port.client(app_id.as_deref(), &context)?;
     // With `--pubsub p --topic t`, the first positional argument is the data.
-    let first = if args.pubsub.is_some() && args.topic.is_some() { args.pubsub_word.clone() } else { None };
+    let first =
+        if args.pubsub.is_some() && args.topic.is_some() { args.pubsub_word.clone() } else { None };
     let file = args.data_file.map(|file| format!("@{file}"));
     let event = file.or(args.data).or(args.data_word).or(first);
     // With a content type the data may be binary; without one it must be text.
@@ -63,8 +64,8 @@ pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
     let pubsub = args.pubsub.or(args.pubsub_word).unwrap_or_default();
     let topic = args.topic.or(args.topic_word).unwrap_or_default();
     let mut call = PublishEvent::call(&client, [&pubsub, &topic]);
-    for given in &args.metadata {
-        for (name, value) in metadata(given)? {
+    for argument in &args.metadata {
+        for (name, value) in metadata(argument)? {
             call = call.metadata(&name, &value);
         }
     }
@@ -89,14 +90,14 @@ fn event_type(event: &[u8]) -> &'static str {
 }
 
 /// Parses `name=value`, or the form of Dapr's CLI: `{"name": "value"}`.
-fn metadata(given: &str) -> Result<Vec<(String, String)>, Failure> {
-    if !given.trim_start().starts_with('{') {
-        let (name, value) = given.split_once('=').unwrap_or((given, ""));
+fn metadata(argument: &str) -> Result<Vec<(String, String)>, Failure> {
+    if !argument.trim_start().starts_with('{') {
+        let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
         return Ok(vec![(name.to_owned(), value.to_owned())]);
     }
-    let read: BTreeMap<String, Json> = serde_json::from_str(given).map_err(|error| {
+    let read: BTreeMap<String, Json> = serde_json::from_str(argument).map_err(|error| {
         Failure::new("OUTR-0001", Exit::Usage, "the metadata is not a JSON object")
-            .at(given)
+            .at(argument)
             .why(error)
             .help(r#"write '{"rawPayload": "true"}' or rawPayload=true"#)
     })?;

@@ -4,7 +4,7 @@
 //! so a slow consumer gets fewer messages without being measured. Pure: the time is an argument.
 
 use super::subscriber::{Subscriber, as_count};
-use crate::subscription::{Left, AppVersion};
+use crate::subscription::{AppVersion, Left};
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::Stamp;
@@ -109,15 +109,17 @@ impl Consumers {
 
     /// Whether a closing dispatcher has to wait for a consumer.
     pub(crate) fn any_awaited(&self) -> bool {
-        let is_passed_on = |entry: &Entry| self.passes_on_leaving && entry.subscriber.process().is_some();
+        let is_passed_on =
+            |entry: &Entry| self.passes_on_leaving && entry.subscriber.process().is_some();
         self.entries.iter().any(|entry| entry.leaving.is_some() && !is_passed_on(entry))
     }
 
     /// The entries that the same consumer as `subscriber` has from its earlier connections.
     pub(crate) fn earlier_of(&self, subscriber: &Arc<Subscriber>) -> Vec<Arc<Subscriber>> {
-        let id = |one: &Subscriber| one.survivor.as_ref().map(|survivor| survivor.id());
-        let all = self.entries.iter().map(|entry| &entry.subscriber);
-        all.filter(|one| id(one) == id(subscriber) && !Arc::ptr_eq(one, subscriber))
+        let id = |other: &Subscriber| other.survivor.as_ref().map(|survivor| survivor.id());
+        let subscribers = self.entries.iter().map(|entry| &entry.subscriber);
+        subscribers
+            .filter(|other| id(other) == id(subscriber) && !Arc::ptr_eq(other, subscriber))
             .cloned()
             .collect()
     }
@@ -176,7 +178,9 @@ impl Consumers {
             return;
         }
         let mut subscribers = self.entries.iter().map(|entry| &entry.subscriber);
-let split = subscribers.find_map(|subscriber| Some((split_of(&subscriber.options.instance_of.address)?, Arc::clone(subscriber))));
+        let split = subscribers.find_map(|subscriber| {
+            Some((split_of(&subscriber.options.instance_of.address)?, Arc::clone(subscriber)))
+        });
         let Some(((split, first), next)) = split.zip(next) else { return };
         // Other apps may share the group, and have no rank.
         let rank = |entry: &Entry, is_for_new| {

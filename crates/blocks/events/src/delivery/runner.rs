@@ -91,8 +91,8 @@ impl Runner {
     pub(crate) async fn ordered_outcomes(&mut self) -> Vec<(u64, Outcome)> {
         let ended = poll_fn(|context| {
             let mut ended = Vec::new();
-            while let Poll::Ready(Some(one)) = self.ordered.poll_next_unpin(context) {
-                ended.push(one);
+            while let Poll::Ready(Some(delivery)) = self.ordered.poll_next_unpin(context) {
+                ended.push(delivery);
             }
             if ended.is_empty() { Poll::Pending } else { Poll::Ready(ended) }
         });

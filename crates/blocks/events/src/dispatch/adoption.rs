@@ -70,7 +70,7 @@ impl Adoption {
     }
 
     pub(super) fn stop_awaiting(&mut self, process: &str) {
-        if let Some(index) = self.awaited.iter().position(|one| one == process) {
+        if let Some(index) = self.awaited.iter().position(|awaited| awaited == process) {
             self.awaited.remove(index);
         }
         if self.awaited.is_empty() {
@@ -97,7 +97,7 @@ impl Adoption {
         consumers: &mut Consumers,
         of: impl Fn(&Arc<Subscriber>) -> bool,
     ) {
-        for (subscriber, offer) in self.offers.extract_if(.., |(one, _)| of(one)) {
+        for (subscriber, offer) in self.offers.extract_if(.., |(subscriber, _)| of(subscriber)) {
             let count = offer.attempts.len();
             consumers.returned(&subscriber, count, count, ledger.verdict_count());
         }

@@ -172,8 +172,8 @@ impl Commits {
 
     /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
     /// them.
-    fn refused(&mut self, ledger: &mut Ledger, all: bool) {
-        ledger.refused(all);
+    fn refused(&mut self, ledger: &mut Ledger, is_everything: bool) {
+        ledger.refused(is_everything);
         if !ledger.is_dirty(true) {
             self.saved = ledger.verdict_count();
         }

@@ -74,7 +74,7 @@ impl Deliveries {
         // It may be back before the end of its last connection has been noticed here.
         for earlier in self.machine.consumers.earlier_of(subscriber) {
             self.machine.consumers.leave(&earlier, None, ledger.verdict_count());
-            self.take_back(ledger, |one| Arc::ptr_eq(one, &earlier));
+            self.take_back(ledger, |other| Arc::ptr_eq(other, &earlier));
         }
         let offer = survivor.offer();
         self.machine.consumers.pause(subscriber, offer.is_some());

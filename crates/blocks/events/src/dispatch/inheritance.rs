@@ -4,7 +4,6 @@
 //! later messages of the key would be handled without it. So the new group copies them before its first delivery. It takes nothing
 //! away, since the old group may still run, or return with a rollback.
 
-use outrigger_kernel::StorageName;
 use super::{
     assignment::Assignment,
     commits::{Saved, save},
@@ -17,6 +16,7 @@ use crate::{
     tables::{ATTEMPTS, Attempts, Cursor, GROUPS, GroupKeys, Message, stamped},
     writes::referrers,
 };
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{CommitError, KeyRange, Level, Record, Stamp, Write};
 use outrigger_work::{Limit, Scan};
 use std::sync::Arc;
@@ -75,7 +75,9 @@ impl Heir<'_> {
             let (.., name) = row.key;
             let keys = GroupKeys::new(&context.broker, topic, &name);
             let claim = last_claim(&*snapshot, &keys).await?;
-            if *name != **group && claim.is_some_and(|claim| claim.app == self.app.as_str() && !claim.is_auxiliary) {
+            if *name != **group
+                && claim.is_some_and(|claim| claim.app == self.app.as_str() && !claim.is_auxiliary)
+            {
                 former.push(keys);
             }
         }
@@ -108,7 +110,8 @@ impl Heir<'_> {
             if in_log.is_some() && stamp > Stamp::from(self.cursor.floor) {
                 continue;
             }
-            let Some(Ok(mut message)) = parked.map(|value| Message::decode_record(value.bytes)) else {
+            let Some(Ok(mut message)) = parked.map(|value| Message::decode_record(value.bytes))
+            else {
                 continue;
             };
             message.metadata.remove(FIRST_FAILURE);

@@ -56,7 +56,6 @@ mod urgent;
 pub(crate) use adoption::REJOIN_WITHIN;
 pub(crate) use assignment::{Assignment, DispatchContext};
 
-use outrigger_kernel::StorageName;
 use crate::{
     delivery::{Command, CommandSender, Outcome},
     error::SubscribeError,
@@ -70,6 +69,7 @@ use deliveries::Deliveries;
 use lease::Lease;
 use loading::{LOAD_MAX, Loader, on_loaded, on_read_for_spill};
 use notices::NoticeReader;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::Watch;
 use read_ahead::ReadAhead;
 use reads::Reads;
@@ -256,7 +256,7 @@ impl Dispatcher {
                 consumers.leave(&subscriber, reply, ledger.verdict_count());
             }
             Command::TakeBack { subscriber } => {
-                deliveries.take_back(ledger, |one| Arc::ptr_eq(one, &subscriber));
+                deliveries.take_back(ledger, |other| Arc::ptr_eq(other, &subscriber));
             }
             Command::Close { done } => {
                 self.closing.push(done);
@@ -264,7 +264,7 @@ impl Dispatcher {
             }
             Command::TakeBackAll => {
                 consumers.pass_on_leaving();
-                deliveries.take_back(ledger, |one| one.process().is_none());
+                deliveries.take_back(ledger, |other| other.process().is_none());
             }
             Command::Ended { delivery, outcome } => self.finish(delivery, outcome),
         }

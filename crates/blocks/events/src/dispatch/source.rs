@@ -1,7 +1,16 @@
 //! A topic of the embedded broker as a [`Source`]: what becomes of a message goes into the ledger, and so into the next commit.
 
 use super::assignment::Assignment;
-use crate::{claim_check::Download, consumer::Delivery, dead_letter::{self, Cause, Provenance, clipped}, delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable}, identity, ledger::{Ledger, Pending}, tables::{Attempts, Group, Message, full_size, id}, writes};
+use crate::{
+    claim_check::Download,
+    consumer::Delivery,
+    dead_letter::{self, Cause, Provenance, clipped},
+    delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable},
+    identity,
+    ledger::{Ledger, Pending},
+    tables::{Attempts, Group, Message, full_size, id},
+    writes,
+};
 use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time, whole_millis};
 use outrigger_keyspace::{Record, Stamp};
 use std::{
@@ -67,7 +76,7 @@ impl<'a> LogSource<'a> {
     pub(super) fn downloads_for(mut self, batch: &[Delivery]) -> Vec<(usize, Download)> {
         let indexed = batch.iter().enumerate();
         indexed
-            .filter_map(|(index, one)| Some((index, self.downloads.remove(&one.stamp)?)))
+            .filter_map(|(index, message)| Some((index, self.downloads.remove(&message.stamp)?)))
             .collect()
     }
 

@@ -10,7 +10,7 @@ use crate::{
     writes,
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, sandbox::schedule_time, StorageName};
+use outrigger_kernel::{Deadline, StorageName, sandbox::schedule_time};
 use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
 use outrigger_work::{Row, Scan};
 
@@ -81,8 +81,15 @@ async fn claim(
     }
     let epoch = claim.map_or(0, |claim| claim.epoch);
     let owner = this_process.unwrap_or_default().to_owned();
-    let is_auxiliary = context.component_groups.of(app).is_none_or(|of_component| *of_component != *assignment.group);
-    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.clone().into(), is_auxiliary });
+    let is_auxiliary = context
+        .component_groups
+        .of(app)
+        .is_none_or(|of_component| *of_component != *assignment.group);
+    put(
+        &tx,
+        &group.claim,
+        &Claim { epoch: epoch + 1, owner, app: app.clone().into(), is_auxiliary },
+    );
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {

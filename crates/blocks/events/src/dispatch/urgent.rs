@@ -69,8 +69,8 @@ impl UrgentSearch {
         self.is_caught_up = true;
         let space = assignment.space().clone();
         let keys = assignment.topic_keys.clone();
-        let found = find(space, keys, self.searched_to, room.min(PAGE.rows), reads.seen());
-        self.searching = Some(Box::pin(found));
+        let search = find(space, keys, self.searched_to, room.min(PAGE.rows), reads.seen());
+        self.searching = Some(Box::pin(search));
     }
 
     pub(super) fn on_found(
@@ -78,10 +78,10 @@ impl UrgentSearch {
         assignment: &Assignment,
         reads: &mut Reads,
         ledger: &mut Ledger,
-        found: Result<UrgentPage, StoreError>,
+        result: Result<UrgentPage, StoreError>,
     ) {
         let now = assignment.now();
-        match found {
+        match result {
             Ok(UrgentPage { messages, to, more }) => {
                 self.searched_to = to;
                 self.is_caught_up &= !more;
@@ -107,25 +107,25 @@ async fn find(
 ) -> Result<UrgentPage, StoreError> {
     let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
     let page = snapshot.scan(&keys.urgent_after(after), limit, Direction::Forward).await?;
-    let mut found = UrgentPage { messages: Vec::new(), to: after, more: page.more };
+    let mut urgent_page = UrgentPage { messages: Vec::new(), to: after, more: page.more };
     let mut bytes = 0;
     for entry in page.entries {
         if bytes > PAGE.bytes {
-            found.more = true;
+            urgent_page.more = true;
             break;
         }
-        found.to = stamp_of(&entry.key)?;
+        urgent_page.to = stamp_of(&entry.key)?;
         let Urgent { before } = Urgent::decode_record(entry.value.bytes)?;
         let index =
-            u16::try_from(before).ok().and_then(|before| found.to.index.checked_sub(before));
+            u16::try_from(before).ok().and_then(|before| urgent_page.to.index.checked_sub(before));
         let Some(index) = index else { continue };
-        let stamp = Stamp { index, ..found.to };
+        let stamp = Stamp { index, ..urgent_page.to };
         // Skip messages that retention has deleted, and redriven dead letters, which have an empty value.
         let value = snapshot.get(&stamped(&keys.messages, stamp)).await?;
         if let Some(value) = value.filter(|value| !value.bytes.is_empty()) {
             bytes += value.bytes.len();
-            found.messages.push((stamp, value.bytes));
+            urgent_page.messages.push((stamp, value.bytes));
         }
     }
-    Ok(found)
+    Ok(urgent_page)
 }

@@ -185,8 +185,8 @@ impl AnyBroker {
     #[must_use]
     pub fn is(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Embedded(one), Self::Embedded(two)) => Arc::ptr_eq(one, two),
-            (Self::External(one), Self::External(two)) => Arc::ptr_eq(&one.broker, &two.broker),
+            (Self::Embedded(first), Self::Embedded(two)) => Arc::ptr_eq(first, two),
+            (Self::External(first), Self::External(two)) => Arc::ptr_eq(&first.broker, &two.broker),
             _ => false,
         }
     }
@@ -242,7 +242,8 @@ impl External {
     /// is the default namespace.
     #[must_use]
     pub fn with_store_in(self, space: Space, namespace: Option<&str>, name: &str) -> Self {
-        let scoped = namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
+        let scoped =
+            namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
         let unscoped = namespace.map(|_| name.to_owned());
         let copies = format!("{name}/dead-letters");
         let copies_of = Some(namespace.unwrap_or(DEFAULT_NAMESPACE).to_owned());
@@ -367,13 +368,13 @@ impl External {
                 }
                 _ => false,
             };
-            let is_later = |one: &mut NewMessage| is_delayed(one, now, is_behind);
+            let is_later = |message: &mut NewMessage| is_delayed(message, now, is_behind);
             let mut delays = Vec::with_capacity(messages.len());
-            let later = messages.extract_if(.., |one| {
-                delays.push(is_later(one));
+            let later = messages.extract_if(.., |message| {
+                delays.push(is_later(message));
                 delays.ends_with(&[true])
             });
-            let later: Vec<_> = later.map(|one| (topic, one)).collect();
+            let later: Vec<_> = later.map(|message| (topic, message)).collect();
             if later.is_empty() {
                 return send_now(messages).await;
             }
@@ -410,9 +411,9 @@ impl External {
             if options.dead_letter_topic.is_none() && self.broker.retries_for_ever() {
                 options.retry.max_retries = None;
             }
-            let own = self.broker.for_options(&options);
-            let own = own.map_err(|error| SubscribeError::External(error.to_string()))?;
-            let broker = own.as_ref().unwrap_or(&self.broker);
+            let dedicated = self.broker.for_options(&options);
+            let dedicated = dedicated.map_err(|error| SubscribeError::External(error.to_string()))?;
+            let broker = dedicated.as_ref().unwrap_or(&self.broker);
             let world = &self.world;
             if let Some(batch) = &mut options.batch
                 && let Some(wait_max) = broker.batch_wait_max(batch.max_messages)

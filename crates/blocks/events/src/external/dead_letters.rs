@@ -54,7 +54,7 @@ async fn publish_now(
 ) -> Vec<Result<(), PublishError>> {
     let end = Deadline::after(world, REDRIVEN_WITHIN);
     let mut results = Vec::new();
-    for run in messages.chunk_by(|one, next| one.0 == next.0) {
+    for run in messages.chunk_by(|message, next| message.0 == next.0) {
         let send = async |batch| {
             if end.expired(world.mono()) {
                 return Err(PublishError::Unavailable("the broker is slow".to_owned()));
@@ -111,16 +111,16 @@ impl AnyBroker {
         };
         let DeadLetterPage { letters, next } =
             store.dead_letters(topic, filter, limit).await?.redirected(to_group)?;
-        let is_served = |one: &DeadLetter| {
-            one.notes.cause == REFUSED
-                || external.groups.contains(external.broker.group(&one.notes.group))
+        let is_served = |letter: &DeadLetter| {
+            letter.notes.cause == REFUSED
+                || external.groups.contains(external.broker.group(&letter.notes.group))
         };
         let (letters, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(is_served);
         let stayed = others.len();
         let stored = match &external.stored {
-Some(stored) if !letters.is_empty() => stored,
-_ => return Ok(Moved { stayed, next, ..Moved::default() }),
-};
+            Some(stored) if !letters.is_empty() => stored,
+            _ => return Ok(Moved { stayed, next, ..Moved::default() }),
+        };
         refuse_compacted(&*external.broker, &letters).await?;
         let world = &**stored.outgoing.delayed.space.world();
         let first = world.wall().plus(*delay);

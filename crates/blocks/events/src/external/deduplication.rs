@@ -47,7 +47,9 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
             Some(key) => reserved.has(&key).then(|| *place_of.entry(key).or_insert(new.len())),
             None => Some(new.len()),
         };
-        if place == Some(new.len()) { new.push(message); }
+        if place == Some(new.len()) {
+            new.push(message);
+        }
         places.push(place);
     }
     let count = new.len();

@@ -40,10 +40,10 @@ impl External {
         }
         // The connector does not know of a subscriber that is paused or reconnecting.
         let in_use = self.held.select(|held| {
-let options = &held.subscriber.options;
-Some(options.topic == topic && options.group == group)
-});
-if in_use.contains(&true) {
+            let options = &held.subscriber.options;
+            Some(options.topic == topic && options.group == group)
+        });
+        if in_use.contains(&true) {
             return Err(DeleteGroupError::InUse);
         }
         self.broker.delete_group(topic, group).await

@@ -129,21 +129,21 @@ impl Messages {
         };
         let mut failed = 0;
         let lane = match self.known.get_mut(&id) {
-            Some(known) => {
-                known.receipt = message.receipt;
-                let again = std::mem::take(&mut known.losses) > 0;
+            Some(record) => {
+                record.receipt = message.receipt;
+                let again = std::mem::take(&mut record.losses) > 0;
                 if !again {
                     return;
                 }
-                let lane = known.lane;
-                let state = known.state;
+                let lane = record.lane;
+                let state = record.state;
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
                 match state {
                     State::Held => return,
                     State::Done => return self.advance(lane),
                     State::Failed(times) => failed = times,
                 }
-                known.state = State::Held;
+                record.state = State::Held;
                 lane
             }
             None => {
@@ -151,8 +151,8 @@ impl Messages {
                 let receipt = message.receipt;
                 let state = State::Held;
                 let given_up = None;
-                let known = Known { receipt, fingerprint, lane, state, losses: 0, given_up };
-                self.known.insert(Arc::clone(&id), known);
+                let record = Known { receipt, fingerprint, lane, state, losses: 0, given_up };
+                self.known.insert(Arc::clone(&id), record);
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
                 lane
             }
@@ -219,9 +219,11 @@ impl Messages {
     /// Marks `item` as handled.
     pub(super) fn done(&mut self, item: &Item) {
         self.returned(item);
-        if let Some(known) = self.known.get_mut(&item.id) {
-            known.state = State::Done;
-            if known.losses > 0 { self.late.push(known.receipt); }
+        if let Some(record) = self.known.get_mut(&item.id) {
+            record.state = State::Done;
+            if record.losses > 0 {
+                self.late.push(record.receipt);
+            }
         }
         self.advance(item.lane);
         self.open(item.lane);
@@ -229,13 +231,13 @@ impl Messages {
 
     /// The latest receipt of `item`, which may have been read again.
     pub(super) fn receipt(&self, item: &Item) -> Receipt {
-        self.known.get(&item.id).map_or(item.message.receipt, |known| known.receipt)
+        self.known.get(&item.id).map_or(item.message.receipt, |record| record.receipt)
     }
 
     /// Records that `item` must not be delivered any more, even if it is read again.
     pub(super) fn give_up(&mut self, item: &Item, cause: Cause, reason: &str) {
-        if let Some(known) = self.known.get_mut(&item.id) {
-            known.given_up = Some(Box::new((cause, reason.to_owned())));
+        if let Some(record) = self.known.get_mut(&item.id) {
+            record.given_up = Some(Box::new((cause, reason.to_owned())));
         }
     }
 
@@ -258,7 +260,8 @@ impl Messages {
         let revoked = self.known.remove(&item.id);
         if let Some(lane) = self.lanes.get_mut(&item.lane) {
             lane.waiting.retain(|next| {
-                let stays = self.known.get(&next.id).is_none_or(|one| one.receipt.group != group);
+                let stays =
+                    self.known.get(&next.id).is_none_or(|record| record.receipt.group != group);
                 if !stays {
                     self.known.remove(&next.id);
                     self.held.0 -= 1;
@@ -268,12 +271,13 @@ impl Messages {
             });
             lane.unsettled.retain(|id| self.known.contains_key(id));
         }
-        if let Some(known) = revoked.filter(|known| item.failed > 0 || known.given_up.is_some()) {
+        if let Some(record) = revoked.filter(|record| item.failed > 0 || record.given_up.is_some())
+        {
             if self.known.len() >= KNOWN_MAX {
-                self.known.retain(|_, known| !matches!(known.state, State::Failed(_)));
+                self.known.retain(|_, record| !matches!(record.state, State::Failed(_)));
             }
-            let known = Known { state: State::Failed(item.failed), losses: 1, ..known };
-            self.known.insert(Arc::clone(&item.id), known);
+            let record = Known { state: State::Failed(item.failed), losses: 1, ..record };
+            self.known.insert(Arc::clone(&item.id), record);
         }
         self.advance(item.lane);
         self.open(item.lane);
@@ -292,7 +296,7 @@ impl Messages {
                 self.pauses.insert((due, item.lane));
             }
             match self.known.get_mut(&item.id) {
-                Some(known) if known.losses > 0 => known.state = State::Failed(item.failed),
+                Some(record) if record.losses > 0 => record.state = State::Failed(item.failed),
                 _ => {
                     self.held.0 += 1;
                     self.held.1 += item.message.data.len();
@@ -341,20 +345,23 @@ impl Messages {
     /// Whether all handled messages are settled. If the current reader `reads`, a message that it did not read again
     /// counts as settled: the broker received the earlier acknowledgement, and only its response was lost.
     pub(super) fn is_settled(&self, reads: bool) -> bool {
-        let open = |known: &Known| known.state == State::Done && !(reads && known.losses > 0);
+        let open = |record: &Known| record.state == State::Done && !(reads && record.losses > 0);
         !self.known.values().any(open)
     }
 
     /// The receipts of the current reader's waiting and in-flight messages, and `with_lost` of those that outlast their reader.
     pub(super) fn receipts(&self, with_lost: bool) -> Vec<Receipt> {
-        let held = |known: &&Known| known.state == State::Held && (with_lost || known.losses == 0);
-        self.known.values().filter(held).map(|known| known.receipt).collect()
+        let held =
+            |record: &&Known| record.state == State::Held && (with_lost || record.losses == 0);
+        self.known.values().filter(held).map(|record| record.receipt).collect()
     }
 
     /// Whether a message waits that the system would not deliver again if it were given back.
     pub(super) fn has_last_delivery(&self) -> bool {
         let waiting = self.lanes.values().flat_map(|lane| &lane.waiting);
-        waiting.filter_map(|item| item.message.redelivery.as_ref()).any(|own| own.is_last)
+        waiting
+            .filter_map(|item| item.message.redelivery.as_ref())
+            .any(|redelivery| redelivery.is_last)
     }
 
     /// Discards the state of a lost reader.
@@ -370,20 +377,20 @@ impl Messages {
                 self.held.0 -= 1;
                 self.held.1 -= item.message.data.len();
                 match self.known.get_mut(&item.id) {
-                    Some(known) if item.failed > 0 || known.given_up.is_some() => {
-                        known.state = State::Failed(item.failed);
+                    Some(record) if item.failed > 0 || record.given_up.is_some() => {
+                        record.state = State::Failed(item.failed);
                     }
                     _ => drop(self.known.remove(&item.id)),
                 }
             }
         }
         self.lanes.retain(|_, lane| lane.out > 0 || lane.until.is_some());
-        self.known.retain(|_, known| {
-            known.losses = known.losses.saturating_add(1);
-            known.state == State::Held || known.losses <= LOSSES_MAX
+        self.known.retain(|_, record| {
+            record.losses = record.losses.saturating_add(1);
+            record.state == State::Held || record.losses <= LOSSES_MAX
         });
-        let done = self.known.values().filter(|known| known.state == State::Done);
-        self.late = done.map(|known| known.receipt).collect();
+        let done = self.known.values().filter(|record| record.state == State::Done);
+        self.late = done.map(|record| record.receipt).collect();
     }
 
     /// Records that `item` is no longer in flight.
@@ -398,11 +405,11 @@ impl Messages {
     /// Settles the messages of a lane up to the first that is not done.
     fn advance(&mut self, lane: LaneId) {
         let Some(lane) = self.lanes.get_mut(&lane) else { return };
-        while let Some(known) = lane.unsettled.front().and_then(|id| self.known.get(id))
-            && known.state == State::Done
+        while let Some(record) = lane.unsettled.front().and_then(|id| self.known.get(id))
+            && record.state == State::Done
             && let Some(id) = lane.unsettled.pop_front()
         {
-            self.to_settle.push((id, known.receipt));
+            self.to_settle.push((id, record.receipt));
         }
     }
 

@@ -17,15 +17,16 @@ pub(super) struct ServedGroups {
 
 impl ServedGroups {
     pub(super) fn add(&self, group: &str) {
-        let mut all = self.subscribed.lock();
-        all.retain(|known| known != group);
-        if all.len() == GROUPS_MAX {
-            all.pop_front();
+        let mut groups = self.subscribed.lock();
+        groups.retain(|name| name != group);
+        if groups.len() == GROUPS_MAX {
+            groups.pop_front();
         }
-        all.push_back(group.to_owned());
+        groups.push_back(group.to_owned());
     }
 
     pub(super) fn contains(&self, group: &str) -> bool {
-        self.own.as_deref() == Some(group) || self.subscribed.lock().iter().any(|known| known == group)
+        self.own.as_deref() == Some(group)
+            || self.subscribed.lock().iter().any(|name| name == group)
     }
 }

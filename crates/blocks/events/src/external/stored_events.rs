@@ -38,7 +38,8 @@ impl AnyBroker {
             Self::External(external) => (&external.world, Some(&*external.stalls)),
         };
         let refusals = self.outgoing().map(|outgoing| &outgoing.refusals);
-        let refusals = refusals.filter(|outgoing| stored_in == StoredIn::Runtime || outgoing.is_durable());
+        let refusals =
+            refusals.filter(|outgoing| stored_in == StoredIn::Runtime || outgoing.is_durable());
         let send = move |batch, due| self.publish_stored(topic, batch, due);
         Box::pin(publish_round(&**world, topic, messages, send, stalls, refusals))
     }
@@ -104,7 +105,9 @@ impl AnyBroker {
 
     /// Whether the app has subscribed here before. The future waits for the store, and does not keep the broker alive.
     pub(crate) fn has_recorded_subscription(&self) -> BoxFuture<'static, bool> {
-        let place = self.outgoing().map(|outgoing| (outgoing.delayed.space.clone(), outgoing.delayed.name.clone()));
+        let place = self
+            .outgoing()
+            .map(|outgoing| (outgoing.delayed.space.clone(), outgoing.delayed.name.clone()));
         Box::pin(async move {
             let Some((space, broker)) = place else { return false };
             until_done(&**space.world(), WHAT, || has_record(&space, &broker)).await

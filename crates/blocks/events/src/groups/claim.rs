@@ -41,9 +41,9 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// `claim`, if it has an owner other than the process `own`.
-    pub(crate) fn by_another(claim: Option<&Claim>, own: &str) -> Option<Self> {
-        let claim = claim.filter(|claim| !claim.owner.is_empty() && claim.owner != own)?;
+    /// `claim`, if it has an owner other than the process `this_process`.
+    pub(crate) fn by_another(claim: Option<&Claim>, this_process: &str) -> Option<Self> {
+        let claim = claim.filter(|claim| !claim.owner.is_empty() && claim.owner != this_process)?;
         Some(Self { owner: claim.owner.clone(), epoch: claim.epoch })
     }
 }
@@ -62,8 +62,13 @@ pub(crate) async fn last_claim(
     snapshot: &dyn Snapshot,
     keys: &GroupKeys,
 ) -> Result<Option<Claim>, StoreError> {
-    let found = snapshot.get_many(&[keys.claim.clone(), keys.ended_claim.clone()]).await?;
-    Ok(found.into_iter().flatten().next().map(|value| Claim::decode_record(value.bytes)).transpose()?)
+    let claims = snapshot.get_many(&[keys.claim.clone(), keys.ended_claim.clone()]).await?;
+    Ok(claims
+        .into_iter()
+        .flatten()
+        .next()
+        .map(|value| Claim::decode_record(value.bytes))
+        .transpose()?)
 }
 
 /// Challenges the dispatcher of `group`, and returns whether there is one that answers.

@@ -7,7 +7,7 @@ use crate::{
     sweep::Sweeper,
     tables::{GROUPS, TEMPORARY_GROUPS, TemporaryGroup},
 };
-use outrigger_kernel::{Deadline, within, StorageName};
+use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{Level, Record, Space, Write};
 use outrigger_work::Scan;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -41,10 +41,10 @@ impl TemporaryGroups {
 
     /// See [`crate::Broker::set_temporary_group`].
     pub(crate) fn set(&self, app: &StorageName, group: Option<&str>) {
-        self.own.send_if_modified(|all| {
+        self.own.send_if_modified(|by_app| {
             let before = match group {
-                Some(group) => all.insert(app.clone(), group.to_owned()),
-                None => all.remove(app),
+                Some(group) => by_app.insert(app.clone(), group.to_owned()),
+                None => by_app.remove(app),
             };
             before.as_deref() != group
         });
@@ -52,13 +52,13 @@ impl TemporaryGroups {
 
     /// Whether `group` ends with this process.
     pub(crate) fn contains(&self, group: &str) -> bool {
-        self.own.borrow().values().any(|own| own == group)
+        self.own.borrow().values().any(|name| name == group)
     }
 
     /// Looks after temporary groups until it is stopped. While other processes have none, nothing runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut stored = self.space.watch(TEMPORARY_GROUPS.range(&(self.broker.to_string(),)));
-        let mut own = self.own.subscribe();
+        let mut own_groups = self.own.subscribe();
         let mut misses = BTreeMap::new();
         loop {
             let checked = self.check(&misses).await;
@@ -67,7 +67,7 @@ impl TemporaryGroups {
             misses = checked.unwrap_or_default();
             tokio::select! {
                 biased;
-                _ = own.changed() => {}
+                _ = own_groups.changed() => {}
                 _ = stored.changed(), if is_idle => {}
                 () = self.space.world().sleep(CHECK_INTERVAL), if !is_idle => {}
             }
@@ -83,10 +83,10 @@ impl TemporaryGroups {
 
     async fn delete(&self, group: &str) -> Result<(), StoreError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let all = Scan::new(&*snapshot, &GROUPS, GROUPS.range(&(self.broker.to_string(),)))
+        let groups = Scan::new(&*snapshot, &GROUPS, GROUPS.range(&(self.broker.to_string(),)))
             .rows()
             .await?;
-        for (_, topic, _) in all.iter().map(|row| &row.key).filter(|(.., name)| name == group) {
+        for (_, topic, _) in groups.iter().map(|row| &row.key).filter(|(.., name)| name == group) {
             forget(&self.space, &self.broker, &self.sweeper, topic, group).await?;
         }
         let key = TEMPORARY_GROUPS.key(&(self.broker.to_string(), group.to_owned()));
@@ -101,11 +101,12 @@ impl TemporaryGroups {
         misses: &BTreeMap<String, u32>,
     ) -> Result<BTreeMap<String, u32>, StoreError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let all = TEMPORARY_GROUPS.range(&(self.broker.to_string(),));
-        let stored = Scan::new(&*snapshot, &TEMPORARY_GROUPS, all).rows().await?;
+        let range = TEMPORARY_GROUPS.range(&(self.broker.to_string(),));
+        let stored = Scan::new(&*snapshot, &TEMPORARY_GROUPS, range).rows().await?;
         drop(snapshot);
-        let own = self.own.borrow().clone();
-        for group in own.into_values().filter(|group| stored.iter().all(|row| row.key.1 != *group))
+        let own_groups = self.own.borrow().clone();
+        for group in
+            own_groups.into_values().filter(|group| stored.iter().all(|row| row.key.1 != *group))
         {
             let key = TEMPORARY_GROUPS.key(&(self.broker.to_string(), group));
             let value = TemporaryGroup {

@@ -95,9 +95,9 @@ impl Ledger {
     pub(super) fn push_heavy(&mut self, writes: Vec<Write>, heavy: Heavy) {
         let message = &heavy.message;
         let ends = match &message.key {
-Some(key) if heavy.purpose == Purpose::GiveUp => Some((key.clone(), message.stamp)),
-_ => None,
-};
+            Some(key) if heavy.purpose == Purpose::GiveUp => Some((key.clone(), message.stamp)),
+            _ => None,
+        };
         self.push(writes, Some(heavy), ends);
     }
 
@@ -138,7 +138,8 @@ impl Changes {
                 break;
             };
             // A dead letter for a granted topic gets the payload of its claim check back.
-            let letter = change.heavy.as_ref().filter(|heavy| matches!(heavy.purpose, Purpose::GiveUp));
+            let letter =
+                change.heavy.as_ref().filter(|heavy| matches!(heavy.purpose, Purpose::GiveUp));
             bytes += change.bytes.max(letter.map_or(0, |letter| full_size(&letter.message.value)));
             self.bytes -= change.bytes;
             plan.makes_room &= change.heavy.is_none();
@@ -174,9 +175,9 @@ impl Changes {
         std::mem::take(&mut self.underway)
     }
 
-    /// Returns the heavy changes of a refused commit, and with `all` the queued ones too. Its light changes go first
+    /// Returns the heavy changes of a refused commit, and with `is_everything` the queued ones too. Its light changes go first
     /// into the next commit.
-    pub(super) fn back(&mut self, all: bool) -> Vec<Heavy> {
+    pub(super) fn back(&mut self, is_everything: bool) -> Vec<Heavy> {
         let mut refused = Vec::new();
         self.awaited = true;
         for change in std::mem::take(&mut self.underway).into_iter().rev() {
@@ -188,7 +189,7 @@ impl Changes {
                 }
             }
         }
-        if all {
+        if is_everything {
             for change in std::mem::take(&mut self.heavy) {
                 self.bytes -= change.bytes;
                 refused.extend(change.heavy);

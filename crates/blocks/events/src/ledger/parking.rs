@@ -138,7 +138,9 @@ impl Ledger {
         is_wanted: impl Fn(Stamp, u32) -> bool,
     ) -> Vec<Stamp> {
         let is_taken = |&(_, stamp): &(Mono, Stamp)| {
-            self.parked.get(&stamp).is_some_and(|parked| is_wanted(stamp, parked.failed.saturating_add(1)))
+            self.parked
+                .get(&stamp)
+                .is_some_and(|parked| is_wanted(stamp, parked.failed.saturating_add(1)))
         };
         self.parked_until.extract_if(.., is_taken).take(limit).map(|(_, stamp)| stamp).collect()
     }

@@ -13,7 +13,16 @@ use futures_util::{FutureExt, SinkExt, Stream, StreamExt, future::select};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Stamp;
 use parking_lot::Mutex;
-use std::{collections::HashMap, future::pending, io, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
+use std::{
+    collections::HashMap,
+    future::pending,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// The timeout for receiving the join frame, and for sending its response.
@@ -38,7 +47,8 @@ pub(crate) async fn serve(
     let broker = find(&join.broker);
     let process = &member.process;
     let survives = join.survivor.is_some();
-    let others = broker.as_ref().and_then(|broker| Some((broker.peers.clone()?, broker.space.clone())));
+    let others =
+        broker.as_ref().and_then(|broker| Some((broker.peers.clone()?, broker.space.clone())));
     // It would lose its messages in a moment. Without an answer it does not take the group over either.
     if others
         .as_ref()
@@ -223,7 +233,10 @@ impl Survivor for Member {
     fn adopt(&self, reads_since: Wall, stamps: Vec<Stamp>) -> Vec<BoxFuture<'static, Verdict>> {
         let register = |_| {
             let (number, verdicts) = self.register_delivery();
-            (number, verdicts.map(|mut all| all.pop().unwrap_or(Verdict::Release)).boxed())
+            (
+                number,
+                verdicts.map(|mut verdicts| verdicts.pop().unwrap_or(Verdict::Release)).boxed(),
+            )
         };
         let (numbers, verdicts) = stamps.iter().map(register).unzip();
         let stamps = stamps.into_iter().map(Into::into).collect();

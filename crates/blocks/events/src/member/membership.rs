@@ -86,7 +86,6 @@ pub(crate) async fn subscribe(
 }
 
 impl Membership {
-
     /// Passes a command on at once, so that it stays ahead of later verdicts, and remembers it for the next dispatcher.
     fn command(&self, command: Command) {
         // Before the lock: a cancelled delivery may send a command.

@@ -3,7 +3,7 @@
 mod adoption;
 
 use crate::{Broker, Consumer, Delivery, SubscribeOptions, Verdict, tests::machine::Machine};
-use outrigger_kernel::{BoxFuture, Deadline, World, within, StorageName};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, World, within};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;

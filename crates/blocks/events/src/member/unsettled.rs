@@ -60,9 +60,10 @@ impl Unsettled {
     pub(super) fn carry_on(&self) {
         let mut state = self.state.lock();
         let answered = CancellationToken::new();
-        let all = join_all(state.attempts.values().map(|attempt| attempt.verdicts.clone()));
+        let all_verdicts =
+            join_all(state.attempts.values().map(|attempt| attempt.verdicts.clone()));
         state.carrying = Some(answered.clone().drop_guard());
-        let carrying = answered.run_until_cancelled_owned(all).map(drop);
+        let carrying = answered.run_until_cancelled_owned(all_verdicts).map(drop);
         drop(self.world.spawn("events without a dispatcher", Box::pin(carrying)));
     }
 
@@ -76,11 +77,12 @@ impl Consumer for Unsettled {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         let consumer = Arc::clone(&self.consumer);
         let world = Arc::clone(&self.world);
-        let attempts: Vec<_> = batch.iter().map(|one| (one.stamp, one.attempt)).collect();
+        let attempts: Vec<_> =
+            batch.iter().map(|delivery| (delivery.stamp, delivery.attempt)).collect();
         let timeout = self.timeout;
         let count = batch.len();
         let work = async move {
-            let Some(deadline) = batch.first().map(|one| one.deadline) else {
+            let Some(deadline) = batch.first().map(|delivery| delivery.deadline) else {
                 return Arc::default();
             };
             outcome_of(&*world, &*consumer, timeout, deadline, batch).await.verdicts(count).into()
@@ -116,8 +118,12 @@ impl Survivor for Unsettled {
     fn offer(&self) -> Option<Offer> {
         let state = self.state.lock();
         // A released message may have gone to another consumer since.
-        let is_released =
-            |attempt: &Attempt| attempt.verdicts.peek().is_some_and(|all| all[attempt.index] == Verdict::Release);
+        let is_released = |attempt: &Attempt| {
+            attempt
+                .verdicts
+                .peek()
+                .is_some_and(|verdicts| verdicts[attempt.index] == Verdict::Release)
+        };
         let attempts = state.attempts.iter().filter(|(_, attempt)| !is_released(attempt));
         let attempts = attempts.map(|(stamp, attempt)| (*stamp, attempt.number)).collect();
         let reads_since = state.reads_since.unwrap_or_default();
@@ -135,7 +141,7 @@ impl Survivor for Unsettled {
             let verdicts = attempt.verdicts.clone();
             let index = attempt.index;
             state.attempts.insert(stamp, attempt);
-            verdicts.map(move |all| all[index].clone()).boxed()
+            verdicts.map(move |verdicts| verdicts[index].clone()).boxed()
         };
         stamps.into_iter().map(verdict).collect()
     }

@@ -1,6 +1,11 @@
 //! The wire protocol of a subscription between two processes: length-prefixed frames.
 
-use crate::{consumer::{Delivery, Offer, Survivor, Verdict}, limits::MESSAGE_BYTES_MAX, subscription::{Batch, SubscribeOptions, AppVersion}, tables::{Message, StoredStamp}};
+use crate::{
+    consumer::{Delivery, Offer, Survivor, Verdict},
+    limits::MESSAGE_BYTES_MAX,
+    subscription::{AppVersion, Batch, SubscribeOptions},
+    tables::{Message, StoredStamp},
+};
 use bytes::{Bytes, BytesMut};
 use outrigger_kernel::{Deadline, Wall, World, whole_nanos};
 use outrigger_resilience::{Backoff, Matching, Retry};
@@ -273,10 +278,10 @@ impl Deliver {
 
     pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> Vec<Delivery> {
         let deadline = Deadline::after(world, Duration::from_nanos(self.timeout_ns));
-        let delivery = |one: Attempt| {
-            let stamp = one.stamp.into();
-            let due_at = Wall(one.due_at_ms);
-            Delivery::of(one.message, topic, stamp, one.attempt, due_at, deadline)
+        let delivery = |attempt: Attempt| {
+            let stamp = attempt.stamp.into();
+            let due_at = Wall(attempt.due_at_ms);
+            Delivery::of(attempt.message, topic, stamp, attempt.attempt, due_at, deadline)
         };
         self.messages.into_iter().map(delivery).collect()
     }
@@ -295,18 +300,16 @@ impl Verdicts {
     }
 
     pub(super) fn verdicts(self) -> Vec<Verdict> {
-        let verdict = |one: Judgement| match one.verdict {
+        let verdict = |judgement: Judgement| match judgement.verdict {
             0 => Verdict::Ack,
-            2 => Verdict::drop(one.reason),
+            2 => Verdict::drop(judgement.reason),
             3 => Verdict::Release,
-            4 => Verdict::Crash { reason: one.reason },
-            _ => Verdict::retry(one.reason),
+            4 => Verdict::Crash { reason: judgement.reason },
+            _ => Verdict::retry(judgement.reason),
         };
         self.verdicts.into_iter().map(verdict).collect()
     }
 }
-
-
 
 /// The codec of the frames.
 pub(super) struct Frames(LengthDelimitedCodec);

@@ -27,7 +27,8 @@ impl OutboxQueues {
         let mut queues = BTreeSet::new();
         while let Some(Row { key: (broker, _, owner), value: queue, .. }) = rows.next().await? {
             // The start of the default namespace's brokers is that of all others too.
-            let is_in_namespace = broker.strip_prefix(&start).is_some_and(|name| !name.contains('/'));
+            let is_in_namespace =
+                broker.strip_prefix(&start).is_some_and(|name| !name.contains('/'));
             if is_in_namespace && owner == app.id() {
                 queues.insert((broker, queue.topic));
             }

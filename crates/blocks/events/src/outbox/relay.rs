@@ -170,11 +170,12 @@ impl Relay {
         let keys = cipher.clone();
         let here = Arc::clone(&broker);
         let relay_app_id = app_id.to_owned();
-let relay_topic = topic.to_owned();
+        let relay_topic = topic.to_owned();
         let (queue_sender, queue) = watch::channel(None);
         let relaying = async move {
             let world = here.space().world();
-            let queues = until_done(&**world, WHAT, || queues(&here, (&relay_app_id, &relay_topic))).await;
+            let queues =
+                until_done(&**world, WHAT, || queues(&here, (&relay_app_id, &relay_topic))).await;
             queue_sender.send_replace(queues.get(&relay_topic).cloned());
             let forwarder = |topic: &str| Forwarder {
                 cipher: keys.clone(),
@@ -184,7 +185,14 @@ let relay_topic = topic.to_owned();
                 .await;
         };
         let tasks = vec![broker.space().world().spawn(WHAT, Box::pin(relaying))];
-        Ok(Self { broker, app_id: app_id.to_owned(), topic: topic.to_owned(), queue, cipher, tasks })
+        Ok(Self {
+            broker,
+            app_id: app_id.to_owned(),
+            topic: topic.to_owned(),
+            queue,
+            cipher,
+            tasks,
+        })
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
@@ -274,8 +282,9 @@ let relay_topic = topic.to_owned();
         }
         let world = &**self.broker.space().world();
         let mut queue = self.queue.clone();
-        let known = async { queue.wait_for(Option::is_some).await.ok()?.clone() };
-        let queue = within(world, Deadline::after(world, QUEUE_WITHIN), known).await.ok().flatten();
+        let registered = async { queue.wait_for(Option::is_some).await.ok()?.clone() };
+        let queue =
+            within(world, Deadline::after(world, QUEUE_WITHIN), registered).await.ok().flatten();
         let unknown = || PublishError::Unavailable("the outbox has not reached it yet".to_owned());
         self.broker.plan(&queue.ok_or_else(unknown)?, messages).await
     }
@@ -321,12 +330,13 @@ impl Forwarder {
         let Some(outgoing) = self.to.outgoing() else {
             return self.to.relay(&self.topic, messages, StoredIn::Runtime).await;
         };
-        let keys = messages.iter().map(|one| &*one.key).filter(|key| !key.is_empty()).collect();
+        let keys =
+            messages.iter().map(|message| &*message.key).filter(|key| !key.is_empty()).collect();
         let queued = match outgoing.queued_keys(&self.topic, keys).await {
             Ok(queued) => queued,
             Err(fault) => return vec![Err(fault.into()); messages.len()],
         };
-        let is_free = |one: &&NewMessage| !queued.contains(&*one.key);
+        let is_free = |message: &&NewMessage| !queued.contains(&*message.key);
         let free: Vec<_> = messages.iter().filter(is_free).cloned().collect();
         let mut sent = self.to.relay(&self.topic, &free, StoredIn::Runtime).await.into_iter();
         // A message is set aside in plain text. An outage must not do that to the backlog of an encrypted outbox.
@@ -334,9 +344,13 @@ impl Forwarder {
         let mut aside = Vec::new();
         // `None` for a message that is set aside.
         let result_of = |message: &NewMessage| {
-let result = if is_free(&message) { sent.next() } else { None };
-let result = result.filter(|result| must_stay || !result.as_ref().is_err_and(PublishError::is_refusal));
-if result.is_none() { aside.push(message.clone()); }
+            let result = if is_free(&message) { sent.next() } else { None };
+            let result = result.filter(|result| {
+                must_stay || !result.as_ref().is_err_and(PublishError::is_refusal)
+            });
+            if result.is_none() {
+                aside.push(message.clone());
+            }
             result
         };
         let results: Vec<_> = messages.iter().map(result_of).collect();
@@ -356,7 +370,8 @@ impl Consumer for Forwarder {
             if self.to.awaits_subscribers() {
                 return vec![Verdict::Release; count];
             }
-            let scoped = batch.iter_mut().filter_map(|one| one.metadata.remove(SCOPED)).count();
+            let scoped =
+                batch.iter_mut().filter_map(|message| message.metadata.remove(SCOPED)).count();
             if let Some(guest) = &self.guest
                 && scoped > 0
             {
@@ -373,7 +388,7 @@ impl Consumer for Forwarder {
             let mut messages: Vec<_> = batch.into_iter().map(message).collect();
             let decrypted = messages
                 .iter_mut()
-                .try_for_each(|one| cipher::decrypt(self.cipher.as_deref(), one));
+                .try_for_each(|message| cipher::decrypt(self.cipher.as_deref(), message));
             let results = match decrypted {
                 Ok(()) => self.publish(&messages).await,
                 Err(error) => {

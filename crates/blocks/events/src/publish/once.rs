@@ -63,19 +63,19 @@ async fn write(
 ) -> Result<Vec<Position>, TransactError<StoreFault>> {
     let key = |once: &Once| IDS.key(&(broker.to_owned(), topic.to_owned(), once.id.clone()));
     let keys: Vec<_> = prepared.ids.iter().map(|once| once.as_ref().map(key)).collect();
-    let known = keys.iter().map(async |key| match key {
+    let recalls = keys.iter().map(async |key| match key {
         Some(key) => recall::<Published, StoreFault>(&tx, key).await,
         None => Ok(None),
     });
-    let known = try_join_all(known).await?;
+    let recalled = try_join_all(recalls).await?;
     let mut places = Vec::with_capacity(keys.len());
     let mut writes = Vec::new();
     let mut seen = HashMap::new();
-    for (((write, once), key), known) in
-        prepared.writes.iter().zip(&prepared.ids).zip(keys).zip(known)
+    for (((write, once), key), earlier) in
+        prepared.writes.iter().zip(&prepared.ids).zip(keys).zip(recalled)
     {
         let index = u16::try_from(writes.len()).unwrap_or(u16::MAX);
-        if let Some(Remembered { result: Published { index }, revision }) = known {
+        if let Some(Remembered { result: Published { index }, revision }) = earlier {
             let index = u16::try_from(index).unwrap_or(u16::MAX);
             places.push(Position::Known(Stamp { revision, index }));
             continue;

@@ -20,9 +20,9 @@ const KEY_OVERHEAD: usize = 32;
 /// When messages are published.
 #[derive(Clone, Copy)]
 pub(crate) struct PublishTime {
-pub(crate) now: HybridStamp,
-/// See [`is_delayed`].
-pub(crate) is_behind: bool,
+    pub(crate) now: HybridStamp,
+    /// See [`is_delayed`].
+    pub(crate) is_behind: bool,
 }
 
 /// Messages encoded as writes.
@@ -33,8 +33,8 @@ pub(crate) struct Prepared {
     /// The id of each message that has one.
     pub(crate) ids: Vec<Option<Once>>,
     /// Whether the publisher had not cached the topic's keys, so that the topic's record has to be written.
-pub(crate) is_new_topic: bool,
-/// Whether any message is urgent.
+    pub(crate) is_new_topic: bool,
+    /// Whether any message is urgent.
     any_urgent: bool,
     /// Payloads that have to be in the blob store before the commit, by name.
     pub(crate) uploads: Vec<(String, Bytes)>,
@@ -42,7 +42,7 @@ pub(crate) is_new_topic: bool,
 
 impl Prepared {
     /// Prepares `messages` for `topic`, whose keys may be cached. `offload` returns a reference for each payload that goes to
-    /// the blob store. 
+    /// the blob store.
     pub(crate) fn new(
         broker: &str,
         topic: &str,
@@ -55,7 +55,8 @@ impl Prepared {
         if messages.len() > BULK_MESSAGES_MAX {
             return Err(PublishError::BulkTooMany { count: messages.len() });
         }
-        let is_new_topic = cached_keys.is_none(); let keys = cached_keys.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
+        let is_new_topic = cached_keys.is_none();
+        let keys = cached_keys.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
         let mut writes = Vec::with_capacity(messages.len() + 2);
         let mut ids = Vec::new();
         let mut bytes = 0;
@@ -78,7 +79,8 @@ impl Prepared {
                 any_urgent = true;
                 bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
             }
-            let due = if is_delayed(&message, now.wall(), is_behind) { message.not_before } else { None };
+            let due =
+                if is_delayed(&message, now.wall(), is_behind) { message.not_before } else { None };
             let publisher = message.metadata.remove(PUBLISHER).unwrap_or_default();
             let mut message =
                 Message { blob: offload(&message.data), ..Message::new(message, now) };
@@ -155,7 +157,8 @@ mod tests {
     use outrigger_kernel::{Wall, logical::HybridStamp};
     use outrigger_keyspace::Write;
 
-    fn now() -> PublishTime { PublishTime { now: HybridStamp::first_of(Wall(1)), is_behind: false }
+    fn now() -> PublishTime {
+        PublishTime { now: HybridStamp::first_of(Wall(1)), is_behind: false }
     }
 
     fn message(bytes: usize) -> NewMessage {

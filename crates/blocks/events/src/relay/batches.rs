@@ -61,11 +61,12 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
             }
             Err(error @ PublishError::Partly(_)) if count > 1 => {
                 let gravest = error.gravest().clone();
-                let each = PublishError::each(Err(error), count);
-                let has_refusal =
-                    each.iter().any(|result| result.as_ref().is_err_and(|error| error.is_refusal()));
-                let mut each = each.into_iter();
-                left.retain(|_| each.next() != Some(Ok(())));
+                let outcomes = PublishError::each(Err(error), count);
+                let has_refusal = outcomes
+                    .iter()
+                    .any(|result| result.as_ref().is_err_and(|error| error.is_refusal()));
+                let mut outcomes = outcomes.into_iter();
+                left.retain(|_| outcomes.next() != Some(Ok(())));
                 // A refused message can take others down with it, which get through alone.
                 if has_refusal && !matches!(gravest, PublishError::Unknown(_)) {
                     batch_max = 1;
@@ -78,7 +79,9 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
             }
             Err(_) if count > 1 => batch_max = 1,
             Err(error) => {
-                if !first.key.is_empty() { refused.insert(&first.key, error.clone()); }
+                if !first.key.is_empty() {
+                    refused.insert(&first.key, error.clone());
+                }
                 results[at] = Err(error);
                 left.pop_front();
             }

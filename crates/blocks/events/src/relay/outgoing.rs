@@ -136,7 +136,8 @@ impl Outgoing {
         messages: Vec<NewMessage>,
     ) -> Result<(), CommitError> {
         let now = logical::stamp(self.world(), self.world().wall());
-        let writes = messages.into_iter().map(|one| self.append(topic, &Message::new(one, now)));
+        let writes =
+            messages.into_iter().map(|message| self.append(topic, &Message::new(message, now)));
         self.delayed.space.write(writes.collect()).await.map(drop)
     }
 
@@ -160,7 +161,8 @@ impl Outgoing {
         mut batch: Vec<NewMessage>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        let letters = batch.iter_mut().filter_map(|one| one.metadata.remove(LISTED)).count();
+        let letters =
+            batch.iter_mut().filter_map(|message| message.metadata.remove(LISTED)).count();
         if letters == 1 && batch.len() == 1 {
             return Box::pin(
                 async move { publish_fitting(&*self.broker, topic, &batch[0], due).await },
@@ -289,11 +291,12 @@ impl Outgoing {
         let mut was_refusal = None;
         loop {
             let Err(error) = self.pass(&topic, slot).await else {
-                self.failing
-                    .send_if_modified(|all| !slot.draining.is_cancelled() && all.remove(&topic));
+                self.failing.send_if_modified(|topics| {
+                    !slot.draining.is_cancelled() && topics.remove(&topic)
+                });
                 break;
             };
-            self.failing.send_if_modified(|all| all.insert(topic.clone()));
+            self.failing.send_if_modified(|topics| topics.insert(topic.clone()));
             if was_refusal.replace(error.is_refusal()) != Some(error.is_refusal()) {
                 let broker = &self.delayed.name;
                 tracing::warn!(broker, topic, %error, "stored events could not be published; retrying");

@@ -10,7 +10,11 @@ use crate::{
 };
 use outrigger_kernel::Mono;
 use parking_lot::Mutex;
-use std::{collections::{BTreeSet, HashMap}, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The topic under which these dead letters are listed. It is only in the runtime's store.

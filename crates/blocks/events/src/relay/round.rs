@@ -43,8 +43,8 @@ pub(crate) async fn publish_round<'a>(
     let has_suspect = stalls.is_some_and(|stalls| stalls.has_suspect(topic, messages));
     let batch_max = if has_suspect { 1 } else { usize::MAX };
     let mut results = vec![Ok(()); messages.len()];
-    let all = (0..messages.len()).collect();
-    forward_some(messages, all, batch_max, &send_in_time, &mut results).await;
+    let every_index = (0..messages.len()).collect();
+    forward_some(messages, every_index, batch_max, &send_in_time, &mut results).await;
 
     let Some(stalls) = stalls else { return results };
     let is_worth_repeating = match stalls.next_step(topic, messages, &results) {

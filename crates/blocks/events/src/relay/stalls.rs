@@ -13,7 +13,11 @@ use super::batches::size;
 use crate::{error::PublishError, identity::fingerprint, message::NewMessage};
 use outrigger_kernel::{Mono, World};
 use parking_lot::Mutex;
-use std::{collections::{BTreeSet, HashMap}, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 /// How long an event fails before it is suspected. Most outages are over by then.
 const SUSPECTED_AFTER: Duration = Duration::from_secs(10);
@@ -99,7 +103,7 @@ impl Stalls {
         let state = self.state.lock();
         let Some(stalled) = state.topics.get(topic) else { return false };
         let mut failing =
-            messages.iter().filter_map(|one| stalled.events.get(&fingerprint(&one.data)));
+            messages.iter().filter_map(|message| stalled.events.get(&fingerprint(&message.data)));
         failing.any(|event| now.since(event.first_failed) >= SUSPECTED_AFTER)
     }
 

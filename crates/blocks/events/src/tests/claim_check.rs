@@ -11,7 +11,14 @@ use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{Direction, Level, StoreFault};
 use outrigger_resilience::Backoff;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -40,8 +47,7 @@ impl Blobs {
         &self,
         work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
     ) -> BoxFuture<'_, Result<T, ConnectorError>> {
-        let done =
-            (!self.down.load(Ordering::Relaxed)).then(|| work(&mut self.stored.lock()));
+        let done = (!self.down.load(Ordering::Relaxed)).then(|| work(&mut self.stored.lock()));
         Box::pin(async { done.ok_or_else(|| ConnectorError::new("down")) })
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     relay::Gate,
     tables::{Blob, LATER, Later},
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, StorageName};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, Wall, World};
 use outrigger_keyspace::{Level, Record, Stamp, Write};
 use outrigger_sim::SimWorld;
 use outrigger_work::planted::{Bug, PLANTED};
@@ -298,7 +298,8 @@ async fn an_event_is_adopted_by_its_publisher_and_without_one_by_its_source() {
     let none = DelayedEvents::default();
     let own = DelayedEvents { own: Some("t".to_owned()), ..none.clone() };
     let stranded = DelayedEvents { unadoptable: Some(("t".to_owned(), due)), ..none.clone() };
-    let of_another = DelayedEvents { other_publishers: [StorageName::from_text("shop")].into(), ..none.clone() };
+    let of_another =
+        DelayedEvents { other_publishers: [StorageName::from_text("shop")].into(), ..none.clone() };
     for (publisher, source, blob, expected) in [
         ("eu/shop", "cars", None, &own),
         ("shop", "shop", None, &of_another),
@@ -317,7 +318,7 @@ async fn an_event_is_adopted_by_its_publisher_and_without_one_by_its_source() {
         setup.space().write(vec![put]).await.unwrap();
         let snapshot = setup.space().snapshot(Level::Linearizable).await.unwrap();
         let app = StorageName::new("eu", "shop");
-let found = DelayedEvents::find(&*snapshot, "old", &app, &other_apps).await;
+        let found = DelayedEvents::find(&*snapshot, "old", &app, &other_apps).await;
         assert_eq!(found.as_ref(), Ok(expected), "{publisher} {source}");
     }
 }

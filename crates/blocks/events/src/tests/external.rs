@@ -16,7 +16,14 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_sim::SimWorld;
 use outrigger_work::Streak;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// A broker with this many lanes has readers that own them.

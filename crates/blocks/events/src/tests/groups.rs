@@ -1,8 +1,8 @@
 //! Groups: fan-out, competition, pausing and leaving.
 
-use outrigger_kernel::StorageName;
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
 use crate::{Left, SubscribeError, SubscribeOptions, Verdict};
+use outrigger_kernel::StorageName;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 

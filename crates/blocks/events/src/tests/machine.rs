@@ -7,7 +7,12 @@ use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World};
 use outrigger_keyspace::{CommitError, KeySpace, Space, memory::Memory};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{collections::HashMap, io, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// The processes of a machine.

@@ -31,7 +31,11 @@ use outrigger_keyspace::{Direction, KeyRange, Level, ReadError, Space, TransactE
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 const MAX_RETRIES: u32 = 3;
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];

@@ -1,18 +1,27 @@
 //! The problems, gauges and backlog that the store shows.
 
 use super::{Recorder, Setup, message, options, subscribe};
-use crate::{DeadLetterAction, Filter, NewMessage, Place, Verdict, api::{problems::{Findings, backlog}, readers::{Readers, LocalReader}}};
-use outrigger_kernel::{World, StorageName};
+use crate::{
+    DeadLetterAction, Filter, NewMessage, Place, Verdict,
+    api::{
+        problems::{Findings, backlog},
+        readers::{LocalReader, Readers},
+    },
+};
+use outrigger_kernel::{StorageName, World};
 use outrigger_server::problems::Apps;
 use std::{sync::Arc, time::Duration};
 
-fn app(name: &str) -> StorageName { StorageName::from_text(name) }
+fn app(name: &str) -> StorageName {
+    StorageName::from_text(name)
+}
 
 #[tokio::test(start_paused = true)]
 async fn trouble_is_named_until_its_cause_is_gone() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let local = vec![LocalReader { broker: Arc::clone(&broker), app: app("shop"), group: "g".to_owned() }];
+    let local =
+        vec![LocalReader { broker: Arc::clone(&broker), app: app("shop"), group: "g".to_owned() }];
     let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
     let read = async || Findings::read(&readers, &Apps::default()).await.unwrap();
     let problems = async || read().await.problems(&readers, setup.world.wall());
@@ -77,7 +86,8 @@ async fn trouble_is_named_until_its_cause_is_gone() {
 async fn the_backlog_has_all_redriven_events() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let local = vec![LocalReader { broker: Arc::clone(&broker), app: app("shop"), group: "g".to_owned() }];
+    let local =
+        vec![LocalReader { broker: Arc::clone(&broker), app: app("shop"), group: "g".to_owned() }];
     let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
     let mut asked = options("t", "g");
     asked.dead_letter_topic = Some("dead".to_owned());

@@ -12,9 +12,13 @@ use super::{
 };
 use crate::{Batch, Broker, NewMessage, SubscribeOptions, Verdict};
 use outrigger_resilience::{Backoff, Retry};
-use proptest::prelude::*;
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
+use proptest::prelude::*;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// One step of a simulation.
 #[derive(Clone, Debug)]
@@ -149,10 +153,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
                     assert!(handle.stop(Duration::from_secs(grace)).await.settled);
                     // Durable, so from here on no consumer of the group may see these again.
                     let acked = consumer.acked.lock().clone();
-                    history
-                        .lock()
-                        .final_
-                        .extend(acked.into_iter().map(|text| (group, text)));
+                    history.lock().final_.extend(acked.into_iter().map(|text| (group, text)));
                 }
             }
             Step::Pass(ms) => setup.pass(Duration::from_millis(ms)).await,

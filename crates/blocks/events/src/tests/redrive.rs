@@ -1,12 +1,12 @@
 //! Redriving and discarding dead letters.
 
-use outrigger_kernel::StorageName;
 use super::{
     LONG, Recorder, Setup,
     faulty_engine::{Fault, FaultyEngine},
     numbers, options, subscribe,
 };
 use crate::{Broker, DEAD_LETTERS_MAX, DeadLetterAction, Filter, Moved, SubscribeOptions, Verdict};
+use outrigger_kernel::StorageName;
 use std::{
     sync::{
         Arc,

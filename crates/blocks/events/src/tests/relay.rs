@@ -124,8 +124,7 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
         setup.space().write(relay.plan(vec![message(text)]).await.unwrap()).await.unwrap();
         setup.pass(Duration::from_secs(10)).await;
     }
-    let texts =
-        |slow: &Slow| slow.got.lock().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
+    let texts = |slow: &Slow| slow.got.lock().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
     assert_eq!(texts(&of_prod), ["unscoped", "prod", "prod", "prod", "prod"]);
     assert_eq!(texts(&of_default), ["default"; 4]);
 }

@@ -5,7 +5,7 @@ use crate::{
     Broker, Handling, NewMessage, Place, SubscribeOptions, SubscriptionHandle, Verdict, message_id,
 };
 use futures_util::FutureExt;
-use outrigger_kernel::{Deadline, World, StorageName};
+use outrigger_kernel::{Deadline, StorageName, World};
 use outrigger_keyspace::Stamp;
 use std::{sync::Arc, time::Duration};
 

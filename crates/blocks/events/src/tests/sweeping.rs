@@ -1,8 +1,8 @@
 //! Retention: deleting messages that are no longer needed.
 
-use outrigger_kernel::StorageName;
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
 use crate::{BrokerSettings, DeadLetterAction, Filter, Place, TAIL_GROUP, Verdict};
+use outrigger_kernel::StorageName;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 

@@ -9,7 +9,7 @@ use crate::{
 };
 use outrigger_command::output::size;
 use outrigger_coordination::Registry;
-use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, non_default_namespace, StorageName};
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, StorageName, non_default_namespace};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Host,
@@ -53,11 +53,13 @@ pub(crate) async fn gauges(host: &Host) -> Result<Vec<Sample>, StoreFault> {
     let sample = |gauge, labels, bytes: u64| Sample { gauge, labels, value: bytes as f64 };
     let mut samples = vec![sample(&BYTES, vec![name.clone()], bytes)];
     samples.extend(max_bytes.map(|quota| sample(&QUOTA, vec![name.clone()], quota)));
-    samples.extend(
-        datasets.into_iter().map(|dataset| {
-            sample(&DATASET_BYTES, vec![name.clone(), dataset.kind, dataset.name, dataset.app], dataset.bytes)
-        }),
-    );
+    samples.extend(datasets.into_iter().map(|dataset| {
+        sample(
+            &DATASET_BYTES,
+            vec![name.clone(), dataset.kind, dataset.name, dataset.app],
+            dataset.bytes,
+        )
+    }));
     Ok(samples)
 }
 
@@ -175,10 +177,9 @@ fn of_usage(status: &NamespaceStatus) -> Vec<ListedProblem> {
         problems.push(ListedProblem::new(severity, "namespace-quota", "", what));
     }
     let growth_max = max_bytes.map_or(GROWTH_BYTES_MAX, |quota| GROWTH_BYTES_MAX.min(quota / 2));
-    for dataset in datasets
-        .iter()
-        .filter(|dataset| dataset.permanent_bytes.saturating_sub(dataset.grown_from_bytes) >= growth_max)
-    {
+    for dataset in datasets.iter().filter(|dataset| {
+        dataset.permanent_bytes.saturating_sub(dataset.grown_from_bytes) >= growth_max
+    }) {
         let what = format!(
             "{}/{} has grown to {} in the namespace {name}, and no retention has removed any of it",
             dataset.kind,

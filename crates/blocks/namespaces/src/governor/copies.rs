@@ -21,23 +21,23 @@ impl Governor {
     /// The copies come last, so the stamps of the other writes stay as their sender expects them.
     pub(super) async fn add_copies(
         &self,
-        known: &Known,
+        index: &Known,
         transaction: &mut Transaction,
         origin: Origin,
     ) -> Result<(), CommitError> {
         let mut events = BTreeMap::<&Bytes, Vec<Bytes>>::new();
         for write in &transaction.writes {
             if let Write::PutStamped { prefix, value, .. } = write
-                && let Some((start, _)) = known.topics.get_key_value(prefix)
+                && let Some((start, _)) = index.topics.get_key_value(prefix)
             {
                 events.entry(start).or_default().push(value.clone());
             } else if let Write::Put { key, .. } = write
-                && let Some(topic) = known.never_streams.get(key)
+                && let Some(topic) = index.never_streams.get(key)
             {
                 return Err(NamespaceError::ReceivesStreams(topic.clone()).into_refusal());
             } else if origin == Origin::Request
                 && let Some(delayed) = DelayedEvent::of(write)
-                && let Some(topic) = known.topics.get(&delayed.start)
+                && let Some(topic) = index.topics.get(&delayed.start)
             {
                 // When the event is due, there is no publisher left to tell.
                 delayed.check(topic)?;
@@ -46,7 +46,7 @@ impl Governor {
         let mut room =
             (WITH_COPIES_BYTES_MAX as u64).saturating_sub(added_bytes(&transaction.writes));
         for (start, mut events) in events {
-            let topic = &known.topics[start];
+            let topic = &index.topics[start];
             let published = events.len();
             events.retain(TopicLog::can_copy);
             if events.len() < published && origin == Origin::Request {
@@ -60,9 +60,9 @@ impl Governor {
                 return Err(no_room_for_copies(topic));
             }
             for &range in &topic.receivers {
-                let copied = if self.has_room(known, range).await { &events[..] } else { &[] };
+                let copied = if self.has_room(index, range).await { &events[..] } else { &[] };
                 let writes = writes_in(range, topic, copied, published - copied.len());
-                if known.namespace_of(range).is_some() {
+                if index.namespace_of(range).is_some() {
                     self.account(range).meter.note(added_bytes(&writes));
                 }
                 transaction.writes.extend(writes);
@@ -72,8 +72,9 @@ impl Governor {
     }
 
     /// Copies may use half of the reserve. The rest is needed to handle them.
-    async fn has_room(&self, known: &Known, range: u32) -> bool {
-        let Some(quota) = known.namespace_of(range).and_then(|(_, namespace)| namespace.bytes_max) else {
+    async fn has_room(&self, index: &Known, range: u32) -> bool {
+        let Some(quota) = index.namespace_of(range).and_then(|(_, namespace)| namespace.bytes_max)
+        else {
             return true;
         };
         let limit = quota.saturating_add(super::reserve(quota) / 2);

@@ -24,8 +24,8 @@ use outrigger_keyspace::{
     Space, Status, StoreFault, Transaction, Watch, Write, accepted,
 };
 use outrigger_server::{Blocks, roles::Storage};
-use rate::Pacer;
 use parking_lot::Mutex;
+use rate::Pacer;
 use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -127,18 +127,18 @@ impl Governor {
 
     /// Whether a commit to the common range may publish to a granted topic.
     fn may_need_copies(&self, transaction: &Transaction) -> bool {
-        self.catalog.known.load().as_ref().is_none_or(|known| !known.topics.is_empty())
+        self.catalog.known.load().as_ref().is_none_or(|index| !index.topics.is_empty())
             && transaction.writes.iter().any(copies::concerns_grants)
     }
 
     async fn admit(
         &self,
-        known: &Known,
+        index: &Known,
         range: u32,
         transaction: &Transaction,
         origin: Origin,
     ) -> Result<(), CommitError> {
-        let Some((name, namespace)) = known.namespace_of(range) else {
+        let Some((name, namespace)) = index.namespace_of(range) else {
             return Err(CommitError::Unavailable(
                 "the namespace of this runtime was deleted or restored".to_owned(),
             ));
@@ -166,11 +166,7 @@ impl Governor {
         if let Some(rate) = namespace.commit_rate_max {
             let world = self.catalog.store.world();
             let pacer = if transaction.makes_room { &account.upkeep } else { &account.commits };
-            let wait = pacer.lock().admit(
-                bytes,
-                rate,
-                world.mono(),
-            );
+            let wait = pacer.lock().admit(bytes, rate, world.mono());
             match wait {
                 Some(Duration::ZERO) => {}
                 Some(wait) => world.sleep(wait).await,
@@ -220,21 +216,21 @@ impl Governor {
         mut transaction: Transaction,
         origin: Origin,
     ) -> Result<Committed, CommitError> {
-        let known = self
+        let index = self
             .catalog
             .get(|catalog| range == COMMON || catalog.namespace_of(range).is_some())
             .await
             .map_err(CommitError::unreadable)?;
         let mut admitted = if range == COMMON {
             // Without the delay of other refusals, since the runtime keeps writing until it has this one.
-            check_registrations(&known, &transaction)?;
-            Box::pin(self.check_not_among_pods(&known, &transaction)).await?;
+            check_registrations(&index, &transaction)?;
+            Box::pin(self.check_not_among_pods(&index, &transaction)).await?;
             Ok(())
         } else {
-            self.admit(&known, range, &transaction, origin).await
+            self.admit(&index, range, &transaction, origin).await
         };
-        if admitted.is_ok() && !known.topics.is_empty() {
-            admitted = Box::pin(self.add_copies(&known, &mut transaction, origin)).await;
+        if admitted.is_ok() && !index.topics.is_empty() {
+            admitted = Box::pin(self.add_copies(&index, &mut transaction, origin)).await;
         }
         match admitted {
             Ok(()) => self.engine().commit(transaction).await,
@@ -245,13 +241,13 @@ impl Governor {
     /// Releases before 0.4 do not know the ranges of pods, and would run their apps without their data.
     async fn check_not_among_pods(
         &self,
-        known: &Known,
+        index: &Known,
         transaction: &Transaction,
     ) -> Result<(), CommitError> {
         for write in &transaction.writes {
             let Some((namespace, id)) = registered_app(write) else { continue };
             let app = AppName::new(&namespace, &id);
-            if known.catalog.contains_key(&pods::name_of(app.namespace())) {
+            if index.catalog.contains_key(&pods::name_of(app.namespace())) {
                 pods::check_not_among_pods(&self.catalog.store, app)
                     .await
                     .map_err(NamespaceError::into_refusal)?;
@@ -304,9 +300,9 @@ fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = Stri
 }
 
 /// Releases before 0.4 know no isolation, and would run the apps of an isolated namespace without their data.
-fn check_registrations(known: &Known, transaction: &Transaction) -> Result<(), CommitError> {
+fn check_registrations(index: &Known, transaction: &Transaction) -> Result<(), CommitError> {
     let has_left =
-        |name: &String| known.catalog.get(name).is_some_and(Namespace::has_left_common_range);
+        |name: &String| index.catalog.get(name).is_some_and(Namespace::has_left_common_range);
     registered_namespaces(transaction)
         .find(has_left)
         .map_or(Ok(()), |name| Err(NamespaceError::Ignored(name).into_refusal()))

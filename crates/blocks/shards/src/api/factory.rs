@@ -38,7 +38,9 @@ fn has_malformed_weight(item: &str) -> bool {
     let is_number = |text: &str| {
         let digits = text.trim_start_matches('-').trim_matches(['x', 'X']);
         digits.contains(|character: char| character.is_ascii_digit())
-            && digits.chars().all(|character| character.is_ascii_digit() || "./".contains(character))
+            && digits
+                .chars()
+                .all(|character| character.is_ascii_digit() || "./".contains(character))
     };
     region.contains(['%', '*', '(', ';'])
         || region.rsplit_once(':').is_some_and(|(_, last)| last.is_empty() || is_number(last))
@@ -114,8 +116,11 @@ impl StoreType for ShardedType {
                 assembly.built.of::<StateComponent>().get(actor_store::name(assembly.declared));
             let sharded = assembly.built.of::<ShardedComponent>().get(&component.head.name);
             let Some((of_actors, sharded)) = of_actors.zip(sharded) else { return Ok(()) };
-            let used =
-                sharded.settings().stores.iter().find(|(.., store)| store.is_same_place(&of_actors.store));
+            let used = sharded
+                .settings()
+                .stores
+                .iter()
+                .find(|(.., store)| store.is_same_place(&of_actors.store));
             let Some((shard, ..)) = used else { return Ok(()) };
             sharded.store.shard_of_actors.get_or_init(|| shard.clone());
             if !sharded.store.may_have_actors_beyond(shard, SEARCH_TIMEOUT).await {
@@ -158,7 +163,8 @@ impl StoreType for ShardedType {
         }
         check_equally_durable(assembly, settings, &stores)?;
         let strategy =
-            match settings.text("strategy").map(|text| text.trim().to_ascii_lowercase()).as_deref() {
+            match settings.text("strategy").map(|text| text.trim().to_ascii_lowercase()).as_deref()
+            {
                 None | Some("hash") => Strategy::Hash,
                 Some("range") => Strategy::Range,
                 Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
@@ -179,9 +185,9 @@ impl StoreType for ShardedType {
         };
         // A move takes only the keys under the prefix. Those that actors have in any of the stores must be among them.
         let is_for_actors = actor_store::is_chosen(assembly.declared, name)
-            && stores
-                .iter()
-                .all(|(.., store)| store.scope_prefix(assembly.namespace, assembly.app_id) == prefix);
+            && stores.iter().all(|(.., store)| {
+                store.scope_prefix(assembly.namespace, assembly.app_id) == prefix
+            });
         let store = Sharded::open(
             ShardSettings { prefix, stores, strategy, pins, former },
             is_for_actors,
@@ -206,10 +212,10 @@ fn check_equally_durable(
 ) -> Result<(), Issue> {
     let is_in_memory = |store: &AnyStore| matches!(store, AnyStore::Embedded(store) if !assembly.runtime.is_durable(store.space()));
     let in_memory = stores.iter().find(|(.., store)| is_in_memory(store));
-let durable = stores.iter().find(|(.., store)| !is_in_memory(store));
-let (Some((lost, ..)), Some((kept, ..))) = (in_memory, durable) else { return Ok(()) };
-let why = format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
-Err(settings.unusable("shards", &why))
+    let durable = stores.iter().find(|(.., store)| !is_in_memory(store));
+    let (Some((lost, ..)), Some((kept, ..))) = (in_memory, durable) else { return Ok(()) };
+    let why = format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
+    Err(settings.unusable("shards", &why))
 }
 
 /// Refuses a store that has the keys of another's shard, since a move would take them away.
@@ -218,8 +224,10 @@ pub(crate) fn check_shards_apart(assembly: &Assembly<'_>) -> Result<(), Failure>
     for (name, settings) in sharded.iter().map(|(name, component)| (name, component.settings())) {
         for (other, component) in assembly.built.of::<StateComponent>() {
             let prefix = component.prefix.start(assembly.app_id, assembly.namespace, other);
-            let shards = sharded.get(other).into_iter().flat_map(|sharded| &sharded.settings().stores);
-            let places: Vec<_> = shards.map(|(.., store)| store).chain([&component.store]).collect();
+            let shards =
+                sharded.get(other).into_iter().flat_map(|sharded| &sharded.settings().stores);
+            let places: Vec<_> =
+                shards.map(|(.., store)| store).chain([&component.store]).collect();
             let shared = settings
                 .stores
                 .iter()
@@ -258,7 +266,8 @@ fn open_shard(
             "is no state store of the app, or is a shard of another{left_out}"
         )));
     };
-    let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } = &**component;
+    let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } =
+        &**component;
     let has_keys = encryption.primary.is_some() || encryption.secondary.is_some();
     if has_keys
         || *prefix != KeyPrefix::default()

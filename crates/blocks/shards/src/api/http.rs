@@ -37,8 +37,12 @@ routes! {
 }
 
 fn find(host: &Host, name: &str) -> Result<Arc<Sharded>, Fault> {
-    let store =
-        host.components.load().of::<ShardedComponent>().get(name).map(|component| Arc::clone(&component.store));
+    let store = host
+        .components
+        .load()
+        .of::<ShardedComponent>()
+        .get(name)
+        .map(|component| Arc::clone(&component.store));
     store.ok_or_else(|| {
         Fault::new(&codes::NOT_SHARDED, format!("the app has no sharded store {name}"))
     })
@@ -91,11 +95,10 @@ impl Sharded {
     pub async fn status(&self, key: Option<&str>) -> Result<ShardStatus, GetError> {
         let (map, states) = loop {
             let map = self.map().await?;
-            let states =
-                join_all(map.shards.iter().map(|shard| {
-                    self.in_time(STATUS_TIMEOUT, &shard.name, self.confirmed(&shard.name, &map))
-                }))
-                .await;
+            let states = join_all(map.shards.iter().map(|shard| {
+                self.in_time(STATUS_TIMEOUT, &shard.name, self.confirmed(&shard.name, &map))
+            }))
+            .await;
             if !states.contains(&Ok(None)) {
                 break (map, states);
             }
@@ -131,12 +134,13 @@ impl Sharded {
             });
         }
         let moving = self.moving(&map).await;
-        let place = |place: &Place| ShardPlace { keys: place.keys.clone(), shard: place.shard.clone() };
+        let place =
+            |place: &Place| ShardPlace { keys: place.keys.clone(), shard: place.shard.clone() };
         let mut ranges = Vec::new();
-if !is_hashed {
-let runs = map.layout.ranges.chunk_by(|range, next| range.shard == next.shard);
-ranges.extend(runs.map(|run| place(&run[0])));
-}
+        if !is_hashed {
+            let runs = map.layout.ranges.chunk_by(|range, next| range.shard == next.shard);
+            ranges.extend(runs.map(|run| place(&run[0])));
+        }
         let stored = key.map(|key| format!("{}{key}", self.prefix.0));
         let actor = key.filter(|key| map.places_actors && is_actor(key));
         let shard_key = stored.as_deref().and_then(|key| self.prefix.shard_key(key)).or(actor);

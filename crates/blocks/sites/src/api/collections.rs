@@ -134,18 +134,18 @@ async fn page(
         .check(after.as_ref().unwrap_or(&Row::new(kind, &key, "")))
         .map_err(|why| malformed(&why.to_string()))?;
     let range = VERSIONS.range(&(session.site.name.0.clone(), kind, key));
-    let (found, next) = Box::pin(session.page(range, after, PAGE)).await.map_err(unread)?;
-    Ok((session, found, next.map(|row| row.member)))
+    let (rows, next) = Box::pin(session.page(range, after, PAGE)).await.map_err(unread)?;
+    Ok((session, rows, next.map(|row| row.member)))
 }
 
 async fn get_set(
     x: &Exchange<'_>,
     request: Request<'_, GetSet>,
 ) -> Result<WithHeaders<Json<SetPage>>, Fault> {
-    let (session, found, next) = page(x, Row::SET, request.path()?, request.query()).await?;
+    let (session, rows, next) = page(x, Row::SET, request.path()?, request.query()).await?;
     Ok(in_context(
         &session,
-        Json(SetPage { members: found.into_iter().map(|(row, _)| row.member).collect(), next }),
+        Json(SetPage { members: rows.into_iter().map(|(row, _)| row.member).collect(), next }),
     ))
 }
 
@@ -153,7 +153,7 @@ async fn get_map(
     x: &Exchange<'_>,
     request: Request<'_, GetMap>,
 ) -> Result<WithHeaders<Json<MapPage>>, Fault> {
-    let (session, found, next) = page(x, Row::MAP, request.path()?, request.query()).await?;
+    let (session, rows, next) = page(x, Row::MAP, request.path()?, request.query()).await?;
     let field = |(row, item): (Row, Item)| {
         let item = session.site.settings.encryption.decrypt(item);
         let item = item.map_err(|why| {
@@ -166,6 +166,6 @@ async fn get_map(
     };
     Ok(in_context(
         &session,
-        Json(MapPage { fields: found.into_iter().map(field).collect::<Result<_, Fault>>()?, next }),
+        Json(MapPage { fields: rows.into_iter().map(field).collect::<Result<_, Fault>>()?, next }),
     ))
 }

@@ -45,16 +45,17 @@ impl StoreType for ReplicatedType {
         let site = site
             .ok_or_else(|| settings.malformed("site", "a name of letters, digits and hyphens"))?;
         let (peers, network) = peers(settings, site, assembly.service()?)?;
-        let keeps_siblings =
-            match settings.text("conflicts").map(|text| text.trim().to_ascii_lowercase()).as_deref() {
-                None | Some("last-write-wins") => false,
-                Some("siblings") => true,
-                Some(_) => {
-                    return Err(settings
-                        .malformed("conflicts", "last-write-wins or siblings")
-                        .into());
-                }
-            };
+        let keeps_siblings = match settings
+            .text("conflicts")
+            .map(|text| text.trim().to_ascii_lowercase())
+            .as_deref()
+        {
+            None | Some("last-write-wins") => false,
+            Some("siblings") => true,
+            Some(_) => {
+                return Err(settings.malformed("conflicts", "last-write-wins or siblings").into());
+            }
+        };
         let writer =
             settings.text("writer").map(str::trim).filter(|name| !name.eq_ignore_ascii_case("any"));
         if writer.is_some_and(|name| !is_name(name)) {
@@ -74,7 +75,7 @@ impl StoreType for ReplicatedType {
                 .map(|(broker, topic)| (broker.to_owned(), topic.to_owned()))
                 .ok_or_else(|| settings.malformed("conflictTopic", "BROKER/TOPIC"))
         });
-        let own = SiteSettings {
+        let site_settings = SiteSettings {
             store: name.to_owned(),
             site: site.to_owned(),
             peers,
@@ -85,7 +86,7 @@ impl StoreType for ReplicatedType {
             })?,
             encryption: encryption.clone(),
         };
-        let site = Site::new(assembly.runtime.space(Backend::Engine)?, own);
+        let site = Site::new(assembly.runtime.space(Backend::Engine)?, site_settings);
         if let Some(is_set) = settings.switch("encryptedOnly")? {
             site.is_encrypted_only.get_or_init(|| is_set);
         }

@@ -82,8 +82,9 @@ pub(super) fn open(x: &Exchange<'_>, store: &str, key: &str) -> Result<(Session,
     if key.is_empty() || key.contains(KEY_SEPARATOR) {
         return Err(malformed("a key is not empty, and has no ||"));
     }
-    let context =
-        String::from_utf8_lossy(x.parts.headers.get(CONTEXT).map_or(&b""[..], |value| value.as_bytes()));
+    let context = String::from_utf8_lossy(
+        x.parts.headers.get(CONTEXT).map_or(&b""[..], |value| value.as_bytes()),
+    );
     Ok((Session::new(Arc::clone(&shared.site), &context), format!("{}{key}", shared.prefix)))
 }
 
@@ -141,7 +142,9 @@ async fn conflicts(
     for (at, conflict) in
         site.conflicts(&range, CONFLICTS_SCANNED_MAX, Direction::Backward).await.map_err(fault)?
     {
-        if is_own(&conflict.row.key, prefix) { conflicts.push(site.described(&conflict, prefix)); }
+        if is_own(&conflict.row.key, prefix) {
+            conflicts.push(site.described(&conflict, prefix));
+        }
         next = Some(at);
         if conflicts.len() == CONFLICTS_LISTED_MAX {
             break;
@@ -149,7 +152,9 @@ async fn conflicts(
     }
     if let Some(at) = next {
         let earlier = KeyRange::new(range.start, CONFLICTS.key(&site.and(at)));
-        if site.conflicts(&earlier, 1, Direction::Backward).await.map_err(fault)?.is_empty() { next = None; }
+        if site.conflicts(&earlier, 1, Direction::Backward).await.map_err(fault)?.is_empty() {
+            next = None;
+        }
     }
     Ok(Json(SiteConflicts {
         conflicts,

@@ -127,24 +127,24 @@ fn writable<'a>(
     let pubsub = pubsub.as_ref();
     let topic = topic.as_ref();
     let embedded = EmbeddedBroker::find(host, pubsub)?;
-    let found = Topic::of_streams(host, pubsub, topic)?;
+    let streams_topic = Topic::of_streams(host, pubsub, topic)?;
     Ok((
         Stream::new(&embedded.broker, topic, name.as_ref())
             .map_err(|error| fault("find the stream", error))?,
-        found,
+        streams_topic,
     ))
 }
 
-fn number(given: &Parameter<u64>, name: &str) -> Result<Option<u64>, Fault> {
-    given
+fn number(parameter: &Parameter<u64>, name: &str) -> Result<Option<u64>, Fault> {
+    parameter
         .get()
         .map(str::parse)
         .transpose()
         .map_err(|_| malformed(&format!("{name} is a whole number, 0 or more")))
 }
 
-fn limit(given: &Parameter<u64>) -> Result<usize, Fault> {
-    let limit = given
+fn limit(parameter: &Parameter<u64>) -> Result<usize, Fault> {
+    let limit = parameter
         .get()
         .map_or(Some(1_000), |text| text.parse().ok().filter(|limit| (1..=10_000).contains(limit)));
     limit.ok_or_else(|| malformed("limit is a number from 1 to 10000"))
@@ -353,14 +353,16 @@ async fn list(
 ) -> Result<Json<StreamList>, Fault> {
     let [pubsub, topic] = request.path()?;
     let query = request.query();
-    let [prefix, after] = [&query.prefix, &query.after].map(|parameter| parameter.get().unwrap_or_default());
+    let [prefix, after] =
+        [&query.prefix, &query.after].map(|parameter| parameter.get().unwrap_or_default());
     if prefix.len().max(after.len()) > crate::stream::NAME_BYTES_MAX {
         return Err(malformed("prefix and after have at most 255 bytes"));
     }
     let broker = readable(x.host, &pubsub, &topic).await?.broker;
     let listed = Stream::list(&broker, &topic, (prefix, after), limit(&query.limit)?).await;
     let (heads, has_more) = listed.map_err(|error| fault("list the streams", error))?;
-    let next = if has_more { heads.last().map(|(name, _)| name.clone()) } else { None }; let streams = heads.into_iter().map(|(stream, head)| ListedStream {
+    let next = if has_more { heads.last().map(|(name, _)| name.clone()) } else { None };
+    let streams = heads.into_iter().map(|(stream, head)| ListedStream {
         stream,
         version: head.version,
         updated_at: rfc3339(Wall(head.time_ms)),
@@ -375,10 +377,10 @@ async fn topics(
 ) -> Result<Json<StreamTopics>, Fault> {
     let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &request.path()?[0])?;
     let kept = broker.kept_topics().await.map_err(|error| fault("list the topics", error))?;
-    let all = BTreeSet::from_iter(kept.into_iter().chain(component.streams.clone()));
+    let names = BTreeSet::from_iter(kept.into_iter().chain(component.streams.clone()));
     let app_id = &x.host.app_id;
-    let topics = all
-        .into_iter()
-        .filter(|topic| component.can_subscribe(app_id, topic) || component.can_publish(app_id, topic));
+    let topics = names.into_iter().filter(|topic| {
+        component.can_subscribe(app_id, topic) || component.can_publish(app_id, topic)
+    });
     Ok(Json(StreamTopics { topics: topics.collect() }))
 }

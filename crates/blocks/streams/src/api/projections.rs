@@ -26,7 +26,8 @@ use outrigger_server::{
 };
 use std::time::Duration;
 
-const WAIT_DEFAULT: Duration = Duration::from_secs(5); const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_DEFAULT: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 routes! {
     /// Waits until a projection has handled an append, so that a reader sees its own write there.
@@ -49,9 +50,13 @@ async fn wait(x: &Exchange<'_>, request: Request<'_, AwaitProjection>) -> Result
     let [pubsub, topic, group] = request.path()?;
     let WaitQuery { reached, wait } = request.query();
     let position = match reached.get().and_then(parse_message_id) {
-Some(position) if group.len() <= NAME_BYTES_MAX => position,
-_ => return Err(malformed("name a consumer group, and as reached the position of an append")),
-};
+        Some(position) if group.len() <= NAME_BYTES_MAX => position,
+        _ => {
+            return Err(malformed(
+                "name a consumer group, and as reached the position of an append",
+            ));
+        }
+    };
     let (_, wait) = LongPoll { wait, ..LongPoll::default() }.parse()?;
     let deadline = Deadline::after(&*x.host.world, wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX));
     let deadline = deadline.min(x.named_deadline.unwrap_or(deadline));

@@ -42,8 +42,9 @@ pub(super) async fn deliver(
             if run.is_empty() {
                 break;
             }
-            let sizes =
-                run.iter().map(|entry| entry_bytes(&entry.event) + transport.extra_bytes(&entry.event));
+            let sizes = run
+                .iter()
+                .map(|entry| entry_bytes(&entry.event) + transport.extra_bytes(&entry.event));
             let part = run.drain(..fitting(sizes));
             let (places, events): (Vec<_>, Vec<_>) =
                 part.map(|entry| ((entry.index, entry.key), entry.event)).unzip();
@@ -100,9 +101,9 @@ fn by_route(entries: Vec<Entry>, is_bulk: bool) -> Vec<Run> {
     for entry in entries {
         let earliest =
             entry.key.as_ref().and_then(|key| last_run_of.get(key)).copied().unwrap_or(0);
-        let found = (earliest..runs.len())
+        let open_run = (earliest..runs.len())
             .find(|run| is_bulk && runs[*run][0].event.path == entry.event.path);
-        let run = found.unwrap_or_else(|| {
+        let run = open_run.unwrap_or_else(|| {
             runs.push(Run::new());
             runs.len() - 1
         });

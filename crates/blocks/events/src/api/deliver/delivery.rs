@@ -39,7 +39,11 @@ use outrigger_server::{
 };
 use outrigger_work::{Caller, NoAnswer, Unavailable};
 use parking_lot::Mutex;
-use std::{borrow::Cow, sync::{Arc, OnceLock}, time::Duration};
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 pub(super) const NO_STATUS: &str = "the app returned no status for it";
@@ -229,7 +233,7 @@ impl Context {
     ) -> Result<Vec<Verdict>, NotSent> {
         let world = self.world();
         let due = self.due(deadline);
-        let all = |reason: &str| Ok(vec![Verdict::retry(reason); events.len()]);
+        let retry_all = |reason: &str| Ok(vec![Verdict::retry(reason); events.len()]);
         let headers = &if T::IS_CALL { self.headers(span, events) } else { HeaderMap::new() };
         let mut is_repeat = false;
         let unreachable_since = &OnceLock::new();
@@ -242,7 +246,8 @@ impl Context {
                 self.attempt(transport, events, headers, due).await.or_else(|NotSent(why)| {
                     let waited =
                         world.mono().since(*unreachable_since.get_or_init(|| world.mono()));
-                    let gives_way = self.absence.as_ref().is_some_and(|absence| absence.gives_way(waited));
+                    let gives_way =
+                        self.absence.as_ref().is_some_and(|absence| absence.gives_way(waited));
                     gives_way.then(|| vec![Verdict::Release; events.len()]).ok_or(Unavailable(why))
                 })
             }
@@ -261,10 +266,10 @@ impl Context {
         let caller = Caller { world, policy, state, leaving };
         match caller.call(due, class, attempt).await {
             Ok(verdicts) => Ok(verdicts),
-            Err(NoAnswer::Away(reason)) if !leaving.is_cancelled() => all(&reason),
+            Err(NoAnswer::Away(reason)) if !leaving.is_cancelled() => retry_all(&reason),
             Err(NoAnswer::Failed(_)) => {
                 self.activated(Part::Timeout, policy.timeout.is_some());
-                all("the app did not answer in time")
+                retry_all("the app did not answer in time")
             }
             Err(not_sent) => Err(NotSent(not_sent.to_string())),
         }
@@ -381,7 +386,8 @@ impl Context {
     /// Reports the attempt at each event of a finished request, in the event's own trace.
     fn observe(&self, span: &Span, events: &[Event], verdicts: &[Verdict]) {
         let took = span.started.elapsed(self.world());
-        let sent = events.iter().zip(verdicts).filter(|(_, verdict)| !matches!(verdict, Verdict::Release));
+        let sent =
+            events.iter().zip(verdicts).filter(|(_, verdict)| !matches!(verdict, Verdict::Release));
         for (Event { id, envelope, delivery, .. }, verdict) in sent {
             let topic = (&*self.pubsub, &*self.topic);
             let reason = verdict.reason();

@@ -177,7 +177,7 @@ fn usable(entries: Vec<Result<Subscription, InvalidEntry>>) -> (Vec<Subscription
     let mut first = None;
     for (place, entry) in entries.into_iter().enumerate() {
         match entry {
-            Ok(one) => list.push(one),
+            Ok(subscription) => list.push(subscription),
             Err(reason) => {
                 tracing::error!(place, %reason, "a subscription that the app asked for cannot be used");
                 first.get_or_insert(format!(
@@ -222,17 +222,17 @@ fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
             "ListTopicSubscriptions answered {count} subscriptions, more than {SUBSCRIPTIONS_MAX}"
         ));
     }
-    let checked = |one: pb::TopicSubscription| {
-        if one.pubsub_name.is_empty() || one.topic.is_empty() {
+    let checked = |subscription: pb::TopicSubscription| {
+        if subscription.pubsub_name.is_empty() || subscription.topic.is_empty() {
             return Err(InvalidEntry::NoBrokerOrTopic);
         }
-        Ok(from_grpc(one))
+        Ok(from_grpc(subscription))
     };
     Discovery::Subscriptions(list.into_iter().map(checked).collect())
 }
 
-fn from_grpc(one: pb::TopicSubscription) -> Subscription {
-    let routes = one.routes.unwrap_or_default();
+fn from_grpc(subscription: pb::TopicSubscription) -> Subscription {
+    let routes = subscription.routes.unwrap_or_default();
     let rule = |rule: pb::TopicRule| Rule { condition: rule.r#match, path: rule.path };
     let rules: Vec<Rule> = routes.rules.into_iter().map(rule).collect();
     // A subscription without any route gets all events, with an empty path.
@@ -240,14 +240,14 @@ fn from_grpc(one: pb::TopicSubscription) -> Subscription {
     Subscription {
         rules,
         default,
-        metadata: one.metadata,
-        dead_letter_topic: Some(one.dead_letter_topic).filter(|topic| !topic.is_empty()),
-        bulk: one.bulk_subscribe.filter(|bulk| bulk.enabled).map(|bulk| {
+        metadata: subscription.metadata,
+        dead_letter_topic: Some(subscription.dead_letter_topic).filter(|topic| !topic.is_empty()),
+        bulk: subscription.bulk_subscribe.filter(|bulk| bulk.enabled).map(|bulk| {
             let wait = u64::try_from(bulk.max_await_duration_ms).unwrap_or_default();
             let messages = u32::try_from(bulk.max_messages_count).unwrap_or_default();
             batch(messages, Duration::from_millis(wait))
         }),
-        ..Subscription::new(Kind::Programmatic, &one.pubsub_name, &one.topic, "")
+        ..Subscription::new(Kind::Programmatic, &subscription.pubsub_name, &subscription.topic, "")
     }
 }
 

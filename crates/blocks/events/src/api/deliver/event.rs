@@ -5,7 +5,13 @@
 //! is given up, the reason names the remedy.
 
 use super::subscription::Subscription;
-use crate::{Delivery, Verdict, dead_letter, envelope::{self, Envelope}, routes::Routes, api::DeadLetterTopicHoldsStreams};
+use crate::{
+    Delivery, Verdict,
+    api::DeadLetterTopicHoldsStreams,
+    dead_letter,
+    envelope::{self, Envelope},
+    routes::Routes,
+};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue,
@@ -212,8 +218,9 @@ impl EventReader {
         let attributes =
             metadata.iter().filter_map(|(name, text)| Some((name.strip_prefix("ce_")?, text)));
         let attributes = attributes.filter(|(name, _)| !matches!(*name, "data" | "data_base64"));
-        let is_bytes =
-            content_type.is_some_and(|content_type| envelope::is_content_type(content_type, names::OCTET_STREAM));
+        let is_bytes = content_type.is_some_and(|content_type| {
+            envelope::is_content_type(content_type, names::OCTET_STREAM)
+        });
         if !is_bytes && let Ok((json, mut envelope)) = parse(data) {
             for (name, text) in attributes {
                 if !envelope.has(name) {

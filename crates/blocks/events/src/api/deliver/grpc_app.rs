@@ -127,8 +127,8 @@ impl EventCall<'_> {
         let ids = ids(events);
         let mut verdicts = of_grpc_bulk(self.bulk(message).await?, &ids);
         for (id, verdict) in ids.iter().zip(&mut verdicts) {
-            if let Some(known) = undecodable.remove(id.as_str()) {
-                *verdict = known;
+            if let Some(own_verdict) = undecodable.remove(id.as_str()) {
+                *verdict = own_verdict;
             }
         }
         Ok(verdicts)

@@ -15,7 +15,14 @@ use crate::{Consumer, Delivery, Verdict};
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, World, within};
 use parking_lot::Mutex;
-use std::{collections::{BTreeMap, HashMap}, sync::{Arc, atomic::{AtomicU64, Ordering}}, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -117,13 +124,13 @@ impl Listeners {
 
     /// The distinct subscriptions of the streams.
     pub(super) fn subscriptions(&self) -> Vec<Arc<Subscription>> {
-        let mut all: Vec<Arc<Subscription>> = Vec::new();
+        let mut subscriptions: Vec<Arc<Subscription>> = Vec::new();
         for listener in self.present.borrow().values() {
-            if !all.contains(&listener.subscription) {
-                all.push(Arc::clone(&listener.subscription));
+            if !subscriptions.contains(&listener.subscription) {
+                subscriptions.push(Arc::clone(&listener.subscription));
             }
         }
-        all
+        subscriptions
     }
 
     /// Waits until there are no streams.
@@ -198,8 +205,9 @@ impl Listeners {
                 return vec![Verdict::Release; batch.len()];
             }
             let mut answers = self.deliver_to_all(route, &streams, batch).await;
-            let has_failure = answers.iter().flat_map(|one| &one.verdicts).any(Verdict::is_failure);
-            if !has_failure && answers.iter().any(|one| one.is_one_missing) {
+            let has_failure =
+                answers.iter().flat_map(|answer| &answer.verdicts).any(Verdict::is_failure);
+            if !has_failure && answers.iter().any(|answer| answer.is_one_missing) {
                 match within(
                     world,
                     Deadline::after(world, REOPENED_WITHIN),
@@ -209,7 +217,7 @@ impl Listeners {
                 {
                     Ok(true) => continue,
                     Ok(false) => {}
-                    Err(_) => answers.iter_mut().for_each(|one| one.is_one_missing = false),
+                    Err(_) => answers.iter_mut().for_each(|answer| answer.is_one_missing = false),
                 }
             }
             return batch
@@ -237,7 +245,9 @@ impl Listeners {
         let of_route = async {
             let (places, events) = self.unfinished(ROUTE, batch);
             let Some(route) = route else { return Vec::new() };
-if events.is_empty() { return Vec::new(); }
+            if events.is_empty() {
+                return Vec::new();
+            }
             let verdicts = Vec::from_iter(places.into_iter().zip(route.deliver(events).await));
             for (place, verdict) in &verdicts {
                 self.mark_finished(&batch[*place].id, ROUTE, verdict);

@@ -16,7 +16,15 @@ use crate::{
 use outrigger_keyspace::Space;
 use outrigger_server::Components;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, fmt, sync::{Arc, OnceLock, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 

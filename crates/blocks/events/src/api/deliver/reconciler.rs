@@ -218,7 +218,9 @@ impl Reconciler {
         if *self.shared.target.standby.borrow() {
             // See the module `standby`.
             let components = desired.components.of::<PubsubComponent>();
-            served.retain(|one| components.get(&*one.pubsub).is_none_or(|component| is_embedded(component)));
+            served.retain(|subscription| {
+                components.get(&*subscription.pubsub).is_none_or(|component| is_embedded(component))
+            });
             self.end_external();
         }
         let mut failed = false;
@@ -352,7 +354,7 @@ impl Reconciler {
 
     /// Ends the subscriptions that are no longer wanted, or whose component is gone.
     fn end_unwanted(&mut self, wanted: &[Arc<Subscription>], desired: &Desired) {
-        let wanted: BTreeSet<Key> = wanted.iter().map(|one| one.key()).collect();
+        let wanted: BTreeSet<Key> = wanted.iter().map(|subscription| subscription.key()).collect();
         let gone = |key: &Key, _: &mut ActiveSubscription| {
             !wanted.contains(key)
                 || !desired.components.of::<PubsubComponent>().contains_key(&*key.0)
@@ -463,8 +465,10 @@ impl Reconciler {
                     }
                 }
                 Err(refusal) => {
-                    if refusal.transient { failed.push(key.clone()); } else if let Some(old) = self.serving.remove(&key) {
-// Do not keep serving it with outdated settings.
+                    if refusal.transient {
+                        failed.push(key.clone());
+                    } else if let Some(old) = self.serving.remove(&key) {
+                        // Do not keep serving it with outdated settings.
                         self.retire(old);
                     }
                     self.refuse(&key, &refusal.problem);
@@ -556,21 +560,21 @@ impl Reconciler {
     }
 
     fn refuse_all(&mut self, desired: &Desired) {
-        for one in merge(&desired.declared, &[]) {
+        for subscription in merge(&desired.declared, &[]) {
             let problem =
                 Problem::new("NO_APP", Kind::NotConfigured, "the app has no port to deliver to")
                     .advise("start it with --app-port, or open a stream");
-            self.refuse(&one.key(), &problem);
+            self.refuse(&subscription.key(), &problem);
         }
     }
 
     /// Publishes the list of `wanted` subscriptions. Each that is not served gets its refusal as the reason, or else
     /// `waiting`.
     fn list(&self, wanted: &[Arc<Subscription>], waiting: &str) {
-        let listed = wanted.iter().map(|one| {
-            let key = one.key();
+        let listed = wanted.iter().map(|subscription| {
+            let key = subscription.key();
             let refusal = self.refusals.get(&key).map_or(waiting, |(_, reason)| reason);
-            one.listed((!self.serving.contains_key(&key)).then_some(refusal))
+            subscription.listed((!self.serving.contains_key(&key)).then_some(refusal))
         });
         let is_complete = self.is_list_complete();
         self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
@@ -590,12 +594,12 @@ impl Reconciler {
         // Subscriptions that began to leave earlier may have a longer grace period than is allowed now.
         let world = Arc::clone(&self.shared.target.world);
         let deadline = Deadline::after(&*world, grace.saturating_add(SETTLING_MAX));
-        let all = async {
+        let all_left = async {
             while let Some(left) = self.leaving.next().await {
                 report_left(left);
             }
         };
-        if within(&*world, deadline, all).await.is_err() {
+        if within(&*world, deadline, all_left).await.is_err() {
             self.leaving.clear();
         }
     }
@@ -603,7 +607,8 @@ impl Reconciler {
 
 /// Waits until a subscription ends without being stopped.
 async fn any_ended(serving: &BTreeMap<Key, ActiveSubscription>) {
-    let mut ends: FuturesUnordered<_> = serving.values().map(|one| one.handle.ended()).collect();
+    let mut ends: FuturesUnordered<_> =
+        serving.values().map(|served| served.handle.ended()).collect();
     if ends.next().await.is_none() {
         pending::<()>().await;
     }

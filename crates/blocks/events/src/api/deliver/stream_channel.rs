@@ -17,7 +17,11 @@ use foldhash::fast::RandomState;
 use http::HeaderMap;
 use outrigger_kernel::Deadline;
 use parking_lot::Mutex;
-use std::{collections::{HashMap, VecDeque}, sync::Arc, task::{self, Poll, Waker}};
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    task::{self, Poll, Waker},
+};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 

@@ -186,7 +186,7 @@ impl Subscription {
             r#match: condition.to_owned(),
             path: path.to_owned(),
         };
-        let rules = self.rules.iter().map(|one| rule(&one.condition, &one.path));
+        let rules = self.rules.iter().map(|route| rule(&route.condition, &route.path));
         let rules = rules.chain(self.default.iter().map(|path| rule("", path))).collect();
         let kind = match self.kind {
             Kind::Declarative => pb::PubsubSubscriptionType::Declarative,
@@ -275,11 +275,13 @@ pub(crate) fn merge(
 ) -> Vec<Arc<Subscription>> {
     let mut wanted: Vec<Arc<Subscription>> = Vec::new();
     let mut places = HashMap::new();
-    for one in declared.iter().chain(programmatic) {
-        let place = *places.entry(one.key()).or_insert(wanted.len());
+    for subscription in declared.iter().chain(programmatic) {
+        let place = *places.entry(subscription.key()).or_insert(wanted.len());
         match wanted.get_mut(place) {
-            None => wanted.push(Arc::clone(one)),
-            Some(other) if one.kind == Kind::Programmatic => *other = Arc::clone(one),
+            None => wanted.push(Arc::clone(subscription)),
+            Some(other) if subscription.kind == Kind::Programmatic => {
+                *other = Arc::clone(subscription)
+            }
             Some(_) => {}
         }
     }
@@ -292,10 +294,10 @@ pub(crate) fn warn_of_duplicates<'a>(
     used: &str,
 ) {
     let mut seen = HashSet::new();
-    for one in subscriptions {
-        if !seen.insert(one.key()) {
-            let pubsub = &one.pubsub;
-            let topic = &one.topic;
+    for subscription in subscriptions {
+        if !seen.insert(subscription.key()) {
+            let pubsub = &subscription.pubsub;
+            let topic = &subscription.topic;
             tracing::warn!(%pubsub, %topic, "there are two subscriptions to this topic; {used} is used");
         }
     }

@@ -171,7 +171,10 @@ impl Subscriptions {
         }
         let listed =
             self.shared.is_complete.load(Ordering::Acquire).then(|| self.shared.listed.load())?;
-        let mut rules = listed.iter().flat_map(|subscription| &subscription.rules).flat_map(|routes| &routes.rules);
+        let mut rules = listed
+            .iter()
+            .flat_map(|subscription| &subscription.rules)
+            .flat_map(|routes| &routes.rules);
         Some(rules.any(|rule| !rule.path.is_empty() && path.is(&rule.path)))
     }
 
@@ -244,12 +247,12 @@ impl Subscriptions {
     /// rest for the next start. New streams are refused.
     pub async fn stop(&self, drain: Duration) {
         let world = &*self.shared.target.world;
-        let all = async {
+        let ending = async {
             let rest = self.apply(|desired| desired.stage = Stage::Rest(drain));
             tokio::join!(rest, self.shared.streams.close(drain));
         };
         let deadline = Deadline::after(world, drain.saturating_add(SETTLING_MAX));
-        if within(world, deadline, all).await.is_err() {
+        if within(world, deadline, ending).await.is_err() {
             tracing::warn!(app = %self.shared.target.app_id, "subscriptions did not end in time");
         }
     }
@@ -257,7 +260,9 @@ impl Subscriptions {
     /// All wanted subscriptions as the metadata API shows them, each with the reason if it is not served.
     pub(crate) fn list(&self) -> Vec<pb::PubsubSubscription> {
         let mut list = Vec::clone(&self.shared.listed.load());
-        list.extend(self.shared.streams.list().iter().map(|one| one.listed(None)));
+        list.extend(
+            self.shared.streams.list().iter().map(|subscription| subscription.listed(None)),
+        );
         list
     }
 
@@ -271,10 +276,10 @@ impl Subscriptions {
         components
             .subscriptions
             .iter()
-            .filter(|one| one.head.applies_to(&host.app_id, None))
+            .filter(|resource| resource.head.applies_to(&host.app_id, None))
             .map(Subscription::declared)
-            .filter(|one| streams.listeners(&one.key()).is_none())
-            .map(|one| one.listed(Some(NO_PORT)))
+            .filter(|subscription| streams.listeners(&subscription.key()).is_none())
+            .map(|subscription| subscription.listed(Some(NO_PORT)))
             .collect()
     }
 
@@ -293,10 +298,11 @@ impl Subscriptions {
     /// The entries of `declared` that apply to this app. The namespace was checked when the files were read.
     fn for_this_app(&self, declared: &[resources::Subscription]) -> Arc<[Arc<Subscription>]> {
         let app_id = &*self.shared.target.app_id;
-        let for_this_app = declared.iter().filter(|one| one.head.applies_to(app_id, None));
+        let for_this_app =
+            declared.iter().filter(|resource| resource.head.applies_to(app_id, None));
         let for_this_app: Arc<[_]> =
-            for_this_app.map(|one| Arc::new(Subscription::declared(one))).collect();
-        warn_of_duplicates(for_this_app.iter().map(|one| &**one), "the first");
+            for_this_app.map(|resource| Arc::new(Subscription::declared(resource))).collect();
+        warn_of_duplicates(for_this_app.iter().map(|subscription| &**subscription), "the first");
         for_this_app
     }
 

@@ -1,7 +1,15 @@
 //! The app that events are delivered to.
 
 use super::subscription::Subscription;
-use crate::{api::{component::PubsubComponent, upcast::{may_upcast, upcast}}, consumer::{Delivery, Verdict}, subscription::SubscribeOptions, AppVersion};
+use crate::{
+    AppVersion,
+    api::{
+        component::PubsubComponent,
+        upcast::{may_upcast, upcast},
+    },
+    consumer::{Delivery, Verdict},
+    subscription::SubscribeOptions,
+};
 use outrigger_calls::AppChannel;
 use outrigger_kernel::World;
 use outrigger_server::{
@@ -32,7 +40,7 @@ pub struct DeliveryTarget {
     /// The schemas by which events are upcast.
     pub schemas: Option<Arc<outrigger_schemas::Checker>>,
     /// What a rollout divides the events by.
-pub instance_of: AppVersion,
+    pub instance_of: AppVersion,
     /// Whether another version takes the events of other systems' brokers.
     pub standby: tokio::sync::watch::Receiver<bool>,
 }

@@ -163,10 +163,9 @@ fn external_broker(
         let name = format!("{}/{}", assembly.app_id, spec.name);
         broker = broker.with_store_in(space, assembly.own_namespace(), &name);
     }
-    let running = assembly
-        .runtime
-        .running()
-        .and_then(|all| Some(all.of::<PubsubComponent>().get(spec.name)?.broker.clone()));
+    let running = assembly.runtime.running().and_then(|components| {
+        Some(components.of::<PubsubComponent>().get(spec.name)?.broker.clone())
+    });
     let broker = broker.or_same(running);
     retention::keep_copies(assembly, &broker, &spec.settings)?;
     Ok(broker)

@@ -1,9 +1,9 @@
 //! The settings of an embedded broker that say what its topics keep, and where.
 
-use outrigger_kernel::StorageName;
 use super::{Brokers, has_placeholder};
 use crate::{AnyBroker, Broker, ClaimCheck, KeepHandled};
 use outrigger_command::failure::Failure;
+use outrigger_kernel::StorageName;
 use outrigger_resources::{Issue, Settings, spellings};
 use outrigger_server::factory::{Assembly, Spec};
 use std::{sync::Arc, time::Duration};

@@ -2,7 +2,7 @@
 
 use super::{Log, Recorder, Setup, external, options, publish, subscribe};
 use crate::Verdict;
-use outrigger_kernel::{World, StorageName};
+use outrigger_kernel::{StorageName, World};
 use std::{sync::Arc, time::Duration};
 
 #[tokio::test(start_paused = true)]
@@ -24,8 +24,12 @@ async fn a_failing_and_a_hanging_message_are_problems_until_they_are_handled() {
     publish(&setup, &broker, &["bad", "slow", "slow"].map(str::to_owned)).await;
     let after = async |millis| {
         setup.pass(Duration::from_millis(millis)).await;
-        let found =
-            crate::api::external_problems::of_broker(&broker, "b", &StorageName::from_text("shop"), setup.world.wall());
+        let found = crate::api::external_problems::of_broker(
+            &broker,
+            "b",
+            &StorageName::from_text("shop"),
+            setup.world.wall(),
+        );
         found.into_iter().map(|one| one.what).collect::<Vec<_>>()
     };
     assert_eq!(after(1_500).await, [""; 0]);
@@ -52,8 +56,12 @@ async fn a_subscription_that_cannot_read_is_a_problem_until_it_can() {
     {
         log.set_up(is_up);
         setup.pass(Duration::from_secs(seconds)).await;
-        let found =
-            crate::api::external_problems::of_broker(&broker, "b", &StorageName::from_text("shop"), setup.world.wall());
+        let found = crate::api::external_problems::of_broker(
+            &broker,
+            "b",
+            &StorageName::from_text("shop"),
+            setup.world.wall(),
+        );
         assert_eq!(found.into_iter().map(|one| one.kind).collect::<String>(), kinds);
     }
 }
@@ -68,8 +76,12 @@ async fn a_reader_that_waits_out_failures_is_a_problem_while_they_last() {
     for (seconds, causes) in [(35, ""), (5, "no schema"), (41, "")] {
         log.stall.lock().fail(setup.world.wall(), "no schema".to_owned());
         setup.pass(Duration::from_secs(seconds)).await;
-        let found =
-            crate::api::external_problems::of_broker(&broker, "b", &StorageName::from_text("shop"), setup.world.wall());
+        let found = crate::api::external_problems::of_broker(
+            &broker,
+            "b",
+            &StorageName::from_text("shop"),
+            setup.world.wall(),
+        );
         assert_eq!(found.into_iter().map(|one| one.cause).collect::<String>(), causes);
     }
 }

@@ -74,27 +74,28 @@ fn subscription(entry: &Value) -> Result<Subscription, InvalidEntry> {
     };
     let pubsub = required("pubsubname")?;
     let topic = required("topic")?;
-    let mut one = Subscription::new(Kind::Programmatic, &pubsub, &topic, "");
-    one.default = None;
+    let mut subscription = Subscription::new(Kind::Programmatic, &pubsub, &topic, "");
+    subscription.default = None;
     if let Some(routes) = field(entry, "routes").filter(|routes| !routes.is_null()) {
         let routes = routes.as_object().ok_or(InvalidEntry::NotAnObject("routes"))?;
-        rules(&mut one, routes)?;
+        rules(&mut subscription, routes)?;
     }
     let route = text(entry, "route")?.filter(|path| !path.is_empty());
-    one.default = one.default.or(route);
-    one.dead_letter_topic = text(entry, "deadLetterTopic")?.filter(|topic| !topic.is_empty());
-    one.metadata = match field(entry, "metadata") {
+    subscription.default = subscription.default.or(route);
+    subscription.dead_letter_topic =
+        text(entry, "deadLetterTopic")?.filter(|topic| !topic.is_empty());
+    subscription.metadata = match field(entry, "metadata") {
         None | Some(Value::Null) => BTreeMap::new(),
         Some(Value::Object(members)) => {
             members.iter().filter_map(|(name, value)| Some((name.clone(), plain(value)?))).collect()
         }
         Some(_) => return Err(InvalidEntry::NotAnObject("metadata")),
     };
-    one.bulk = field(entry, "bulkSubscribe").and_then(Value::as_object).and_then(bulk);
-    Ok(one)
+    subscription.bulk = field(entry, "bulkSubscribe").and_then(Value::as_object).and_then(bulk);
+    Ok(subscription)
 }
 
-fn rules(one: &mut Subscription, routes: &Map<String, Value>) -> Result<(), InvalidEntry> {
+fn rules(subscription: &mut Subscription, routes: &Map<String, Value>) -> Result<(), InvalidEntry> {
     let list = match field(routes, "rules") {
         None | Some(Value::Null) => &[],
         Some(Value::Array(list)) => list.as_slice(),
@@ -105,9 +106,9 @@ fn rules(one: &mut Subscription, routes: &Map<String, Value>) -> Result<(), Inva
         let path = text(rule, "path")?.filter(|path| !path.is_empty());
         let path = path.ok_or(InvalidEntry::RuleWithoutPath)?;
         let condition = text(rule, "match")?.unwrap_or_default();
-        one.rules.push(Rule { condition, path });
+        subscription.rules.push(Rule { condition, path });
     }
-    one.default = text(routes, "default")?.filter(|path| !path.is_empty());
+    subscription.default = text(routes, "default")?.filter(|path| !path.is_empty());
     Ok(())
 }
 

@@ -26,7 +26,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_calls::{AppChannel, AppProtocol, AppTarget, ChannelSettings};
-use outrigger_kernel::{Deadline, Wall, within, StorageName};
+use outrigger_kernel::{Deadline, StorageName, Wall, within};
 use outrigger_keyspace::{Space, Stamp, memory::Memory};
 use outrigger_resilience::{Backoff, Matching, Policy, Retry};
 use outrigger_resources as resources;
