@@ -90,10 +90,10 @@ impl Archive {
     pub fn begin(&self, id: u64, revision: u64, now: Wall) -> io::Result<Arc<Generation>> {
         let plain = owner_line(id);
         let encrypted = format!("{plain}{ENCRYPTED}");
-        let own_marker = if self.keys.has_recipients() { &encrypted } else { &plain };
+        let own_line = if self.keys.has_recipients() { &encrypted } else { &plain };
         self.create_folder("")?;
         match self.location.client.get(&*self.location.objects, &OWNER.into())? {
-            Some(owner) if owner == plain || owner == own_marker => {}
+            Some(owner) if owner == plain || owner == own_line => {}
             Some(owner) if owner == encrypted => {
                 return Err(io::Error::other(Refusal::Unencrypted));
             }
@@ -103,7 +103,7 @@ impl Archive {
         // It is written each time, so that a rule of the bucket for old objects does not delete it.
         self.location
             .client
-            .wait(self.location.objects.put(&OWNER.into(), own_marker.clone().into()))?;
+            .wait(self.location.objects.put(&OWNER.into(), own_line.clone().into()))?;
         let name =
             format!("{revision:020}-{}-{:08x}", now.0, self.location.client.world.random() >> 32);
         self.create_folder(&name)?;

@@ -134,7 +134,8 @@ impl Schedule {
             let read = || erasure::last_request(&self.space, Level::Linearizable);
             let request = until_done(&**self.space.world(), "backups", read).await;
             self.current.send_if_modified(|current| {
-                current.take_if(|_| self.erasure_seen.load(Ordering::Relaxed) < request).is_some()
+                let is_outdated = self.erasure_seen.load(Ordering::Relaxed) < request;
+                is_outdated && current.take().is_some()
             });
         }
     }

@@ -11,8 +11,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// The name in a host, an origin or a URL: in lower case, without scheme, port and path.
 #[must_use]
-pub fn host_name(given: &str) -> String {
-    let rest = given.trim().split_once("://").map_or(given.trim(), |(_, rest)| rest);
+pub fn host_name(url: &str) -> String {
+    let rest = url.trim().split_once("://").map_or(url.trim(), |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     let name = match authority.strip_prefix('[') {
         Some(address) => address.split(']').next(),

@@ -6,7 +6,7 @@ use crate::{
     error::PublishError,
     groups::parked::remove_parked,
     message::NewMessage,
-    publish::{Prepared, PublishTime},
+    publish::{PreparedPublish, PublishTime},
     tables::{
         ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped,
         unpack,
@@ -48,7 +48,7 @@ impl Broker {
             |message| NewMessage { expires_at: None, not_before: None, once: None, ..message };
         let messages = messages.into_iter().map(plain).collect();
         let now = logical::stamp(world, world.wall());
-        let mut prepared = Prepared::new(
+        let mut prepared = PreparedPublish::new(
             self.name(),
             topic,
             None,

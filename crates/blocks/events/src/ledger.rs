@@ -29,6 +29,7 @@ pub(crate) use pending::Pending;
 use crate::{
     delivery::ReadyMessages,
     tables::{Cursor, GroupKeys, Members, Span, is_urgent, key_of, pack},
+    volume::Volume,
 };
 use ack_set::AckSet;
 use bytes::Bytes;
@@ -87,6 +88,15 @@ impl Queue {
     fn since(&self) -> Option<Mono> {
         self.messages.front().map(|message| message.since)
     }
+}
+
+/// Which heavy changes are rolled back when a commit is refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rollback {
+    /// Those of that commit.
+    OnlyRefused,
+    /// Those that are queued for later commits too.
+    AlsoQueued,
 }
 
 /// The messages of one group on one partition.
@@ -270,17 +280,20 @@ impl Ledger {
     }
 
     /// The number and bytes of messages that were read ahead and are not in flight.
-    pub(crate) fn read_ahead(&self) -> (usize, usize) {
-        let (changes, change_bytes) = self.changes.as_ref().map_or((0, 0), Changes::heavy);
-        (
-            self.urgent.len() + self.waiting.len() + changes + self.deferred_count,
-            self.urgent.bytes() + self.waiting.bytes() + change_bytes + self.deferred_bytes,
-        )
+    pub(crate) fn read_ahead(&self) -> Volume {
+        let changes = self.changes.as_ref().map(Changes::heavy).unwrap_or_default();
+        Volume {
+            count: self.urgent.len() + self.waiting.len() + changes.count + self.deferred_count,
+            bytes: self.urgent.bytes() + self.waiting.bytes() + changes.bytes + self.deferred_bytes,
+        }
     }
 
     /// The number and bytes of reloaded failed messages, plus the urgent messages, which may be such.
-    pub(crate) fn due(&self) -> (usize, usize) {
-        (self.urgent.len() + self.due.len(), self.urgent.bytes() + self.due.bytes())
+    pub(crate) fn due(&self) -> Volume {
+        Volume {
+            count: self.urgent.len() + self.due.len(),
+            bytes: self.urgent.bytes() + self.due.bytes(),
+        }
     }
 
     /// How many messages are in the tables of failed messages, including those in memory.
@@ -389,8 +402,8 @@ impl Ledger {
     }
 
     /// The number and bytes of uncommitted changes, not counting the cursor.
-    pub(crate) fn backlog(&self) -> (usize, usize) {
-        self.changes.as_ref().map_or((0, 0), Changes::backlog)
+    pub(crate) fn backlog(&self) -> Volume {
+        self.changes.as_ref().map(Changes::backlog).unwrap_or_default()
     }
 
     /// Plans the next commit, of up to `limit` changes. [`Ledger::saved`] or [`Ledger::refused`] must follow before the

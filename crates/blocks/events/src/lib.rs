@@ -153,6 +153,7 @@ mod tables;
 pub mod tail;
 mod text_search;
 mod topic_log;
+mod volume;
 mod writes;
 
 pub use admin::{

@@ -7,7 +7,7 @@
 mod once;
 mod prepared;
 
-pub(crate) use prepared::{Prepared, PublishTime};
+pub(crate) use prepared::{PreparedPublish, PublishTime};
 
 use crate::{
     claim_check::ClaimChecks,
@@ -160,7 +160,7 @@ impl Publisher {
         topic: &str,
         messages: Vec<NewMessage>,
         deadline: Deadline,
-    ) -> Result<Prepared, PublishError> {
+    ) -> Result<PreparedPublish, PublishError> {
         check_name("broker", &self.broker)?;
         let keys = self.known_topics.get(topic);
         let world = &**self.space.world();
@@ -176,8 +176,14 @@ impl Publisher {
             && !Box::pin(delayed.catch_up(topic, &messages, now.wall())).await;
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
         let name = &self.broker;
-        let prepared =
-            Prepared::new(name, topic, keys, messages, PublishTime { now, is_behind }, offload)?;
+        let prepared = PreparedPublish::new(
+            name,
+            topic,
+            keys,
+            messages,
+            PublishTime { now, is_behind },
+            offload,
+        )?;
         if !prepared.uploads.is_empty() {
             Box::pin(self.claim_checks.upload(&prepared.uploads, deadline)).await?;
         }

@@ -5,7 +5,7 @@ use crate::{
     dispatch::{self, Assignment, DispatchContext, Start},
     dispatchers::GroupName,
     error::SubscribeError,
-    groups::claim::Held,
+    groups::claim::ForeignClaim,
 };
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 pub(crate) async fn subscribe_here(
     context: &Arc<DispatchContext>,
     subscriber: Arc<Subscriber>,
-    over: Option<Held>,
+    over: Option<ForeignClaim>,
 ) -> Result<SubscriptionHandle, SubscribeError> {
     let world = context.space.world();
     let name = group_of(&subscriber);

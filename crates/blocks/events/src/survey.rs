@@ -30,7 +30,7 @@ const LETTERS_MAX: Limit = Limit { rows: 1_000, bytes: 2 << 20 };
 pub(crate) const FAILURES_MIN: u32 = 3;
 
 /// A registered group.
-pub(crate) struct Registered {
+pub(crate) struct RegisteredGroup {
     pub(crate) broker: String,
     pub(crate) topic: String,
     pub(crate) group: String,
@@ -108,7 +108,7 @@ pub async fn find_unread_topic(
     broker: &str,
 ) -> Result<Option<String>, StoreFault> {
     let groups = groups(snapshot, Some(broker)).await?;
-    let readers = groups.iter().filter(|group| !group.group.starts_with(TAIL_GROUP));
+    let readers = groups.iter().filter(|registered| !registered.group.starts_with(TAIL_GROUP));
     let read = BTreeSet::from_iter(readers.map(|group| &group.topic));
     let mut topics =
         Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, Some(broker))).limit(NAMES_MAX);
@@ -141,7 +141,7 @@ async fn has_events(
 pub(crate) fn groups<'a>(
     snapshot: &'a dyn Snapshot,
     broker: Option<&'a str>,
-) -> BoxFuture<'a, Result<Vec<Registered>, StoreFault>> {
+) -> BoxFuture<'a, Result<Vec<RegisteredGroup>, StoreFault>> {
     Box::pin(async move {
         let rows = Scan::new(snapshot, &GROUPS, of_broker(&GROUPS, broker))
             .limit(NAMES_MAX)
@@ -156,13 +156,19 @@ pub(crate) fn groups<'a>(
         let registered = |row: Row<(String, String, String), Group>| {
             let (broker, topic, group) = row.key;
             let claim = claims.remove(&(broker.clone(), topic.clone(), PARTITION, group.clone()));
-            Registered { broker, topic, group, record: row.value, claim: claim.unwrap_or_default() }
+            RegisteredGroup {
+                broker,
+                topic,
+                group,
+                record: row.value,
+                claim: claim.unwrap_or_default(),
+            }
         };
         Ok(rows.into_iter().map(registered).collect())
     })
 }
 
-impl Registered {
+impl RegisteredGroup {
     /// When the oldest event was published that the group has not settled.
     pub(crate) async fn oldest_event(
         &self,

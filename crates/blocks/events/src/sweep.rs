@@ -181,7 +181,7 @@ impl Sweeper {
         };
         let dead_letters =
             retentions.iter().filter_map(|retention| retention.dead_letters.as_ref());
-        let kept = Retained {
+        let kept = TopicRetention {
             dead_letters: dead_letters
                 .map(|limit| (limit.group.clone(), before(limit.time_ms)))
                 .collect(),
@@ -207,7 +207,7 @@ impl Sweeper {
 }
 
 /// Retention of messages that no group needs.
-struct Retained {
+struct TopicRetention {
     /// Whether messages are stored for a group that has yet to subscribe.
     awaits_subscribers: bool,
     /// A topic without groups keeps messages published after this time.
@@ -222,7 +222,7 @@ struct Retained {
     newest: bool,
 }
 
-impl Retained {
+impl TopicRetention {
     /// The limit that an app has set for the dead letters of `group`. The copies of a broker all belong to one app.
     fn cutoff_for(&self, group: &str) -> Option<Wall> {
         let limits =
@@ -257,7 +257,7 @@ async fn delete_batch(
     tx: Tx,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Retained,
+    kept: &TopicRetention,
 ) -> Result<bool, TransactError<StoreError>> {
     if tx.get(&KEPT_TOPICS, names).await?.is_some() {
         return Ok(false);
@@ -291,7 +291,7 @@ async fn next_deletions(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Retained,
+    kept: &TopicRetention,
     groups: &[Entry],
     trim: &mut Trim,
 ) -> Result<Deletions, StoreError> {
@@ -331,7 +331,7 @@ async fn without_groups(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Retained,
+    kept: &TopicRetention,
     done: Stamp,
     trim: &mut Trim,
 ) -> Result<Deletions, StoreError> {
@@ -357,7 +357,7 @@ async fn handled(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Retained,
+    kept: &TopicRetention,
     done: Stamp,
     trim: &mut Trim,
 ) -> Result<Deletions, StoreError> {
@@ -413,7 +413,7 @@ async fn delete_front(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Retained,
+    kept: &TopicRetention,
     leaving: &[Entry],
     trim: &mut Trim,
 ) -> Result<Vec<Write>, StoreError> {

@@ -2,7 +2,7 @@
 
 use crate::{
     CatalogFollower, NamespaceError,
-    follower::Known,
+    follower::CatalogIndex,
     tables::{COMMON, NAMESPACES, USAGE, keys_of, prefix_of},
 };
 use arc_swap::ArcSwapOption;
@@ -23,7 +23,7 @@ const PROBES: &[u8] = b"\0";
 /// What a bound host may do under one version of the catalog.
 #[derive(Debug)]
 struct Rights {
-    known: Arc<Known>,
+    index: Arc<CatalogIndex>,
     namespace: String,
     /// The range that it may read and write; none once the namespace is deleted.
     own: Option<KeyRange>,
@@ -35,7 +35,7 @@ fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
 }
 
 impl Rights {
-    fn new(index: Arc<Known>, namespace: &str, blocks: &Blocks) -> Self {
+    fn new(index: Arc<CatalogIndex>, namespace: &str, blocks: &Blocks) -> Self {
         let mut read_only =
             vec![KeyRange::prefix(PROBES), NAMESPACES.range(&(namespace.to_owned(),))];
         read_only.extend(Revocations::ranges());
@@ -61,7 +61,7 @@ impl Rights {
         Self {
             own: row.map(|row| keys_of(row.range)),
             read_only,
-            known: index,
+            index,
             namespace: namespace.to_owned(),
         }
     }
@@ -123,7 +123,7 @@ impl Confined {
     async fn rights(&self) -> Result<Arc<Rights>, ReadError> {
         let index = self.catalog.get(|_| true).await?;
         if let Some(rights) =
-            self.rights.load_full().filter(|rights| Arc::ptr_eq(&rights.known, &index))
+            self.rights.load_full().filter(|rights| Arc::ptr_eq(&rights.index, &index))
         {
             return Ok(rights);
         }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The catalog, indexed for decisions on commits.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct CatalogIndex {
     pub(crate) catalog: Catalog,
     /// The name of the namespace of each range, also of one that is being filled.
     names: HashMap<u32, String>,
@@ -38,7 +38,7 @@ pub(crate) struct GrantedTopic {
     pub(crate) receivers: Vec<u32>,
 }
 
-impl Known {
+impl CatalogIndex {
     fn new(catalog: Catalog) -> Self {
         let mut index = Self::default();
         for (name, row) in &catalog {
@@ -76,7 +76,7 @@ impl Known {
 #[derive(Debug)]
 pub struct CatalogFollower {
     pub(crate) store: Space,
-    pub(crate) known: ArcSwapOption<Known>,
+    pub(crate) index: ArcSwapOption<CatalogIndex>,
     /// Held during a read, so that an older copy never replaces a newer one.
     reading: Mutex<()>,
     following: Once,
@@ -89,7 +89,7 @@ impl CatalogFollower {
     pub fn new(store: Space, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             store,
-            known: ArcSwapOption::empty(),
+            index: ArcSwapOption::empty(),
             reading: Mutex::default(),
             following: Once::new(),
             stop,
@@ -99,9 +99,9 @@ impl CatalogFollower {
     /// The copy. It is read again first unless it `is_enough`, since it may lack a namespace that was created a moment ago.
     pub(crate) async fn get(
         self: &Arc<Self>,
-        is_enough: impl Fn(&Known) -> bool,
-    ) -> Result<Arc<Known>, ReadError> {
-        let enough = || self.known.load_full().filter(|index| is_enough(index));
+        is_enough: impl Fn(&CatalogIndex) -> bool,
+    ) -> Result<Arc<CatalogIndex>, ReadError> {
+        let enough = || self.index.load_full().filter(|index| is_enough(index));
         if let Some(index) = enough() {
             return Ok(index);
         }
@@ -115,13 +115,13 @@ impl CatalogFollower {
         }
     }
 
-    async fn read(&self) -> Result<Arc<Known>, ReadError> {
+    async fn read(&self) -> Result<Arc<CatalogIndex>, ReadError> {
         let catalog = catalog::all(&self.store).await.map_err(|fault| match fault {
             StoreFault::Unavailable(why) => ReadError::Unavailable(why),
             fault => ReadError::Damaged(fault.to_string()),
         })?;
-        let index = Arc::new(Known::new(catalog));
-        self.known.store(Some(Arc::clone(&index)));
+        let index = Arc::new(CatalogIndex::new(catalog));
+        self.index.store(Some(Arc::clone(&index)));
         Ok(index)
     }
 

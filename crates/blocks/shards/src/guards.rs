@@ -54,7 +54,7 @@ pub struct Sharded {
     pub(crate) shard_of_actors: OnceLock<String>,
     /// The key of the guard in each shard.
     pub(crate) guard_key: String,
-    known: Mutex<Known>,
+    cache: Mutex<GuardCache>,
     /// For each shard, held while its guard is read or replaced; under the empty name, while the first map is looked for.
     pub(crate) turns: BTreeMap<String, tokio::sync::Mutex<()>>,
     pub(crate) recent: Recent,
@@ -65,7 +65,7 @@ pub struct Sharded {
 }
 
 #[derive(Default)]
-struct Known {
+struct GuardCache {
     /// The newest that was seen.
     map: Option<Arc<Map>>,
     /// For each shard, the epoch of its map and the etag of its guard.
@@ -104,7 +104,7 @@ impl Sharded {
             turns: names.chain([String::new()]).map(|name| (name, Default::default())).collect(),
             is_for_actors,
             shard_of_actors: OnceLock::new(),
-            known: Mutex::default(),
+            cache: Mutex::default(),
             recent: Recent::default(),
             evicting: Mutex::default(),
             trouble: Mutex::default(),
@@ -140,7 +140,7 @@ impl Sharded {
     }
 
     pub(crate) fn known_map(&self) -> Option<Arc<Map>> {
-        self.known.lock().map.clone()
+        self.cache.lock().map.clone()
     }
 
     /// The map in a shard's guard, and its etag.
@@ -164,16 +164,16 @@ impl Sharded {
         shard: &str,
         (map, etag): (Map, String),
     ) -> Result<(u64, Arc<str>), GetError> {
-        let mut known = self.known.lock();
+        let mut cache = self.cache.lock();
         let guard = (map.epoch, Arc::<str>::from(etag));
-        match &known.map {
+        match &cache.map {
             Some(newest) if newest.id != map.id => {
                 return Err(unusable(format!("{shard} is a shard of another store")));
             }
             Some(newest) if newest.epoch >= map.epoch => {}
-            _ => known.map = Some(Arc::new(map)),
+            _ => cache.map = Some(Arc::new(map)),
         }
-        known.guards.insert(shard.to_owned(), guard.clone());
+        cache.guards.insert(shard.to_owned(), guard.clone());
         Ok(guard)
     }
 
@@ -208,7 +208,7 @@ impl Sharded {
                 self.store(shard)?.apply(changes, Vec::new(), self.deadline()).await
             }
         };
-        self.known.lock().guards.remove(shard);
+        self.cache.lock().guards.remove(shard);
         match written {
             Err(ApplyError::EtagMismatch { .. }) => Ok(false),
             written => written.map(|()| true).map_err(unwritten),
@@ -217,11 +217,11 @@ impl Sharded {
 
     /// Notes that a shard's guard no longer has this etag.
     pub(crate) fn forget(&self, shard: &str, etag: &str) {
-        self.known.lock().guards.retain(|name, (_, cached)| name != shard || **cached != *etag);
+        self.cache.lock().guards.retain(|name, (_, cached)| name != shard || **cached != *etag);
     }
 
     fn known_guard(&self, shard: &str, map: &Map) -> Option<Arc<str>> {
-        self.known
+        self.cache
             .lock()
             .guards
             .get(shard)

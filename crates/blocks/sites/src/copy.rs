@@ -121,7 +121,7 @@ impl Site {
         while !matches!(link.receive().await?, Body::Copy(_)) {}
         loop {
             let body = &link.receive().await?;
-            self.run(|tx, view| self.stage(tx, view, (id, token), body)).await?;
+            self.run(|tx, view| self.stage(tx, view, id, token, body)).await?;
             self.note_heard(peer).await?;
             if matches!(body, Body::Copied(_)) {
                 self.merge().await?;
@@ -130,7 +130,7 @@ impl Site {
         }
     }
 
-    async fn stage(&self, tx: Tx, view: View, (id, token): (u64, u64), body: &Body) -> Step<()> {
+    async fn stage(&self, tx: Tx, view: View, id: u64, token: u64, body: &Body) -> Step<()> {
         view.expect(id)?;
         let mut state = view.state;
         let now = self.space.now();

@@ -98,7 +98,7 @@ impl Site {
             let view = self.look().await?;
             link.send(self.hello(&view, peer, follows)).await?;
             let (hello, _) = self.greeted(&mut link, Some(peer)).await?;
-            self.exchange(&mut link, &hello, (view.id, follows)).await
+            self.exchange(&mut link, &hello, view.id, follows).await
         };
         let Err(error) = Box::pin(using).await;
         self.ended(&link, follows.then_some(peer), error).await
@@ -111,7 +111,7 @@ impl Site {
             let (hello, view) = self.greeted(&mut link, None).await?;
             followed = (!hello.follows).then(|| hello.site.clone());
             link.send(self.hello(&view, &hello.site, !hello.follows)).await?;
-            self.exchange(&mut link, &hello, (view.id, !hello.follows)).await
+            self.exchange(&mut link, &hello, view.id, !hello.follows).await
         };
         let Err(error) = Box::pin(using).await;
         self.ended(&link, followed.as_deref(), error).await
@@ -121,7 +121,8 @@ impl Site {
         &self,
         link: &mut Link,
         peer: &Hello,
-        (id, follows): (u64, bool),
+        id: u64,
+        follows: bool,
     ) -> Result<std::convert::Infallible, SiteError> {
         if follows {
             Box::pin(self.follow(link, peer, id)).await

@@ -59,6 +59,15 @@ fn share(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(128)
 }
 
+/// One of the two links to a peer.
+#[derive(Clone, Copy)]
+struct LinkTarget<'a> {
+    peer: &'a String,
+    address: &'a String,
+    /// Whether this site follows the peer over it, rather than serves it.
+    follows: bool,
+}
+
 impl Network {
     /// Answers peers. The runtimes of one host share the port, so a peer that connects again gets past one that is frozen.
     pub(crate) async fn listen(&self, site: &Site) -> Infallible {
@@ -100,10 +109,9 @@ impl Network {
 
     /// Follows each peer that has an address, and serves it unless it has connected for that itself.
     pub(crate) async fn connect(&self, site: &Site) -> Infallible {
-        let links = self
-            .addresses
-            .iter()
-            .flat_map(|(peer, address)| [true, false].map(|follows| (peer, address, follows)));
+        let links = self.addresses.iter().flat_map(|(peer, address)| {
+            [true, false].map(|follows| LinkTarget { peer, address, follows })
+        });
         let links: Vec<_> = links.collect();
         join_all((0..links.len()).map(|at| Box::pin(self.keep_link(site, links[at])))).await;
         std::future::pending().await
@@ -112,7 +120,7 @@ impl Network {
     async fn keep_link(
         &self,
         site: &Site,
-        (peer, address, follows): (&String, &String, bool),
+        LinkTarget { peer, address, follows }: LinkTarget<'_>,
     ) -> Infallible {
         let world = site.world();
         let mut logged = None;

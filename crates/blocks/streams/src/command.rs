@@ -270,7 +270,8 @@ async fn progress(
 ) -> Result<(), Failure> {
     let mut wanted = None;
     let mut line = String::new();
-    let mut last_report = (String::new(), None);
+    let mut reported_line = String::new();
+    let mut reported_at = None;
     let details = loop {
         let what = format!("the topic {}", at.topic);
         let details = match GetTopic::call(client, [&at.pubsub, &at.topic]).send(&what).await {
@@ -306,15 +307,24 @@ async fn progress(
         let paused = if group.paused { "; it is paused" } else { "" };
         line = format!("{name} has handled {handled} of {published} events{failing}{paused}");
         let now = context.world.mono();
-        let is_news = line != last_report.0 && (handled < published || group.failed > 0);
-        if is_news && last_report.1.is_none_or(|at| now.since(at) >= 4 * PAUSE) {
+        let is_news = line != reported_line && (handled < published || group.failed > 0);
+        if is_news && reported_at.is_none_or(|at| now.since(at) >= 4 * PAUSE) {
             output::note(&line);
-            last_report = (line.clone(), Some(now));
+            reported_line.clone_from(&line);
+            reported_at = Some(now);
         }
         context.world.sleep(PAUSE).await;
     };
     let published = details.counts.published;
-    let rows = details.groups.iter().map(|group| json!({ "group": group.group, "handled": published.saturating_sub(group.lag), "lag": group.lag, "failed": group.failed, "paused": group.paused }));
+    let rows = details.groups.iter().map(|group| {
+        json!({
+            "group": group.group,
+            "handled": published.saturating_sub(group.lag),
+            "lag": group.lag,
+            "failed": group.failed,
+            "paused": group.paused,
+        })
+    });
     let columns = [
         Column("GROUP", "group"),
         Column("HANDLED", "handled"),

@@ -270,7 +270,8 @@ impl Broker {
                 fits
             });
             let (batch, others) = rest.split_at(count.count());
-            let (moved, stayed) = self.settle_batch(&keys, batch, action, done.moved).await?;
+            let Moved { moved, stayed, .. } =
+                self.settle_batch(&keys, batch, action, done.moved).await?;
             done.moved += moved;
             done.stayed += stayed;
             rest = others;
@@ -309,14 +310,13 @@ impl Broker {
             && !is_answered(self.space(), &keys).await?)
     }
 
-    /// Returns how many were moved, and how many stay.
     async fn settle_batch(
         &self,
         keys: &TopicKeys,
         batch: &[DeadLetter],
         action: &DeadLetterAction,
         before: usize,
-    ) -> Result<(usize, usize), StoreError> {
+    ) -> Result<Moved, StoreError> {
         let space = self.space();
         let now = space.world().wall();
         let body = async |tx: Tx| {
@@ -358,7 +358,7 @@ impl Broker {
                     let attempts = pending.unwrap_or_else(|| untried(now, wait));
                     letter
                         .put_back(group, event, data.as_ref(), attempts)
-                        .for_each(|w| tx.write(w));
+                        .for_each(|write| tx.write(write));
                 }
                 tx.write(Write::Put { key, value: Bytes::new(), expires_at: None });
                 let is_weighed = trim.weighed_to.is_some_and(|to| letter.stamp <= to.into());
@@ -376,7 +376,7 @@ impl Broker {
             if *action == DeadLetterAction::Discard {
                 tx.making_room();
             }
-            Ok::<_, TransactError<StoreError>>((moved, stayed))
+            Ok::<_, TransactError<StoreError>>(Moved { moved, stayed, next: None })
         };
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
         Ok(space.transact(deadline, body).await?.0)

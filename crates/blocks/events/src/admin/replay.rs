@@ -44,6 +44,16 @@ pub struct Replayed {
     pub messages: u64,
 }
 
+/// Where a [`Place`] is in the log of its topic.
+#[derive(Clone, Copy)]
+struct Location {
+    /// The topic's trim record when the place was located.
+    trim: Trim,
+    /// The stamp of the last message before the place.
+    floor: Stamp,
+    offset: u64,
+}
+
 /// The result of moving a group's cursor.
 enum CursorMove {
     /// The group continues at this offset.
@@ -113,7 +123,8 @@ impl Broker {
         else {
             return Ok(false);
         };
-        let (_, floor, _) = self.locate(&TopicKeys::new(self.name(), topic), place).await?;
+        let Location { floor, .. } =
+            self.locate(&TopicKeys::new(self.name(), topic), place).await?;
         // A spilled message has been due since its publish.
         Ok(first <= floor
             && !matches!(place, Place::Time(from) if from.0 <= attempts.not_before_ms))
@@ -154,8 +165,8 @@ impl Broker {
         let of_group = GroupKeys::new(self.name(), topic, group);
         let (floor, offset) = loop {
             let location = self.locate(&of_topic, place).await?;
-            match set(space, &of_topic, &of_group, (place, location), is_anew).await? {
-                CursorMove::At(offset) => break (location.1, offset),
+            match set(space, &of_topic, &of_group, place, location, is_anew).await? {
+                CursorMove::At(offset) => break (location.floor, offset),
                 CursorMove::NoGroup => return Err(no_group(topic, group)),
                 CursorMove::Outdated => {}
             }
@@ -210,12 +221,7 @@ impl Broker {
         if exists { Ok(()) } else { Err(no_group(topic, group)) }
     }
 
-    /// Returns the topic's trim record, the stamp of the last message before `place`, and the offset of `place`.
-    async fn locate(
-        &self,
-        keys: &TopicKeys,
-        place: &Place,
-    ) -> Result<(Trim, Stamp, u64), GroupError> {
+    async fn locate(&self, keys: &TopicKeys, place: &Place) -> Result<Location, GroupError> {
         let event = match place {
             Place::Event(id) => Some(parse_id(id).ok_or_else(|| GroupError::NoId(id.clone()))?),
             _ => None,
@@ -227,7 +233,7 @@ impl Broker {
         let trim = trim.map_err(StoreError::from)?.unwrap_or_default();
         let (mut floor, mut offset) = trim.start();
         if *place == Place::Start {
-            return Ok((trim, floor, offset));
+            return Ok(Location { trim, floor, offset });
         }
         let mut scan = Scan::new(&*snapshot, &STORED_MESSAGES, keys.between(floor, None));
         while let Some(row) = scan.next().await.map_err(StoreError::from)? {
@@ -245,19 +251,20 @@ impl Broker {
             floor = stamp;
             offset += 1;
         }
-        Ok((trim, floor, offset))
+        Ok(Location { trim, floor, offset })
     }
 }
 
-/// Moves a group's cursor to the position `location`, in one commit that also ends its dispatcher.
+/// Moves a group's cursor to `location`, in one commit that also ends its dispatcher.
 async fn set(
     space: &Space,
     of_topic: &TopicKeys,
     of_group: &GroupKeys,
-    (place, location): (&Place, (Trim, Stamp, u64)),
+    place: &Place,
+    location: Location,
     is_anew: bool,
 ) -> Result<CursorMove, StoreError> {
-    let (seen, floor, offset) = location;
+    let Location { trim: seen, floor, offset } = location;
     // Not in the transaction, which would conflict with every commit of a busy dispatcher.
     let old = space.snapshot(Level::Linearizable).await?.get(&of_group.cursor).await?;
     let old = old.map(|value| Cursor::decode_record(value.bytes)).transpose()?;

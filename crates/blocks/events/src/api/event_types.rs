@@ -42,11 +42,11 @@ impl EventTypes {
 /// The type that the publisher has given.
 fn declared(event: &NewMessage) -> Option<String> {
     #[derive(Deserialize)]
-    struct Typed {
+    struct EventType {
         r#type: String,
     }
     if envelope::is_content_type(&event.content_type, envelope::CONTENT_TYPE) {
-        return serde_json::from_slice(&event.data).ok().map(|typed: Typed| typed.r#type);
+        return serde_json::from_slice(&event.data).ok().map(|typed: EventType| typed.r#type);
     }
     let mut entries = event.metadata.iter();
     entries

@@ -4,7 +4,7 @@ use super::readers::Readers;
 use crate::{
     TAIL_GROUP,
     outbox::OUTBOX,
-    survey::{self, DeadLetters, Lag, Registered},
+    survey::{self, DeadLetters, Lag, RegisteredGroup},
     tables::{Attempts, RELAY_QUEUES},
 };
 use outrigger_kernel::{BoxFuture, StorageName, Wall};
@@ -60,7 +60,7 @@ pub fn overdue<'a>(
     Box::pin(async move {
         let lags = lags_of(&Readers::of(host), app).await?;
         let now = host.world.wall();
-        let waited = |(registered, lag): (Registered, Lag)| {
+        let waited = |(registered, lag): (RegisteredGroup, Lag)| {
             Some((
                 format!("{}/{}", registered.broker, registered.topic),
                 Duration::from_millis(age_ms(lag.oldest?, now)),
@@ -102,7 +102,7 @@ struct Outbox {
     topic: String,
 }
 
-async fn outbox_of(snapshot: &dyn Snapshot, queue: &Registered) -> Result<Outbox, StoreFault> {
+async fn outbox_of(snapshot: &dyn Snapshot, queue: &RegisteredGroup) -> Result<Outbox, StoreFault> {
     let range = RELAY_QUEUES.range(&(queue.broker.clone(),));
     let rows = Scan::new(snapshot, &RELAY_QUEUES, range).limit(QUEUES_MAX).rows().await?;
     let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
@@ -116,7 +116,7 @@ async fn outbox_of(snapshot: &dyn Snapshot, queue: &Registered) -> Result<Outbox
 async fn lags_of(
     readers: &Readers,
     app: &StorageName,
-) -> Result<Vec<(Registered, Lag)>, StoreFault> {
+) -> Result<Vec<(RegisteredGroup, Lag)>, StoreFault> {
     let mut lags = Vec::new();
     for (space, broker) in readers.spaces() {
         let snapshot = space.snapshot(Level::Linearizable).await?;
@@ -133,9 +133,9 @@ async fn lags_of(
 /// What the store shows, each with its app.
 #[derive(Default)]
 pub(crate) struct Findings {
-    groups: Vec<(StorageName, Registered, Lag)>,
+    groups: Vec<(StorageName, RegisteredGroup, Lag)>,
     /// Their `topic` is the one that the events are for.
-    outboxes: Vec<(StorageName, Registered, Lag)>,
+    outboxes: Vec<(StorageName, RegisteredGroup, Lag)>,
     /// Their `broker` is the name of the component.
     letters: Vec<(StorageName, DeadLetters)>,
     /// The delayed events for other systems' brokers that are late, with the name of the component.
@@ -203,7 +203,7 @@ impl Findings {
     async fn add_outbox(
         &mut self,
         snapshot: &dyn Snapshot,
-        queue: Registered,
+        queue: RegisteredGroup,
         apps: &Apps,
         now: Wall,
     ) -> Result<(), StoreFault> {
@@ -213,7 +213,7 @@ impl Findings {
         }
         let Outbox { app, store, topic } = outbox_of(snapshot, &queue).await?;
         if apps.contains(&app) {
-            self.outboxes.push((app, Registered { broker: store, topic, ..queue }, lag));
+            self.outboxes.push((app, RegisteredGroup { broker: store, topic, ..queue }, lag));
         }
         Ok(())
     }
@@ -248,7 +248,7 @@ impl Findings {
     pub(crate) fn problems(&self, readers: &Readers, now: Wall) -> Vec<ListedProblem> {
         let mut problems = Vec::new();
         for (app, registered, lag) in &self.groups {
-            let Registered { broker, topic, group, record, .. } = registered;
+            let RegisteredGroup { broker, topic, group, record, .. } = registered;
             let app_to_ask = readers.app_to_ask(app, broker);
             let show =
                 command_line("topic show", &[broker, topic], app_to_ask.map(StorageName::as_str));
@@ -283,7 +283,7 @@ impl Findings {
                     .map(|problem| about(problem, app_to_ask, [broker, topic, group])),
             );
         }
-        for (app, Registered { broker, topic, .. }, lag) in &self.outboxes {
+        for (app, RegisteredGroup { broker, topic, .. }, lag) in &self.outboxes {
             let what = format!(
                 "the outbox of {broker} has not passed on {} for {topic}",
                 counted(lag.events, "event")
@@ -310,11 +310,11 @@ impl Findings {
 
 fn failing(
     app: &StorageName,
-    registered: &Registered,
+    registered: &RegisteredGroup,
     id: &str,
     attempts: &Attempts,
 ) -> ListedProblem {
-    let Registered { broker, topic, group, .. } = registered;
+    let RegisteredGroup { broker, topic, group, .. } = registered;
     let Attempts { failed, key, reason, .. } = attempts;
     let blocks =
         if key.is_empty() { String::new() } else { format!(", and blocks the key {key:?}") };
@@ -330,11 +330,11 @@ fn failing(
 fn late(
     readers: &Readers,
     app: &StorageName,
-    registered: &Registered,
+    registered: &RegisteredGroup,
     lag: &Lag,
     now: Wall,
 ) -> Option<ListedProblem> {
-    let Registered { broker, topic, group, .. } = registered;
+    let RegisteredGroup { broker, topic, group, .. } = registered;
     let has_consumer = readers.may_have_consumer(registered);
     let since = if has_consumer { lag.waiting_since } else { lag.oldest };
     // In a full store, any backlog may be what takes the room.

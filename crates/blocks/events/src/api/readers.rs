@@ -4,7 +4,7 @@
 //! its name, unless an app of this process has it as its `consumerID`.
 
 use super::PubsubComponent;
-use crate::{AnyBroker, Broker, survey::Registered};
+use crate::{AnyBroker, Broker, survey::RegisteredGroup};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::Space;
 use outrigger_server::{
@@ -80,7 +80,7 @@ impl Readers {
     }
 
     /// The app that a group is shown under.
-    pub(crate) fn owner_of(&self, registered: &Registered) -> StorageName {
+    pub(crate) fn owner_of(&self, registered: &RegisteredGroup) -> StorageName {
         if registered.claim.app.is_empty() {
             self.app_of(&registered.broker, &registered.group)
         } else {
@@ -100,7 +100,7 @@ impl Readers {
     }
 
     /// Whether the group is one of `app`.
-    pub(crate) fn reads(&self, app: &StorageName, registered: &Registered) -> bool {
+    pub(crate) fn reads(&self, app: &StorageName, registered: &RegisteredGroup) -> bool {
         if !registered.claim.app.is_empty() {
             return registered.claim.app == app.as_str();
         }
@@ -111,8 +111,8 @@ impl Readers {
     }
 
     /// Whether the group has a consumer here, or was claimed by another process that still runs.
-    pub(crate) fn may_have_consumer(&self, registered: &Registered) -> bool {
-        let Registered { broker, topic, group, claim, .. } = registered;
+    pub(crate) fn may_have_consumer(&self, registered: &RegisteredGroup) -> bool {
+        let RegisteredGroup { broker, topic, group, claim, .. } = registered;
         let mut counters = self
             .local_readers(broker)
             .filter_map(|reader| reader.broker.dispatchers.counters(topic, group));

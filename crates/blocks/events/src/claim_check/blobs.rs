@@ -81,12 +81,12 @@ impl Blob {
 pub(crate) struct ClaimChecks {
     pub(super) space: Space,
     pub(super) broker: Arc<str>,
-    configured: Mutex<Configured>,
+    configured: Mutex<BlobSettings>,
 }
 
 /// What the apps of this process have set.
 #[derive(Default)]
-struct Configured {
+struct BlobSettings {
     /// The store that was named last. It stays when no app names it any more, so that its payloads can still be read.
     store: Option<Arc<dyn BlobStore>>,
     thresholds: BTreeMap<StorageName, usize>,

@@ -19,13 +19,13 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// A stored message that is appended to `topic`, and whose payload is in `blob`.
-struct Offloaded<'a> {
+struct OffloadedMessage<'a> {
     topic: String,
     blob: Blob,
     stored: &'a mut Bytes,
 }
 
-impl<'a> Offloaded<'a> {
+impl<'a> OffloadedMessage<'a> {
     fn of(write: &'a mut Write) -> Option<Self> {
         let Write::PutStamped { prefix, value, .. } = write else { return None };
         let blob = blob_in_row(prefix, value)?;
@@ -51,7 +51,7 @@ impl<'a> Offloaded<'a> {
 /// A letter whose download fails keeps its claim check, and the store counts its copy as missed. To wait for the blob store would
 /// hold up all verdicts of the group.
 pub(crate) async fn inline_dead_letters(claim_checks: &ClaimChecks, writes: &mut [Write]) {
-    let mut letters = Vec::from_iter(writes.iter_mut().filter_map(Offloaded::of));
+    let mut letters = Vec::from_iter(writes.iter_mut().filter_map(OffloadedMessage::of));
     if letters.is_empty() {
         return;
     }

@@ -27,13 +27,13 @@ struct Entry {
     paused: bool,
     /// Whether the next message is for another version.
     is_passed_over: bool,
-    leaving: Option<Leaving>,
+    leaving: Option<Departure>,
     /// The messages of its verdicts that are not committed yet, by the number of the verdict.
     uncommitted: Vec<(u64, Stamp)>,
 }
 
 #[derive(Default)]
-struct Leaving {
+struct Departure {
     replies: Vec<oneshot::Sender<Left>>,
     abandoned: usize,
     /// The verdict that must be committed before the consumer gets its reply; known once it has nothing in flight.

@@ -63,7 +63,7 @@ pub(crate) enum Next {
 }
 
 /// A delivery that has ended.
-pub(crate) struct Finished<Id> {
+pub(crate) struct FinishedDelivery<Id> {
     pub(crate) subscriber: Arc<Subscriber>,
     /// The messages whose attempts count.
     pub(crate) judged: Vec<Id>,
@@ -234,7 +234,7 @@ impl<M: SourceMessage> Machine<M> {
         source: &mut impl Source<Message = M>,
         number: u64,
         outcome: Outcome,
-    ) -> Option<Finished<M::Id>> {
+    ) -> Option<FinishedDelivery<M::Id>> {
         let InFlight { subscriber, messages, bytes } = self.in_flight.remove(&number)?;
         let count = messages.len();
         self.messages_in_flight -= count;
@@ -255,7 +255,7 @@ impl<M: SourceMessage> Machine<M> {
         source.put_back(again);
         self.release_suspects(source);
         self.consumers.returned(&subscriber, count, released.len(), source.verdict_count());
-        Some(Finished { subscriber, judged, released })
+        Some(FinishedDelivery { subscriber, judged, released })
     }
 
     fn fates<'a>(&self, source: &impl Source, subscriber: &'a Subscriber) -> Fates<'a> {

@@ -4,8 +4,8 @@ use super::assignment::Assignment;
 use crate::{
     claim_check::granted::inline_dead_letters,
     delivery::Consumers,
-    groups::claim::Claimed,
-    ledger::{Ledger, Plan},
+    groups::claim::OwnClaim,
+    ledger::{Ledger, Plan, Rollback},
     limits::COMMIT_WITHIN,
     log_scope,
     running::Running,
@@ -39,7 +39,7 @@ const SAVE_BACKOFF: LoopBackoff =
     LoopBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(super) struct Commits {
-    pub(super) saving: Running<Saved>,
+    pub(super) saving: Running<CommitOutcome>,
     /// When the last commit was started, and the floor and the last verdict that it saves.
     started_at: Mono,
     floor: Stamp,
@@ -111,7 +111,7 @@ impl Commits {
     pub(super) fn start(
         &mut self,
         assignment: &Assignment,
-        claimed: &Claimed,
+        claimed: &OwnClaim,
         ledger: &mut Ledger,
         consumers: &Consumers,
     ) {
@@ -144,9 +144,14 @@ impl Commits {
         unsaved >= COMMIT_VERDICTS || ledger.is_awaited() || consumers.any_leaving()
     }
 
-    pub(super) fn on_saved(&mut self, assignment: &Assignment, ledger: &mut Ledger, saved: Saved) {
+    pub(super) fn on_saved(
+        &mut self,
+        assignment: &Assignment,
+        ledger: &mut Ledger,
+        saved: CommitOutcome,
+    ) {
         match saved {
-            Saved::At(_) => {
+            CommitOutcome::At(_) => {
                 self.saved = self.covers;
                 self.changes_max = CHANGES_MAX;
                 ledger.saved();
@@ -156,15 +161,15 @@ impl Commits {
                 }
             }
             // The dispatcher ends.
-            Saved::Superseded => {}
-            Saved::NoRoom => {
+            CommitOutcome::Superseded => {}
+            CommitOutcome::NoRoom => {
                 let Assignment { topic, group, .. } = assignment;
                 tracing::warn!(target: log_scope::DISPATCH, %topic, %group, "the store is full: failed messages are kept in memory only");
-                self.refused(ledger, true);
+                self.refused(ledger, Rollback::AlsoQueued);
                 self.full_until = Some(assignment.now().plus(FULL_PAUSE));
             }
-            Saved::TooLarge => {
-                self.refused(ledger, false);
+            CommitOutcome::TooLarge => {
+                self.refused(ledger, Rollback::OnlyRefused);
                 self.changes_max = 1;
             }
         }
@@ -172,8 +177,8 @@ impl Commits {
 
     /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
     /// them.
-    fn refused(&mut self, ledger: &mut Ledger, is_everything: bool) {
-        ledger.refused(is_everything);
+    fn refused(&mut self, ledger: &mut Ledger, rollback: Rollback) {
+        ledger.refused(rollback);
         if !ledger.is_dirty(true) {
             self.saved = ledger.verdict_count();
         }
@@ -182,7 +187,7 @@ impl Commits {
 
 /// How a commit ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Saved {
+pub(super) enum CommitOutcome {
     /// Durable, at this revision.
     At(u64),
     /// The group was claimed by another dispatcher, or deleted.
@@ -197,10 +202,10 @@ pub(super) enum Saved {
 /// this one; `failing` is set meanwhile.
 pub(super) async fn save(
     space: Space,
-    claimed: Claimed,
+    claimed: OwnClaim,
     plan: Plan,
     failing: Arc<AtomicBool>,
-) -> Saved {
+) -> CommitOutcome {
     let mut backoff = SAVE_BACKOFF;
     loop {
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
@@ -211,15 +216,15 @@ pub(super) async fn save(
         {
             Ok(((), committed)) => {
                 failing.store(false, Ordering::Relaxed);
-                return Saved::At(committed.revision);
+                return CommitOutcome::At(committed.revision);
             }
-            Err(TransactError::Refused(NotHolder)) => return Saved::Superseded,
+            Err(TransactError::Refused(NotHolder)) => return CommitOutcome::Superseded,
             Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
-                return Saved::NoRoom;
+                return CommitOutcome::NoRoom;
             }
             Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
                 tracing::error!(target: log_scope::DISPATCH, %error, "verdicts exceed a limit of the store");
-                return Saved::TooLarge;
+                return CommitOutcome::TooLarge;
             }
             Err(error) => error,
         };
@@ -248,7 +253,7 @@ struct NotHolder;
 
 async fn write_as_holder(
     tx: Tx,
-    claimed: &Claimed,
+    claimed: &OwnClaim,
     plan: &Plan,
 ) -> Result<(), TransactError<NotHolder>> {
     let claim = tx.get_raw(&claimed.key).await?;

@@ -8,7 +8,8 @@ use super::{
 use crate::{
     claim_check::Downloader,
     delivery::{
-        CommandSender, Consumers, Finished, Machine, Next, NextMessage, Outcome, Runner, Subscriber,
+        CommandSender, Consumers, FinishedDelivery, Machine, Next, NextMessage, Outcome, Runner,
+        Subscriber,
     },
     ledger::{Ledger, Pending},
     tables::Members,
@@ -145,7 +146,7 @@ impl Deliveries {
         ledger.note_parked(self.machine.messages_of_mut(number));
         self.runner.forget(number);
         let mut source = LogSource::new(assignment, ledger, self.pass, holds_streams);
-        if let Some(Finished { subscriber, judged, released }) =
+        if let Some(FinishedDelivery { subscriber, judged, released }) =
             self.machine.finish(&mut source, number, outcome)
         {
             subscriber.forget(released);

@@ -6,12 +6,12 @@
 
 use super::{
     assignment::Assignment,
-    commits::{Saved, save},
+    commits::{CommitOutcome, save},
 };
 use crate::{
     dead_letter::FIRST_FAILURE,
     error::StoreError,
-    groups::claim::{Claimed, last_claim},
+    groups::claim::{OwnClaim, last_claim},
     ledger::Plan,
     tables::{ATTEMPTS, Attempts, Cursor, GROUPS, GroupKeys, Message, stamped},
     writes::referrers,
@@ -31,7 +31,7 @@ pub(super) struct Heir<'a> {
     pub(super) assignment: &'a Assignment,
     /// The app whose component names it.
     pub(super) app: &'a StorageName,
-    pub(super) claimed: &'a Claimed,
+    pub(super) claimed: &'a OwnClaim,
     pub(super) cursor: &'a Cursor,
 }
 
@@ -138,9 +138,9 @@ impl Heir<'_> {
         match save(self.assignment.space().clone(), self.claimed.clone(), plan, Arc::default())
             .await
         {
-            Saved::At(revision) => Ok(revision),
-            Saved::Superseded => Err(StoreError::Held("another dispatcher".to_owned())),
-            Saved::NoRoom | Saved::TooLarge => {
+            CommitOutcome::At(revision) => Ok(revision),
+            CommitOutcome::Superseded => Err(StoreError::Held("another dispatcher".to_owned())),
+            CommitOutcome::NoRoom | CommitOutcome::TooLarge => {
                 let why =
                     "there is no room to copy the events that the app's former group still retries";
                 Err(CommitError::Full(why.to_owned()).into())

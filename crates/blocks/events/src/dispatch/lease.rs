@@ -2,7 +2,7 @@
 //! have the group, and this one would deliver old messages of a key after newer ones, until its next commit is refused.
 
 use super::{assignment::Assignment, reads::READ_PAUSE};
-use crate::{groups::claim::Claimed, ledger::Ledger, running::Running};
+use crate::{groups::claim::OwnClaim, ledger::Ledger, running::Running};
 use outrigger_kernel::Mono;
 use outrigger_keyspace::Level;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Lease {
     }
 
     /// Decides whether deliveries may start, and reads the claim if the dispatcher `has_work` that needs that.
-    pub(super) fn check(&mut self, assignment: &Assignment, claimed: &Claimed, has_work: bool) {
+    pub(super) fn check(&mut self, assignment: &Assignment, claimed: &OwnClaim, has_work: bool) {
         let now = assignment.now();
         let is_recent = self.confirmed_at.is_some_and(|at| now.since(at) < LEASE);
         self.is_held = assignment.context.peers.is_none() || is_recent;

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     delivery::Consumers, error::StoreError, ledger::Ledger, running::Running, tables::stamped,
+    volume::Volume,
 };
 use bytes::Bytes;
 use outrigger_kernel::Mono;
@@ -46,7 +47,7 @@ impl Loader {
         consumers: &Consumers,
     ) -> Option<Mono> {
         let due = ledger.next_due()?;
-        let (messages, bytes) = ledger.due();
+        let Volume { count: messages, bytes } = ledger.due();
         let may_load = self.loading.is_none()
             && messages < LOAD_MAX
             && bytes < assignment.settings().window_bytes
@@ -71,7 +72,7 @@ impl Loader {
         if due > now {
             return;
         }
-        let room = assignment.settings().window_bytes - ledger.due().1;
+        let room = assignment.settings().window_bytes - ledger.due().bytes;
         let stamps = ledger.take_due(now, LOAD_MAX, room);
         if !stamps.is_empty() {
             self.next_at = if stamps.len() < SMALL_LOAD { now.plus(COMMIT_INTERVAL) } else { now };

@@ -59,12 +59,13 @@ pub(crate) use assignment::{Assignment, DispatchContext};
 use crate::{
     delivery::{Command, CommandSender, Outcome},
     error::SubscribeError,
-    groups::claim::{Claimed, Held},
+    groups::claim::{ForeignClaim, OwnClaim},
     ledger::Ledger,
     limits::IN_FLIGHT_MAX,
     running::finished,
+    volume::Volume,
 };
-use commits::{Commits, Saved};
+use commits::{CommitOutcome, Commits};
 use deliveries::Deliveries;
 use lease::Lease;
 use loading::{LOAD_MAX, Loader, on_loaded, on_read_for_spill};
@@ -74,7 +75,7 @@ use outrigger_keyspace::Watch;
 use read_ahead::ReadAhead;
 use reads::Reads;
 use slow::SlowDeliveries;
-use start::{Opened, open};
+use start::{OpenedGroup, open};
 use std::sync::{Arc, atomic::Ordering};
 use timer::Timer;
 use tokio::sync::{mpsc, oneshot};
@@ -89,7 +90,7 @@ pub(crate) struct Start {
     pub(crate) commands: CommandSender,
     pub(crate) inbox: mpsc::UnboundedReceiver<Command>,
     /// The claim of another process that may be taken over.
-    pub(crate) over: Option<Held>,
+    pub(crate) over: Option<ForeignClaim>,
     /// The app of the first consumer.
     pub(crate) app: StorageName,
 }
@@ -117,7 +118,7 @@ pub(crate) async fn run(assignment: Assignment, mut start: Start) {
 struct Dispatcher {
     assignment: Assignment,
     inbox: mpsc::UnboundedReceiver<Command>,
-    claimed: Claimed,
+    claimed: OwnClaim,
     lease: Lease,
     ledger: Ledger,
     deliveries: Deliveries,
@@ -136,7 +137,7 @@ struct Dispatcher {
 }
 
 impl Dispatcher {
-    fn new(assignment: Assignment, start: Start, watch: Watch, opened: Opened) -> Self {
+    fn new(assignment: Assignment, start: Start, watch: Watch, opened: OpenedGroup) -> Self {
         let notices = NoticeReader::new(&assignment, opened.registered.paused);
         let urgent = UrgentSearch::new(&assignment, opened.cursor.floor.into());
         let now = assignment.now();
@@ -311,7 +312,7 @@ impl Dispatcher {
         let is_unread =
             offered.last_key_value().is_some_and(|(last, _)| last.0 > ledger.unread().0);
         // The last dispatcher had no more than this in flight.
-        let (messages, bytes) = ledger.read_ahead();
+        let Volume { count: messages, bytes } = ledger.read_ahead();
         let has_room = messages < IN_FLIGHT_MAX
             && bytes <= assignment.settings().in_flight_bytes
             && ledger.held() < assignment.held_max();
@@ -379,15 +380,15 @@ impl Dispatcher {
         self.deliveries.finish(&self.assignment, &mut self.ledger, holds_streams, number, outcome);
     }
 
-    fn on_saved(&mut self, saved: Saved) {
+    fn on_saved(&mut self, saved: CommitOutcome) {
         match saved {
-            Saved::At(revision) => {
+            CommitOutcome::At(revision) => {
                 self.reads.see(revision);
                 // The claim was a condition of the commit.
                 self.lease.confirm(self.commits.started_at());
             }
-            Saved::Superseded => self.superseded = true,
-            Saved::NoRoom | Saved::TooLarge => {}
+            CommitOutcome::Superseded => self.superseded = true,
+            CommitOutcome::NoRoom | CommitOutcome::TooLarge => {}
         }
         self.commits.on_saved(&self.assignment, &mut self.ledger, saved);
         self.deliveries.machine.consumers.committed(self.commits.saved());
@@ -411,7 +412,7 @@ impl Dispatcher {
     fn is_blocked(&self) -> bool {
         let settings = self.assignment.settings();
         let machine = &self.deliveries.machine;
-        let (changes, bytes) = self.ledger.backlog();
+        let Volume { count: changes, bytes } = self.ledger.backlog();
         let messages_out = machine.messages_in_flight();
         self.notices.holds_deliveries()
             || self.deliveries.adoption.is_pending()

@@ -4,7 +4,7 @@ use super::{assignment::Assignment, reads::Reads};
 use crate::{
     error::StoreError,
     groups::{
-        claim::Claimed,
+        claim::OwnClaim,
         notice::{self, Notices},
     },
     ledger::Ledger,
@@ -62,7 +62,7 @@ impl NoticeReader {
         &mut self,
         assignment: &Assignment,
         reads: &Reads,
-        claimed: &Claimed,
+        claimed: &OwnClaim,
         saved: u64,
     ) {
         // Notices are there until the commit that deletes them: read before it, they would be applied twice.

@@ -9,6 +9,7 @@ use crate::{
     log_scope,
     running::Running,
     tables::{key_of, stamp_of},
+    volume::Volume,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, Level, Space, Stamp, Watch};
@@ -59,7 +60,7 @@ impl ReadAhead {
         consumers: &Consumers,
     ) {
         let settings = assignment.settings();
-        let (mut messages, bytes) = ledger.read_ahead();
+        let Volume { count: mut messages, bytes } = ledger.read_ahead();
         if !consumers.any_open() {
             // Reading past messages that wait for their key is useful only if a consumer has credit.
             messages += ledger.held();

@@ -3,7 +3,7 @@
 use super::{assignment::Assignment, inheritance::Heir, notices};
 use crate::{
     error::StoreError,
-    groups::claim::{Claimed, Held},
+    groups::claim::{ForeignClaim, OwnClaim},
     ledger::Ledger,
     limits::COMMIT_WITHIN,
     tables::{ATTEMPTS, Claim, Cursor, Group, Members, Trim, unpack},
@@ -15,8 +15,8 @@ use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Writ
 use outrigger_work::{Row, Scan};
 
 /// The stored state of a group when its dispatcher starts.
-pub(super) struct Opened {
-    pub(super) claimed: Claimed,
+pub(super) struct OpenedGroup {
+    pub(super) claimed: OwnClaim,
     /// The revision of the last commit for the group.
     pub(super) seen: u64,
     pub(super) cursor: Cursor,
@@ -33,14 +33,14 @@ pub(super) struct Opened {
 pub(super) async fn open(
     assignment: &Assignment,
     app: &StorageName,
-    over: Option<&Held>,
-) -> Result<Opened, StoreError> {
+    over: Option<&ForeignClaim>,
+) -> Result<OpenedGroup, StoreError> {
     let Assignment { topic_keys: topic, group_keys: group, .. } = assignment;
     let space = assignment.space();
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
     let ((cursor, registered, members), committed) =
         space.transact(deadline, |tx| claim(tx, assignment, app, over)).await?;
-    let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
+    let claimed = OwnClaim { key: group.claim.clone(), revision: committed.revision };
     let mut seen = committed.revision;
     if cursor.inherits {
         seen = Heir { assignment, app, claimed: &claimed, cursor: &cursor }.inherit().await?;
@@ -60,21 +60,22 @@ pub(super) async fn open(
         ledger.restore(stamp, &value, mono.plus(notices::remaining_backoff(&value, wall)));
     }
     ledger.resume_spilled(&cursor);
-    Ok(Opened { claimed, seen, cursor, registered, members, ledger, holds_streams })
+    Ok(OpenedGroup { claimed, seen, cursor, registered, members, ledger, holds_streams })
 }
 
 async fn claim(
     tx: Tx,
     assignment: &Assignment,
     app: &StorageName,
-    over: Option<&Held>,
+    over: Option<&ForeignClaim>,
 ) -> Result<(Cursor, Group, Members), TransactError<StoreError>> {
     let Assignment { context, topic_keys: topic, group_keys: group, .. } = assignment;
     let this_process = context.own();
     // Allowed in a full store, which only consumers can drain.
     tx.making_room();
     let claim = read::<Claim>(&tx, &group.claim).await?;
-    if let Some(held) = this_process.and_then(|process| Held::by_another(claim.as_ref(), process))
+    if let Some(held) =
+        this_process.and_then(|process| ForeignClaim::by_another(claim.as_ref(), process))
         && over != Some(&held)
     {
         return Err(TransactError::Refused(StoreError::Held(held.owner)));

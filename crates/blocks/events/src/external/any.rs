@@ -3,7 +3,7 @@
 use super::{
     deduplication::send_new,
     driver::{Driver, DriverStart},
-    held::Held,
+    held::HeldMessage,
     served_groups::ServedGroups,
 };
 use crate::{
@@ -43,15 +43,24 @@ pub struct External {
     pub(crate) world: Arc<dyn World>,
     /// The settings that it was built from.
     settings: Arc<str>,
-    pub(crate) stored: Option<Arc<Stored>>,
+    pub(crate) stored: Option<Arc<StoreFeatures>>,
     pub(super) groups: ServedGroups,
-    pub(crate) held: Tracker<Held>,
+    pub(crate) held: Tracker<HeldMessage>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) stalls: Arc<Stalls>,
 }
 
+/// Where messages come from, which decides between [`ExternalBroker::publish`] and [`ExternalBroker::publish_stored`].
+#[derive(Clone, Copy)]
+enum Provenance {
+    /// From a caller that waits for the result.
+    Direct,
+    /// From our store.
+    Stored,
+}
+
 /// The features that our store adds to the external broker.
-pub(crate) struct Stored {
+pub(crate) struct StoreFeatures {
     pub(crate) outgoing: Arc<Outgoing>,
     /// Copies of dead letters.
     pub(super) dead_letters: Copies,
@@ -61,7 +70,7 @@ pub(crate) struct Stored {
     closed: CancellationToken,
 }
 
-impl Drop for Stored {
+impl Drop for StoreFeatures {
     fn drop(&mut self) {
         self.closing.cancel();
     }
@@ -82,7 +91,9 @@ impl AnyBroker {
             Self::Embedded(broker) => {
                 Box::pin(async move { broker.publish(topic, messages, due).await.map(drop) })
             }
-            Self::External(external) => Box::pin(external.publish(topic, messages, due, false)),
+            Self::External(external) => {
+                Box::pin(external.publish(topic, messages, due, Provenance::Direct))
+            }
         }
     }
 
@@ -99,7 +110,9 @@ impl AnyBroker {
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         match self {
             Self::Embedded(_) => self.publish(topic, messages, due),
-            Self::External(external) => Box::pin(external.publish(topic, messages, due, true)),
+            Self::External(external) => {
+                Box::pin(external.publish(topic, messages, due, Provenance::Stored))
+            }
         }
     }
 
@@ -263,7 +276,10 @@ impl External {
             drop(running);
         };
         drop(self.world.spawn("events for later", Box::pin(task)));
-        Self { stored: Some(Arc::new(Stored { outgoing, dead_letters, closing, closed })), ..self }
+        Self {
+            stored: Some(Arc::new(StoreFeatures { outgoing, dead_letters, closing, closed })),
+            ..self
+        }
     }
 
     /// Stops publishing delayed messages. Waits for those in flight, so that no other process publishes them again.
@@ -291,7 +307,7 @@ impl External {
         topic: &'a str,
         messages: Vec<NewMessage>,
         due: Deadline,
-        was_stored: bool,
+        provenance: Provenance,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
             check_name("topic", topic)?;
@@ -308,9 +324,9 @@ impl External {
                 Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
                     self.check_store()?;
                     let outgoing = Arc::clone(&stored.outgoing);
-                    self.send_once(outgoing, topic.to_owned(), messages, due, was_stored).await
+                    self.send_once(outgoing, topic.to_owned(), messages, due, provenance).await
                 }
-                _ => self.send(topic, messages, due, was_stored).await,
+                _ => self.send(topic, messages, due, provenance).await,
             }
         })
     }
@@ -331,12 +347,12 @@ impl External {
         topic: String,
         messages: Vec<NewMessage>,
         due: Deadline,
-        was_stored: bool,
+        provenance: Provenance,
     ) -> Result<(), PublishError> {
         let this = self.clone();
         let (answer, answered) = oneshot::channel();
         let sending = async move {
-            let send = |messages, due| this.send(&topic, messages, due, was_stored);
+            let send = |messages, due| this.send(&topic, messages, due, provenance);
             let delayed = &outgoing.delayed;
             send_new(&delayed.space, (&delayed.name, &topic), messages, due, send).await
         };
@@ -353,13 +369,13 @@ impl External {
         topic: &str,
         mut messages: Vec<NewMessage>,
         due: Deadline,
-        was_stored: bool,
+        provenance: Provenance,
     ) -> Result<(), PublishError> {
         let now = self.world.wall();
-        let send_now = async |messages: Vec<NewMessage>| match was_stored {
+        let send_now = async |messages: Vec<NewMessage>| match provenance {
             _ if messages.is_empty() => Ok(()),
-            true => self.broker.publish_stored(topic, messages, due).await,
-            false => self.broker.publish(topic, messages, due).await,
+            Provenance::Stored => self.broker.publish_stored(topic, messages, due).await,
+            Provenance::Direct => self.broker.publish(topic, messages, due).await,
         };
         let publishing = async {
             let is_behind = match self.stored.as_ref().map(|stored| &stored.outgoing.delayed) {

@@ -15,10 +15,11 @@
 //! again. Deliveries in flight continue; their messages are recognised by id when they are read again, and not
 //! delivered twice.
 
-use super::held::Held;
+use super::held::HeldMessage;
 use crate::{
     connector::{Receipt, Received},
     dead_letter::Cause,
+    volume::Volume,
 };
 use outrigger_kernel::{Mono, Wall};
 use outrigger_work::Tracked;
@@ -41,7 +42,7 @@ pub(super) struct Item {
     /// How many attempts failed so far.
     pub(super) failed: u32,
     /// When it first failed since the current reader has read it, and its entry among the held messages.
-    pub(super) failure: Option<(Wall, Tracked<Held>)>,
+    pub(super) failure: Option<(Wall, Tracked<HeldMessage>)>,
     /// When its dead letter first failed to be published, since the current reader has read it.
     pub(super) dead_letter_failed_at: Option<Mono>,
     since: Mono,
@@ -69,7 +70,7 @@ struct ReceivedLane {
 }
 
 /// The state of an unsettled message.
-struct Known {
+struct MessageRecord {
     receipt: Receipt,
     /// A hash of its time and its data.
     fingerprint: u64,
@@ -93,7 +94,7 @@ enum State {
 
 #[derive(Default)]
 pub(super) struct Messages {
-    known: HashMap<Arc<str>, Known>,
+    records: HashMap<Arc<str>, MessageRecord>,
     lanes: HashMap<LaneId, ReceivedLane>,
     /// The lanes that can be served, apart from those in `ready_retries`.
     ready: VecDeque<LaneId>,
@@ -110,7 +111,7 @@ pub(super) struct Messages {
     /// The receipts of handled messages that only a lost reader has read. They stay known, since they may be read again.
     late: Vec<Receipt>,
     /// How many messages are in memory, and how many bytes they take.
-    held: (usize, usize),
+    held: Volume,
     count: u64,
 }
 
@@ -122,13 +123,13 @@ impl Messages {
         let id: Arc<str> = match &*message.id {
             "" => format!("#{}", self.count).into(),
             // A topic that was deleted and created again gives the same ids to other messages.
-            id if self.known.get(id).is_some_and(|held| held.fingerprint != fingerprint) => {
+            id if self.records.get(id).is_some_and(|held| held.fingerprint != fingerprint) => {
                 format!("{id}@{fingerprint:x}").into()
             }
             id => id.into(),
         };
         let mut failed = 0;
-        let lane = match self.known.get_mut(&id) {
+        let lane = match self.records.get_mut(&id) {
             Some(record) => {
                 record.receipt = message.receipt;
                 let again = std::mem::take(&mut record.losses) > 0;
@@ -151,14 +152,15 @@ impl Messages {
                 let receipt = message.receipt;
                 let state = State::Held;
                 let given_up = None;
-                let record = Known { receipt, fingerprint, lane, state, losses: 0, given_up };
-                self.known.insert(Arc::clone(&id), record);
+                let record =
+                    MessageRecord { receipt, fingerprint, lane, state, losses: 0, given_up };
+                self.records.insert(Arc::clone(&id), record);
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
                 lane
             }
         };
-        self.held.0 += 1;
-        self.held.1 += message.data.len();
+        self.held.count += 1;
+        self.held.bytes += message.data.len();
         let entry = self.lanes.entry(lane).or_default();
         let item = Item {
             id,
@@ -194,7 +196,7 @@ impl Messages {
     }
 
     /// How many messages are in memory, and how many bytes they take.
-    pub(super) fn held(&self) -> (usize, usize) {
+    pub(super) fn held(&self) -> Volume {
         self.held
     }
 
@@ -219,7 +221,7 @@ impl Messages {
     /// Marks `item` as handled.
     pub(super) fn done(&mut self, item: &Item) {
         self.returned(item);
-        if let Some(record) = self.known.get_mut(&item.id) {
+        if let Some(record) = self.records.get_mut(&item.id) {
             record.state = State::Done;
             if record.losses > 0 {
                 self.late.push(record.receipt);
@@ -231,24 +233,24 @@ impl Messages {
 
     /// The latest receipt of `item`, which may have been read again.
     pub(super) fn receipt(&self, item: &Item) -> Receipt {
-        self.known.get(&item.id).map_or(item.message.receipt, |record| record.receipt)
+        self.records.get(&item.id).map_or(item.message.receipt, |record| record.receipt)
     }
 
     /// Records that `item` must not be delivered any more, even if it is read again.
     pub(super) fn give_up(&mut self, item: &Item, cause: Cause, reason: &str) {
-        if let Some(record) = self.known.get_mut(&item.id) {
+        if let Some(record) = self.records.get_mut(&item.id) {
             record.given_up = Some(Box::new((cause, reason.to_owned())));
         }
     }
 
     /// Why `item` was given up, if it was.
     pub(super) fn given_up(&self, item: &Item) -> Option<(Cause, String)> {
-        self.known.get(&item.id)?.given_up.as_deref().cloned()
+        self.records.get(&item.id)?.given_up.as_deref().cloned()
     }
 
     /// The messages that the reader has yet to settle and that were given up, each with the cause.
     pub(super) fn given_up_to_settle(&self) -> impl Iterator<Item = (Receipt, Cause)> {
-        let cause = |id: &Arc<str>| Some(self.known.get(id)?.given_up.as_ref()?.0);
+        let cause = |id: &Arc<str>| Some(self.records.get(id)?.given_up.as_ref()?.0);
         self.to_settle.iter().filter_map(move |(id, receipt)| Some((*receipt, cause(id)?)))
     }
 
@@ -257,27 +259,27 @@ impl Messages {
     pub(super) fn revoke(&mut self, item: &Item) {
         let group = self.receipt(item).group;
         self.returned(item);
-        let revoked = self.known.remove(&item.id);
+        let revoked = self.records.remove(&item.id);
         if let Some(lane) = self.lanes.get_mut(&item.lane) {
             lane.waiting.retain(|next| {
                 let stays =
-                    self.known.get(&next.id).is_none_or(|record| record.receipt.group != group);
+                    self.records.get(&next.id).is_none_or(|record| record.receipt.group != group);
                 if !stays {
-                    self.known.remove(&next.id);
-                    self.held.0 -= 1;
-                    self.held.1 -= next.message.data.len();
+                    self.records.remove(&next.id);
+                    self.held.count -= 1;
+                    self.held.bytes -= next.message.data.len();
                 }
                 stays
             });
-            lane.unsettled.retain(|id| self.known.contains_key(id));
+            lane.unsettled.retain(|id| self.records.contains_key(id));
         }
         if let Some(record) = revoked.filter(|record| item.failed > 0 || record.given_up.is_some())
         {
-            if self.known.len() >= KNOWN_MAX {
-                self.known.retain(|_, record| !matches!(record.state, State::Failed(_)));
+            if self.records.len() >= KNOWN_MAX {
+                self.records.retain(|_, record| !matches!(record.state, State::Failed(_)));
             }
-            let record = Known { state: State::Failed(item.failed), losses: 1, ..record };
-            self.known.insert(Arc::clone(&item.id), record);
+            let record = MessageRecord { state: State::Failed(item.failed), losses: 1, ..record };
+            self.records.insert(Arc::clone(&item.id), record);
         }
         self.advance(item.lane);
         self.open(item.lane);
@@ -295,11 +297,11 @@ impl Messages {
                 }
                 self.pauses.insert((due, item.lane));
             }
-            match self.known.get_mut(&item.id) {
+            match self.records.get_mut(&item.id) {
                 Some(record) if record.losses > 0 => record.state = State::Failed(item.failed),
                 _ => {
-                    self.held.0 += 1;
-                    self.held.1 += item.message.data.len();
+                    self.held.count += 1;
+                    self.held.bytes += item.message.data.len();
                     lane.waiting.push_front(item);
                 }
             }
@@ -338,22 +340,24 @@ impl Messages {
     /// Forgets messages that the external broker has settled.
     pub(super) fn settled(&mut self, ids: &[Arc<str>]) {
         for id in ids {
-            self.known.remove(id);
+            self.records.remove(id);
         }
     }
 
     /// Whether all handled messages are settled. If the current reader `reads`, a message that it did not read again
     /// counts as settled: the broker received the earlier acknowledgement, and only its response was lost.
     pub(super) fn is_settled(&self, reads: bool) -> bool {
-        let open = |record: &Known| record.state == State::Done && !(reads && record.losses > 0);
-        !self.known.values().any(open)
+        let open =
+            |record: &MessageRecord| record.state == State::Done && !(reads && record.losses > 0);
+        !self.records.values().any(open)
     }
 
     /// The receipts of the current reader's waiting and in-flight messages, and `with_lost` of those that outlast their reader.
     pub(super) fn receipts(&self, with_lost: bool) -> Vec<Receipt> {
-        let held =
-            |record: &&Known| record.state == State::Held && (with_lost || record.losses == 0);
-        self.known.values().filter(held).map(|record| record.receipt).collect()
+        let held = |record: &&MessageRecord| {
+            record.state == State::Held && (with_lost || record.losses == 0)
+        };
+        self.records.values().filter(held).map(|record| record.receipt).collect()
     }
 
     /// Whether a message waits that the system would not deliver again if it were given back.
@@ -374,29 +378,29 @@ impl Messages {
             lane.ready = false;
             lane.unsettled.clear();
             for item in lane.waiting.drain(..) {
-                self.held.0 -= 1;
-                self.held.1 -= item.message.data.len();
-                match self.known.get_mut(&item.id) {
+                self.held.count -= 1;
+                self.held.bytes -= item.message.data.len();
+                match self.records.get_mut(&item.id) {
                     Some(record) if item.failed > 0 || record.given_up.is_some() => {
                         record.state = State::Failed(item.failed);
                     }
-                    _ => drop(self.known.remove(&item.id)),
+                    _ => drop(self.records.remove(&item.id)),
                 }
             }
         }
         self.lanes.retain(|_, lane| lane.out > 0 || lane.until.is_some());
-        self.known.retain(|_, record| {
+        self.records.retain(|_, record| {
             record.losses = record.losses.saturating_add(1);
             record.state == State::Held || record.losses <= LOSSES_MAX
         });
-        let done = self.known.values().filter(|record| record.state == State::Done);
+        let done = self.records.values().filter(|record| record.state == State::Done);
         self.late = done.map(|record| record.receipt).collect();
     }
 
     /// Records that `item` is no longer in flight.
     fn returned(&mut self, item: &Item) {
-        self.held.0 -= 1;
-        self.held.1 -= item.message.data.len();
+        self.held.count -= 1;
+        self.held.bytes -= item.message.data.len();
         if let Some(lane) = self.lanes.get_mut(&item.lane) {
             lane.out -= 1;
         }
@@ -405,7 +409,7 @@ impl Messages {
     /// Settles the messages of a lane up to the first that is not done.
     fn advance(&mut self, lane: LaneId) {
         let Some(lane) = self.lanes.get_mut(&lane) else { return };
-        while let Some(record) = lane.unsettled.front().and_then(|id| self.known.get(id))
+        while let Some(record) = lane.unsettled.front().and_then(|id| self.records.get(id))
             && record.state == State::Done
             && let Some(id) = lane.unsettled.pop_front()
         {

@@ -39,7 +39,7 @@ impl AnyBroker {
         };
         let refusals = self.outgoing().map(|outgoing| &outgoing.refusals);
         let refusals =
-            refusals.filter(|outgoing| stored_in == StoredIn::Runtime || outgoing.is_durable());
+            refusals.filter(|refusals| stored_in == StoredIn::Runtime || refusals.is_durable());
         let send = move |batch, due| self.publish_stored(topic, batch, due);
         Box::pin(publish_round(&**world, topic, messages, send, stalls, refusals))
     }

@@ -20,13 +20,13 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
 
 /// The right to commit for a group.
 #[derive(Clone, Debug)]
-pub(crate) struct Claimed {
+pub(crate) struct OwnClaim {
     pub(crate) key: Bytes,
     /// The revision of our claim.
     pub(crate) revision: u64,
 }
 
-impl Claimed {
+impl OwnClaim {
     /// Whether the store at `revision` may have lost commits since the claim, and with them what its dispatcher remembers.
     pub(crate) fn is_void_at(&self, revision: u64) -> bool {
         revision.saturating_sub(self.revision) >= REVISIONS_SKIPPED
@@ -35,12 +35,12 @@ impl Claimed {
 
 /// The claim of another process, as it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct ForeignClaim {
     pub(crate) owner: String,
     pub(crate) epoch: u64,
 }
 
-impl Held {
+impl ForeignClaim {
     /// `claim`, if it has an owner other than the process `this_process`.
     pub(crate) fn by_another(claim: Option<&Claim>, this_process: &str) -> Option<Self> {
         let claim = claim.filter(|claim| !claim.owner.is_empty() && claim.owner != this_process)?;

@@ -4,7 +4,7 @@
 //! A commit that adds to a group's failed messages, or revokes its claim, also writes a notice. The dispatcher watches for
 //! notices, acts, and deletes them with its next commit.
 
-use super::claim::Claimed;
+use super::claim::OwnClaim;
 use crate::{
     error::StoreError,
     tables::{Attempts, Group, GroupKeys, stamp_of, stamped},
@@ -48,7 +48,7 @@ pub(crate) fn for_ended_claim(group: &GroupKeys) -> [Write; 2] {
 pub(crate) async fn read(
     space: Space,
     group: GroupKeys,
-    claimed: Claimed,
+    claimed: OwnClaim,
     revision: u64,
 ) -> Result<Notices, StoreError> {
     let snapshot = space.snapshot(Level::AtLeast(revision.max(claimed.revision))).await?;

@@ -4,10 +4,11 @@
 //! is *light* if it only deletes, and *heavy* if it needs space: the copy of a failed message, or a dead letter.
 //! Each queue is committed in its order. Between the two, order does not matter, since changes concern different messages.
 
-use super::{Ledger, Pending, Plan, pending::Key};
+use super::{Ledger, Pending, Plan, Rollback, pending::Key};
 use crate::{
     limits::{HELD_MAX, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, OVERTAKING_MAX, WINDOW_MAX},
     tables::full_size,
+    volume::Volume,
 };
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Stamp, Write, limits::TRANSACTION_BYTES_MAX};
@@ -120,13 +121,13 @@ impl Changes {
         !self.light.is_empty() || (room && !self.heavy.is_empty())
     }
 
-    pub(super) fn backlog(&self) -> (usize, usize) {
-        (self.light.len() + self.heavy.len(), self.bytes)
+    pub(super) fn backlog(&self) -> Volume {
+        Volume { count: self.light.len() + self.heavy.len(), bytes: self.bytes }
     }
 
     /// The number of queued heavy changes, and the bytes of all queued changes.
-    pub(super) fn heavy(&self) -> (usize, usize) {
-        (self.heavy.len(), self.bytes)
+    pub(super) fn heavy(&self) -> Volume {
+        Volume { count: self.heavy.len(), bytes: self.bytes }
     }
 
     /// Adds the changes of one commit to `plan`, up to `limit` of them.
@@ -175,9 +176,8 @@ impl Changes {
         std::mem::take(&mut self.underway)
     }
 
-    /// Returns the heavy changes of a refused commit, and with `is_everything` the queued ones too. Its light changes go first
-    /// into the next commit.
-    pub(super) fn back(&mut self, is_everything: bool) -> Vec<Heavy> {
+    /// Returns the heavy changes that are rolled back after a refused commit. Its light changes go first into the next commit.
+    pub(super) fn back(&mut self, rollback: Rollback) -> Vec<Heavy> {
         let mut refused = Vec::new();
         self.awaited = true;
         for change in std::mem::take(&mut self.underway).into_iter().rev() {
@@ -189,7 +189,7 @@ impl Changes {
                 }
             }
         }
-        if is_everything {
+        if rollback == Rollback::AlsoQueued {
             for change in std::mem::take(&mut self.heavy) {
                 self.bytes -= change.bytes;
                 refused.extend(change.heavy);

@@ -1,7 +1,7 @@
 //! What a commit means for the messages in it, by the purpose for which each was copied: the store has taken it, or has refused it.
 
 use super::{
-    Ledger,
+    Ledger, Rollback,
     changes::{Change, Heavy, Purpose},
 };
 
@@ -26,10 +26,10 @@ impl Ledger {
     }
 
     /// Rolls back the last plan, which was refused. The messages of its heavy changes are retried later; the rest goes
-    /// into the next plan. With `is_everything`, the queued heavy changes are rolled back too.
-    pub(crate) fn refused(&mut self, is_everything: bool) {
+    /// into the next plan.
+    pub(crate) fn refused(&mut self, rollback: Rollback) {
         self.cursor_dirty |= self.cursor_underway;
-        for heavy in self.changes.get_or_insert_default().back(is_everything) {
+        for heavy in self.changes.get_or_insert_default().back(rollback) {
             match heavy.purpose {
                 Purpose::Overtake => self.stays_in_log(heavy.message.stamp),
                 Purpose::Spill => self.spill_refused(heavy.message),

@@ -5,7 +5,7 @@ use crate::{
     delivery::{Subscriber, SubscriptionHandle},
     dispatch::DispatchContext,
     error::{StoreError, SubscribeError},
-    groups::claim::{Held, read_claim},
+    groups::claim::{ForeignClaim, read_claim},
     log_scope,
     subscribe::subscribe_here,
     subscription::SubscribeOptions,
@@ -25,7 +25,7 @@ enum Holder {
     /// Another process; the consumer is now subscribed there.
     Joined(SubscriptionHandle),
     /// No process, this process, or a process that is gone and left this claim.
-    Free(Option<Held>),
+    Free(Option<ForeignClaim>),
     /// Unknown, for this reason.
     Unclear(String),
 }
@@ -71,7 +71,7 @@ async fn join_holder(
     };
     let keys = GroupKeys::new(&context.broker, topic, group);
     let claim = read_claim(&context.space, &keys).await?;
-    let Some(held) = Held::by_another(claim.as_ref(), peers.own()) else {
+    let Some(held) = ForeignClaim::by_another(claim.as_ref(), peers.own()) else {
         return Ok(Holder::Free(None));
     };
     let joining = Arc::clone(&subscriber);

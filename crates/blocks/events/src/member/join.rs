@@ -9,7 +9,7 @@ use super::{
 use crate::{
     consumer::Survivor,
     delivery::{Command, Subscriber, SubscriptionHandle, commands},
-    groups::claim::Held,
+    groups::claim::ForeignClaim,
     peers::{Connection, PAUSE_MAX, Peers, TICK, until_lost},
     subscription::Left,
     tables::GroupKeys,
@@ -27,7 +27,7 @@ const JOINED_WITHIN: Duration = Duration::from_secs(10);
 /// Subscribes `subscriber`, whose consumer is `unsettled`, at the process that holds the claim.
 pub(crate) async fn join(
     peers: &Arc<dyn Peers>,
-    held: &Held,
+    held: &ForeignClaim,
     broker: &str,
     subscriber: Arc<Subscriber>,
     unsettled: Arc<Unsettled>,

@@ -4,7 +4,7 @@
 //! The id is an expiring key, written in the commit of the message. It records the message's position, so a duplicate
 //! gets the same response as the original. Publishes without ids read nothing.
 
-use super::prepared::Prepared;
+use super::prepared::PreparedPublish;
 use crate::{
     error::PublishError,
     message::Once,
@@ -33,7 +33,7 @@ pub(super) async fn publish(
     space: &Space,
     broker: &str,
     topic: &str,
-    prepared: &Prepared,
+    prepared: &PreparedPublish,
     receipt: Option<&Receipt>,
     announce: bool,
     deadline: Deadline,
@@ -58,7 +58,7 @@ async fn write(
     broker: &str,
     tx: Tx,
     topic: &str,
-    prepared: &Prepared,
+    prepared: &PreparedPublish,
     announce: bool,
 ) -> Result<Vec<Position>, TransactError<StoreFault>> {
     let key = |once: &Once| IDS.key(&(broker.to_owned(), topic.to_owned(), once.id.clone()));

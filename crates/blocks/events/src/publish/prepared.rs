@@ -26,7 +26,7 @@ pub(crate) struct PublishTime {
 }
 
 /// Messages encoded as writes.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedPublish {
     pub(crate) keys: Arc<TopicKeys>,
     /// One for each message.
     pub(crate) writes: Vec<Write>,
@@ -40,7 +40,7 @@ pub(crate) struct Prepared {
     pub(crate) uploads: Vec<(String, Bytes)>,
 }
 
-impl Prepared {
+impl PreparedPublish {
     /// Prepares `messages` for `topic`, whose keys may be cached. `offload` returns a reference for each payload that goes to
     /// the blob store.
     pub(crate) fn new(
@@ -147,7 +147,7 @@ impl Prepared {
 
 #[cfg(test)]
 mod tests {
-    use super::{Prepared, check_name};
+    use super::{PreparedPublish, check_name};
     use crate::{
         error::{IllegalName, PublishError},
         limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
@@ -166,7 +166,7 @@ mod tests {
     }
 
     fn refusal(topic: &str, messages: Vec<NewMessage>) -> PublishError {
-        Prepared::new("b", topic, None, messages, now(), |_| None).err().unwrap()
+        PreparedPublish::new("b", topic, None, messages, now(), |_| None).err().unwrap()
     }
 
     #[test]
@@ -199,7 +199,8 @@ mod tests {
     #[test]
     fn a_bulk_is_one_list_of_writes() {
         let plan = |messages, announce| {
-            let mut prepared = Prepared::new("b", "t", None, messages, now(), |_| None).unwrap();
+            let mut prepared =
+                PreparedPublish::new("b", "t", None, messages, now(), |_| None).unwrap();
             let writes = std::mem::take(&mut prepared.writes);
             prepared.finish_writes(writes, announce)
         };

@@ -206,14 +206,15 @@ impl Outgoing {
     async fn take_part(self: &Arc<Self>, gate: &Gate, closing: &CancellationToken) {
         closing.run_until_cancelled(gate.opened.cancelled()).await;
         let Delayed { space, name, .. } = &self.delayed;
-        let until_busy = |is_busy| self.delayed.until_due_within(LEAD, is_busy);
+        let until_busy = || self.delayed.until_due_within(LEAD, true);
+        let until_idle = || self.delayed.until_due_within(LEAD, false);
         let mut timeouts = FAILOVER_TIMEOUTS;
-        while closing.run_until_cancelled(until_busy(true)).await.is_some() {
+        while closing.run_until_cancelled(until_busy()).await.is_some() {
             let is_idle = async {
                 loop {
-                    until_busy(false).await;
+                    until_idle().await;
                     let linger = Deadline::after(self.world(), LINGER);
-                    if within(self.world(), linger, until_busy(true)).await.is_err() {
+                    if within(self.world(), linger, until_busy()).await.is_err() {
                         return;
                     }
                 }

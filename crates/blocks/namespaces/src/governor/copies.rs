@@ -6,7 +6,7 @@
 use super::{Governor, Origin, added_bytes};
 use crate::{
     NamespaceError,
-    follower::{GrantedTopic, Known},
+    follower::{CatalogIndex, GrantedTopic},
     tables::{MISSED, prefix_of, split_key},
 };
 use bytes::Bytes;
@@ -21,7 +21,7 @@ impl Governor {
     /// The copies come last, so the stamps of the other writes stay as their sender expects them.
     pub(super) async fn add_copies(
         &self,
-        index: &Known,
+        index: &CatalogIndex,
         transaction: &mut Transaction,
         origin: Origin,
     ) -> Result<(), CommitError> {
@@ -72,7 +72,7 @@ impl Governor {
     }
 
     /// Copies may use half of the reserve. The rest is needed to handle them.
-    async fn has_room(&self, index: &Known, range: u32) -> bool {
+    async fn has_room(&self, index: &CatalogIndex, range: u32) -> bool {
         let Some(quota) = index.namespace_of(range).and_then(|(_, namespace)| namespace.bytes_max)
         else {
             return true;

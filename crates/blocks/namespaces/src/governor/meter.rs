@@ -138,7 +138,7 @@ impl Meter {
         let Ok(survey) = Survey::of(store, self.range, self.blocks).await else { return };
         let quota = self
             .catalog
-            .known
+            .index
             .load()
             .as_ref()
             .and_then(|catalog| catalog.namespace_of(self.range)?.1.bytes_max);

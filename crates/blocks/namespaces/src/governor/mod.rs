@@ -8,7 +8,7 @@ mod rate;
 
 use crate::{
     CatalogFollower, NamespaceError,
-    follower::Known,
+    follower::CatalogIndex,
     pods,
     tables::{COMMON, Namespace, split_key},
 };
@@ -127,13 +127,13 @@ impl Governor {
 
     /// Whether a commit to the common range may publish to a granted topic.
     fn may_need_copies(&self, transaction: &Transaction) -> bool {
-        self.catalog.known.load().as_ref().is_none_or(|index| !index.topics.is_empty())
+        self.catalog.index.load().as_ref().is_none_or(|index| !index.topics.is_empty())
             && transaction.writes.iter().any(copies::concerns_grants)
     }
 
     async fn admit(
         &self,
-        index: &Known,
+        index: &CatalogIndex,
         range: u32,
         transaction: &Transaction,
         origin: Origin,
@@ -241,7 +241,7 @@ impl Governor {
     /// Releases before 0.4 do not know the ranges of pods, and would run their apps without their data.
     async fn check_not_among_pods(
         &self,
-        index: &Known,
+        index: &CatalogIndex,
         transaction: &Transaction,
     ) -> Result<(), CommitError> {
         for write in &transaction.writes {
@@ -300,7 +300,7 @@ fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = Stri
 }
 
 /// Releases before 0.4 know no isolation, and would run the apps of an isolated namespace without their data.
-fn check_registrations(index: &Known, transaction: &Transaction) -> Result<(), CommitError> {
+fn check_registrations(index: &CatalogIndex, transaction: &Transaction) -> Result<(), CommitError> {
     let has_left =
         |name: &String| index.catalog.get(name).is_some_and(Namespace::has_left_common_range);
     registered_namespaces(transaction)

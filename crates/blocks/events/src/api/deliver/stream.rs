@@ -184,7 +184,7 @@ async fn share_route(
     let key = topic.subscription.key();
     topic.opened.send_replace(Some(Ok(())));
     tokio::select! {
-        () = until_routed(&mut routes, &key, false) => ControlFlow::Continue(()),
+        () = until_unrouted(&mut routes, &key) => ControlFlow::Continue(()),
         // The route goes on without streams, so the events that wait for the next one need these listeners.
         grace = until_ended(guard, topic, Some(world)) => {
             topic.listeners.stop_sending();
@@ -195,10 +195,15 @@ async fn share_route(
     }
 }
 
-/// Waits until the presence of a route for the topic equals `has_one`.
-async fn until_routed(routes: &mut watch::Receiver<ActiveRoutes>, key: &Key, has_one: bool) {
+/// Waits until the topic has a route.
+async fn until_routed(routes: &mut watch::Receiver<ActiveRoutes>, key: &Key) {
     // The sender lives as long as the streams do.
-    drop(routes.wait_for(|routes| routes.contains_key(key) == has_one).await);
+    drop(routes.wait_for(|routes| routes.contains_key(key)).await);
+}
+
+/// Waits until it has none.
+async fn until_unrouted(routes: &mut watch::Receiver<ActiveRoutes>, key: &Key) {
+    drop(routes.wait_for(|routes| !routes.contains_key(key)).await);
 }
 
 /// Waits until the topic has a route, or its component another broker.
@@ -209,7 +214,7 @@ async fn until_replaced(
 ) {
     tokio::select! {
         biased;
-        () = until_routed(routes, key, true) => {}
+        () = until_routed(routes, key) => {}
         Ok(()) = components.changed() => {}
     }
 }

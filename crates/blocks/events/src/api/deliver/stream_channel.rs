@@ -44,9 +44,9 @@ pub(super) struct StreamChannel {
 #[derive(Debug, Default)]
 struct State {
     stage: Stage,
-    queued: VecDeque<Queued>,
+    queued: VecDeque<QueuedEvent>,
     /// By the `id` of the event.
-    sent: HashMap<String, Awaited, RandomState>,
+    sent: HashMap<String, AwaitedVerdict, RandomState>,
     /// The events that have timed out, by their `id`.
     overdue: HashMap<String, Overdue, RandomState>,
     /// Whether it has to end, because verdicts have not come.
@@ -67,15 +67,15 @@ pub(super) enum Stage {
 }
 
 #[derive(Debug)]
-struct Queued {
+struct QueuedEvent {
     id: String,
     message: Bytes,
     is_suspect: bool,
-    awaited: Awaited,
+    awaited: AwaitedVerdict,
 }
 
 #[derive(Debug)]
-struct Awaited {
+struct AwaitedVerdict {
     delivery_id: String,
     /// The event.
     json: Bytes,
@@ -164,15 +164,20 @@ impl StreamChannel {
             if state.stage != Stage::Open {
                 return None;
             }
-            let awaited = Awaited {
+            let awaited = AwaitedVerdict {
                 delivery_id: event.delivery.id.clone(),
                 json: event.json.clone(),
                 verdict,
             };
-            state.queued.push_back(Queued { id: event.id.clone(), message, is_suspect, awaited });
+            state.queued.push_back(QueuedEvent {
+                id: event.id.clone(),
+                message,
+                is_suspect,
+                awaited,
+            });
             state.wake_sender();
         }
-        let mut waiting = Waiting { channel: self, answer };
+        let mut waiting = VerdictWait { channel: self, answer };
         (&mut waiting.answer).await.ok()
     }
 }
@@ -188,14 +193,14 @@ impl State {
         if self.sent.len() >= if must_be_alone { 1 } else { sent_max } {
             return None;
         }
-        let Queued { id, message, is_suspect, awaited } = self.queued.remove(index)?;
+        let QueuedEvent { id, message, is_suspect, awaited } = self.queued.remove(index)?;
         self.has_sent_suspect = is_suspect;
         self.sent.insert(id, awaited);
         Some(message)
     }
 
     /// Whether a late verdict on another event could be taken for that on `queued`.
-    fn is_reserved(&self, queued: &Queued) -> bool {
+    fn is_reserved(&self, queued: &QueuedEvent) -> bool {
         self.overdue
             .get(&queued.id)
             .is_some_and(|overdue| overdue.fingerprint != fingerprint(&queued.awaited.json))
@@ -204,7 +209,7 @@ impl State {
     /// Removes the events for whose verdicts nobody waits any longer.
     fn remove_timed_out(&mut self) {
         let has_waited_in_vain =
-            |queued: &Queued| queued.awaited.verdict.is_closed() && self.is_reserved(queued);
+            |queued: &QueuedEvent| queued.awaited.verdict.is_closed() && self.is_reserved(queued);
         self.is_clogged |=
             self.queued.iter().any(has_waited_in_vain) || self.overdue.len() >= OVERDUE_MAX;
         self.queued.retain(|queued| !queued.awaited.verdict.is_closed());
@@ -227,19 +232,19 @@ impl State {
 
     fn wake_sender(&mut self) {
         let has_work = !self.queued.is_empty() || self.is_over();
-        if let Some(sender) = self.sender.take_if(|_| has_work) {
+        if has_work && let Some(sender) = self.sender.take() {
             sender.wake();
         }
     }
 }
 
 /// A wait for a verdict. If it is given up, as at a timeout, its event makes room for others.
-struct Waiting<'a> {
+struct VerdictWait<'a> {
     channel: &'a StreamChannel,
     answer: oneshot::Receiver<Verdict>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for VerdictWait<'_> {
     fn drop(&mut self) {
         if self.answer.is_terminated() {
             return;

@@ -8,7 +8,7 @@
 mod source;
 
 use super::{
-    held::{Held, HeldState},
+    held::{HeldMessage, HeldState},
     messages::{Item, Messages},
 };
 use crate::{
@@ -18,6 +18,7 @@ use crate::{
     peers::{PAUSE_MAX, TICK},
     relay::{Copies, Outgoing},
     running::{Running, elapsed, finished},
+    volume::Volume,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
@@ -54,7 +55,7 @@ pub(super) struct DriverStart {
     pub(super) copies: Option<Copies>,
     /// Where the dead letters wait that the broker does not take.
     pub(super) outgoing: Option<Arc<Outgoing>>,
-    pub(super) held: Tracker<Held>,
+    pub(super) held: Tracker<HeldMessage>,
     pub(super) member: String,
     pub(super) reader: Arc<dyn Reader>,
     /// For delivery tasks to report their end.
@@ -70,9 +71,9 @@ pub(super) struct Driver {
     member: String,
     inbox: mpsc::UnboundedReceiver<Command>,
     /// The entries of first attempts in `held`, by the number of their delivery.
-    listed_deliveries: HashMap<u64, Tracked<Held>>,
+    listed_deliveries: HashMap<u64, Tracked<HeldMessage>>,
     /// The entry of the latest reader in `held`.
-    listed_reader: Option<Tracked<Held>>,
+    listed_reader: Option<Tracked<HeldMessage>>,
     reading: Running<Result<Vec<Received>, ConnectorError>>,
     settling: Running<Settled>,
     heartbeat: Running<Result<(), ConnectorError>>,
@@ -83,7 +84,7 @@ pub(super) struct Driver {
     /// Consecutive reader failures since the last successful read.
     failures: u32,
     /// Those failures, and their entry in `held`.
-    unread: Option<(Streak, Tracked<Held>)>,
+    unread: Option<(Streak, Tracked<HeldMessage>)>,
     /// Since when the consumer accepts no deliveries.
     idle_since: Option<Mono>,
     /// Whether a reader has failed that was not to leave its group, so that even a paused subscription reconnects.
@@ -163,7 +164,7 @@ impl Driver {
             self.set_timer(now);
             let owns_lanes =
                 self.source.reader.as_ref().is_some_and(|reader| reader.limits_lanes());
-            let may_go_stale = owns_lanes && self.source.messages.held().0 > 0;
+            let may_go_stale = owns_lanes && self.source.messages.held().count > 0;
             tokio::select! {
                 biased;
                 (ids, result) = finished(&mut self.settling) => match result {
@@ -281,7 +282,7 @@ impl Driver {
             }
             return;
         };
-        let (messages, bytes) = self.source.messages.held();
+        let Volume { count: messages, bytes } = self.source.messages.held();
         if messages >= HELD_MESSAGES_MAX || bytes >= HELD_BYTES_MAX {
             return;
         }
@@ -353,9 +354,14 @@ impl Driver {
     }
 
     /// Lists the state of the subscription as a whole.
-    fn list_own(&self, state: HeldState) -> Tracked<Held> {
+    fn list_own(&self, state: HeldState) -> Tracked<HeldMessage> {
         let subscriber = Arc::clone(&self.source.subscriber);
-        self.source.held.add(Held { subscriber, id: Arc::default(), since: self.started_at, state })
+        self.source.held.add(HeldMessage {
+            subscriber,
+            id: Arc::default(),
+            since: self.started_at,
+            state,
+        })
     }
 
     /// Discards a failed reader, and schedules a reconnect.
@@ -380,8 +386,10 @@ impl Driver {
     }
 
     fn drop_reader(&mut self) {
-        (self.source.reader, self.reading, self.settling, self.heartbeat) =
-            (None, None, None, None);
+        self.source.reader = None;
+        self.reading = None;
+        self.settling = None;
+        self.heartbeat = None;
         self.heartbeat_at = None;
         self.source.messages.lost();
     }

@@ -8,7 +8,7 @@ use crate::{
     delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable},
     envelope::Envelope,
     external::{
-        held::{Held, HeldState},
+        held::{HeldMessage, HeldState},
         messages::{Item, Messages},
     },
     message::NewMessage,
@@ -60,7 +60,7 @@ pub(super) struct ReaderSource {
     pub(super) subscriber: Arc<Subscriber>,
     pub(super) copies: Option<Copies>,
     pub(super) outgoing: Option<Arc<Outgoing>>,
-    pub(super) held: Tracker<Held>,
+    pub(super) held: Tracker<HeldMessage>,
     pub(super) topic: Arc<str>,
     pub(super) messages: Messages,
     /// Tells the messages without an id from those that another driver has numbered.
@@ -74,10 +74,10 @@ impl Source for ReaderSource {
 
     fn ready(&self) -> ReadyMessages {
         let messages = self.messages.available();
-        let (held, held_bytes) = self.messages.held();
+        let held = self.messages.held();
         ReadyMessages {
             messages,
-            bytes: held_bytes / held.max(1) * messages,
+            bytes: held.bytes / held.count.max(1) * messages,
             since: self.messages.since(),
         }
     }
@@ -190,10 +190,10 @@ impl Source for ReaderSource {
 }
 
 impl ReaderSource {
-    pub(super) fn list(&self, item: &Item, since: Wall, state: HeldState) -> Tracked<Held> {
+    pub(super) fn list(&self, item: &Item, since: Wall, state: HeldState) -> Tracked<HeldMessage> {
         let subscriber = Arc::clone(&self.subscriber);
         let id = Arc::clone(&item.id);
-        self.held.add(Held { subscriber, id, since, state })
+        self.held.add(HeldMessage { subscriber, id, since, state })
     }
 
     fn list_failure(&self, item: &mut Item, state: HeldState) {
