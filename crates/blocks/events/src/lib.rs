@@ -46,7 +46,7 @@
 //! | `delivery/` | **the rules of delivery**: which consumer is next, and whether an event is retried or becomes a dead letter |
 //! | `consumer.rs`, `connector.rs`, `peers.rs` | the traits that others implement |
 //! | `message.rs`, `subscription.rs`, `identity.rs` | what is published; the options of a subscription; what identifies an event |
-//! | `tables.rs`, `writes.rs` | what is stored under which key; the writes that append to a topic |
+//! | `tables.rs`, `writes.rs` | what is stored under which key; the writes that append to a topic, and delete from it |
 //!
 //! ## Guarantees
 //!

@@ -37,6 +37,10 @@
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used
 //! again.
 
+mod spans;
+
+pub(crate) use spans::{Span, pack, unpack};
+
 use crate::message::NewMessage;
 use bytes::Bytes;
 use outrigger_kernel::{StorageName, Wall, logical::HybridStamp};
@@ -551,60 +555,6 @@ pub(crate) struct Cursor {
     /// Whether the group is new, and has yet to copy the parked messages of others; see `dispatch/inheritance.rs`.
     #[prost(bool, tag = "6")]
     pub(crate) inherits: bool,
-}
-
-/// An inclusive range of stamps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
-    pub(crate) first: Stamp,
-    pub(crate) last: Stamp,
-}
-
-impl Span {
-    /// One message.
-    pub(crate) fn of(stamp: Stamp) -> Self {
-        Self { first: stamp, last: stamp }
-    }
-}
-
-/// The stored form of `spans`, which lie above `floor`, sorted and disjoint.
-pub(crate) fn pack(floor: Stamp, spans: impl Iterator<Item = Span>) -> Vec<u64> {
-    let mut packed = Vec::new();
-    let mut before = floor.revision;
-    for span in spans {
-        for stamp in [span.first, span.last] {
-            packed.push(stamp.revision - before);
-            packed.push(stamp.index.into());
-            before = stamp.revision;
-        }
-    }
-    packed
-}
-
-/// The inverse of [`pack`].
-pub(crate) fn unpack(floor: Stamp, packed: &[u64]) -> Result<Vec<Span>, Corrupt> {
-    let (numbers, rest) = packed.as_chunks::<4>();
-    if !rest.is_empty() {
-        return Err(Corrupt("a run is cut short"));
-    }
-    let mut before = floor;
-    let mut next = |revisions: u64, index: u64, strictly: bool| {
-        let revision = before
-            .revision
-            .checked_add(revisions)
-            .ok_or(Corrupt("the revision of a run overflows"))?;
-        let index = u16::try_from(index).map_err(|_| Corrupt("an index is out of range"))?;
-        let stamp = Stamp { revision, index };
-        if stamp < before || (strictly && stamp == before) {
-            return Err(Corrupt("runs out of order"));
-        }
-        before = stamp;
-        Ok(stamp)
-    };
-    numbers
-        .iter()
-        .map(|&[a, b, c, d]| Ok(Span { first: next(a, b, true)?, last: next(c, d, false)? }))
-        .collect()
 }
 
 /// Which process dispatches to a group. The revision of this record is a condition of every commit of the dispatcher.

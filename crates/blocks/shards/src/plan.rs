@@ -124,8 +124,7 @@ impl Units {
                     surplus > 0.0 && lack >= unit.cost
                 };
                 if shards[from].weight == 0 || !is_fair && unit.cost > 0.0 && helps {
-                    lacks[from] += unit.cost;
-                    lacks[to] -= unit.cost;
+                    (lacks[from], lacks[to]) = (lacks[from] + unit.cost, lacks[to] - unit.cost);
                     unit.shard.clone_from(&shards[to].name);
                 }
             }
