@@ -5,7 +5,7 @@ use outrigger_calls::{
     OutboundSettings, Registration,
 };
 use outrigger_events::{Broker, BrokerSettings, api::PubsubComponent};
-use outrigger_kernel::{TaskHandle, World};
+use outrigger_kernel::{StorageName, TaskHandle, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::Policy;
 use outrigger_resources::{Configuration, TopicScopes};
@@ -179,7 +179,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
     };
     let pubsub = |name: &str, scopes: TopicScopes| {
         let component = PubsubComponent {
-            app: String::new(),
+            app: StorageName::default(),
             name: name.into(),
             broker: Broker::open(space.clone(), name, BrokerSettings::default()).into(),
             scopes,

@@ -8,7 +8,7 @@ use outrigger_events::{
     Broker, BrokerSettings, Consumer, Delivery, Relay, SubscribeOptions, SubscriptionHandle,
     Verdict, api::PubsubComponent,
 };
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_server::{ComponentPolicy, Components};
 use outrigger_state::{
@@ -90,7 +90,7 @@ async fn node(
         None
     };
     let pubsub = outrigger_events::api::PubsubComponent {
-        app: String::new(),
+        app: StorageName::default(),
         name: "pubsub".into(),
         broker: Arc::clone(&broker).into(),
         scopes: components.of::<PubsubComponent>()["pubsub"].scopes.clone(),

@@ -7,7 +7,7 @@ use outrigger_command::{
     output::OutputArgs,
 };
 use outrigger_coordination::{RegisteredProcess, Registry};
-use outrigger_kernel::AppName;
+use outrigger_kernel::{AppName, StorageName};
 use outrigger_keyspace::Space;
 use outrigger_node::left_out::store_database;
 use outrigger_settings::{data_dir, flags::Flags, node::StoreDatabase};
@@ -169,7 +169,7 @@ pub(super) async fn audit(space: &Space, operation: &str, context: &Context) {
     outrigger_console::record_action(
         space,
         &format!("user {user}"),
-        String::new(),
+        StorageName::default(),
         operation,
         request,
     )
