@@ -73,7 +73,7 @@ impl Rows {
     }
 
     fn ownership(&self, entry: &Entry) -> Ownership {
-        let ownership = StoredRow::new(&entry.key, &entry.value.bytes).and_then(|row| {
+        let known = StoredRow::new(&entry.key, &entry.value.bytes).and_then(|row| {
             let Some(block) = self.block_of(row.table) else { return Ok(of_runtime(entry)) };
             match block.roles().storage {
                 Some(storage) => storage.ownership(row),
@@ -81,7 +81,7 @@ impl Rows {
             }
         });
         // A bound host can write any bytes, and they count for its quota all the same.
-        ownership.unwrap_or_else(|_| Ownership::new("damaged", String::new(), Owner::Anyone))
+        known.unwrap_or_else(|_| Ownership::new("damaged", String::new(), Owner::Anyone))
     }
 }
 

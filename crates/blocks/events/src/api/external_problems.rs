@@ -4,7 +4,7 @@
 use super::{PubsubComponent, Subscriptions, problems::LATE_AFTER};
 use crate::{
     AnyBroker,
-    external::held::{HeldMessage, HeldState},
+    external::held::{Held, HeldState},
     survey::FAILURES_MIN,
 };
 use outrigger_kernel::{StorageName, Wall};
@@ -72,7 +72,7 @@ pub(crate) fn of_broker(
 ) -> Vec<ListedProblem> {
     let AnyBroker::External(external) = broker else { return Vec::new() };
     let mut lagging = BTreeSet::new();
-    external.held.select(|HeldMessage { subscriber, id, since, state }| {
+    external.held.select(|Held { subscriber, id, since, state }| {
         let topic = &subscriber.options.topic;
         let group = &subscriber.options.group;
         let event = || format!("the event {id} of {name}/{topic}");

@@ -3,7 +3,7 @@
 use super::{
     deduplication::send_new,
     driver::{Driver, DriverStart},
-    held::HeldMessage,
+    held::Held,
     served_groups::ServedGroups,
 };
 use crate::{
@@ -45,7 +45,7 @@ pub struct External {
     settings: Arc<str>,
     pub(crate) stored: Option<Arc<StoreFeatures>>,
     pub(super) groups: ServedGroups,
-    pub(crate) held: Tracker<HeldMessage>,
+    pub(crate) held: Tracker<Held>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) stalls: Arc<Stalls>,
 }
@@ -427,9 +427,9 @@ impl External {
             if options.dead_letter_topic.is_none() && self.broker.retries_for_ever() {
                 options.retry.max_retries = None;
             }
-            let dedicated = self.broker.for_options(&options);
-            let dedicated = dedicated.map_err(|error| SubscribeError::External(error.to_string()))?;
-            let broker = dedicated.as_ref().unwrap_or(&self.broker);
+            let own = self.broker.for_options(&options);
+            let own = own.map_err(|error| SubscribeError::External(error.to_string()))?;
+            let broker = own.as_ref().unwrap_or(&self.broker);
             let world = &self.world;
             if let Some(batch) = &mut options.batch
                 && let Some(wait_max) = broker.batch_wait_max(batch.max_messages)

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// A message that a subscription holds.
-pub(crate) struct HeldMessage {
+pub(crate) struct Held {
     pub(crate) subscriber: Arc<Subscriber>,
     pub(crate) id: Arc<str>,
     /// Since when it has been due, or when it first failed.
@@ -31,7 +31,7 @@ pub(crate) enum HeldState {
     Reading(Weak<dyn Reader>),
 }
 
-impl fmt::Debug for HeldMessage {
+impl fmt::Debug for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Held({})", self.id)
     }

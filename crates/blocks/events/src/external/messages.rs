@@ -15,7 +15,7 @@
 //! again. Deliveries in flight continue; their messages are recognised by id when they are read again, and not
 //! delivered twice.
 
-use super::held::HeldMessage;
+use super::held::Held;
 use crate::{
     connector::{Receipt, Received},
     dead_letter::Cause,
@@ -42,7 +42,7 @@ pub(super) struct Item {
     /// How many attempts failed so far.
     pub(super) failed: u32,
     /// When it first failed since the current reader has read it, and its entry among the held messages.
-    pub(super) failure: Option<(Wall, Tracked<HeldMessage>)>,
+    pub(super) failure: Option<(Wall, Tracked<Held>)>,
     /// When its dead letter first failed to be published, since the current reader has read it.
     pub(super) dead_letter_failed_at: Option<Mono>,
     since: Mono,

@@ -109,16 +109,16 @@ impl ExternalBroker for PrefixedTopics {
         &self,
         metadata: &BTreeMap<String, String>,
     ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
-        let dedicated = self.broker.for_subscription(metadata)?;
-        Ok(dedicated.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
+        let own = self.broker.for_subscription(metadata)?;
+        Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
     }
 
     fn for_options(
         &self,
         options: &SubscribeOptions,
     ) -> Result<Option<Arc<dyn ExternalBroker>>, ConnectorError> {
-        let dedicated = self.broker.for_options(options)?;
-        Ok(dedicated.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
+        let own = self.broker.for_options(options)?;
+        Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
     }
 
     fn takes_back(&self, cause: Cause) -> bool {

@@ -75,7 +75,7 @@ struct Lane {
     /// Whether its messages in flight are slow, and parked.
     is_slow: bool,
     blocked: BTreeSet<Stamp>,
-    held: VecDeque<HeldMessage>,
+    held: VecDeque<Held>,
     /// In the order of the log.
     spilled: VecDeque<spilled::Spilled>,
     /// The number and bytes of held messages that are in memory.
@@ -83,7 +83,7 @@ struct Lane {
     in_memory_bytes: usize,
 }
 
-struct HeldMessage {
+struct Held {
     /// Without its value, if that is not in memory.
     message: Pending,
     in_memory: bool,
@@ -252,7 +252,7 @@ impl Lane {
         } else {
             message.value = Bytes::new();
         }
-        self.held.insert(at, HeldMessage { message, in_memory, bytes });
+        self.held.insert(at, Held { message, in_memory, bytes });
     }
 
     /// Takes the first message, if it is in memory and no earlier one is blocked; the error says what to do instead.

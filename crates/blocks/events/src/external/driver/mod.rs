@@ -8,7 +8,7 @@
 mod source;
 
 use super::{
-    held::{HeldMessage, HeldState},
+    held::{Held, HeldState},
     messages::{Item, Messages},
 };
 use crate::{
@@ -55,7 +55,7 @@ pub(super) struct DriverStart {
     pub(super) copies: Option<Copies>,
     /// Where the dead letters wait that the broker does not take.
     pub(super) outgoing: Option<Arc<Outgoing>>,
-    pub(super) held: Tracker<HeldMessage>,
+    pub(super) held: Tracker<Held>,
     pub(super) member: String,
     pub(super) reader: Arc<dyn Reader>,
     /// For delivery tasks to report their end.
@@ -71,9 +71,9 @@ pub(super) struct Driver {
     member: String,
     inbox: mpsc::UnboundedReceiver<Command>,
     /// The entries of first attempts in `held`, by the number of their delivery.
-    listed_deliveries: HashMap<u64, Tracked<HeldMessage>>,
+    listed_deliveries: HashMap<u64, Tracked<Held>>,
     /// The entry of the latest reader in `held`.
-    listed_reader: Option<Tracked<HeldMessage>>,
+    listed_reader: Option<Tracked<Held>>,
     reading: Running<Result<Vec<Received>, ConnectorError>>,
     settling: Running<Settled>,
     heartbeat: Running<Result<(), ConnectorError>>,
@@ -84,7 +84,7 @@ pub(super) struct Driver {
     /// Consecutive reader failures since the last successful read.
     failures: u32,
     /// Those failures, and their entry in `held`.
-    unread: Option<(Streak, Tracked<HeldMessage>)>,
+    unread: Option<(Streak, Tracked<Held>)>,
     /// Since when the consumer accepts no deliveries.
     idle_since: Option<Mono>,
     /// Whether a reader has failed that was not to leave its group, so that even a paused subscription reconnects.
@@ -354,14 +354,9 @@ impl Driver {
     }
 
     /// Lists the state of the subscription as a whole.
-    fn list_own(&self, state: HeldState) -> Tracked<HeldMessage> {
+    fn list_own(&self, state: HeldState) -> Tracked<Held> {
         let subscriber = Arc::clone(&self.source.subscriber);
-        self.source.held.add(HeldMessage {
-            subscriber,
-            id: Arc::default(),
-            since: self.started_at,
-            state,
-        })
+        self.source.held.add(Held { subscriber, id: Arc::default(), since: self.started_at, state })
     }
 
     /// Discards a failed reader, and schedules a reconnect.

@@ -8,7 +8,7 @@ use crate::{
     delivery::{History, ReadyMessages, Retry, Source, SourceMessage, Subscriber, Undeliverable},
     envelope::Envelope,
     external::{
-        held::{HeldMessage, HeldState},
+        held::{Held, HeldState},
         messages::{Item, Messages},
     },
     message::NewMessage,
@@ -60,7 +60,7 @@ pub(super) struct ReaderSource {
     pub(super) subscriber: Arc<Subscriber>,
     pub(super) copies: Option<Copies>,
     pub(super) outgoing: Option<Arc<Outgoing>>,
-    pub(super) held: Tracker<HeldMessage>,
+    pub(super) held: Tracker<Held>,
     pub(super) topic: Arc<str>,
     pub(super) messages: Messages,
     /// Tells the messages without an id from those that another driver has numbered.
@@ -190,10 +190,10 @@ impl Source for ReaderSource {
 }
 
 impl ReaderSource {
-    pub(super) fn list(&self, item: &Item, since: Wall, state: HeldState) -> Tracked<HeldMessage> {
+    pub(super) fn list(&self, item: &Item, since: Wall, state: HeldState) -> Tracked<Held> {
         let subscriber = Arc::clone(&self.subscriber);
         let id = Arc::clone(&item.id);
-        self.held.add(HeldMessage { subscriber, id, since, state })
+        self.held.add(Held { subscriber, id, since, state })
     }
 
     fn list_failure(&self, item: &mut Item, state: HeldState) {

@@ -1,6 +1,6 @@
 //! The spilled messages of lanes; see `ledger/spill.rs`. While a message is on its way out of memory or back, it blocks its lane.
 
-use super::{HeldMessage, Lane, Lanes, READ_AGAIN_BYTES_MAX, READ_AGAIN_MESSAGES_MAX, Turn};
+use super::{Held, Lane, Lanes, READ_AGAIN_BYTES_MAX, READ_AGAIN_MESSAGES_MAX, Turn};
 use crate::ledger::pending::{Key, Pending};
 use bytes::Bytes;
 use outrigger_keyspace::Stamp;
@@ -62,7 +62,7 @@ impl Lanes {
         let mut taken = Vec::new();
         let mut count = 0;
         let mut bytes = 0;
-        let mut is_wanted = |held: &HeldMessage| {
+        let mut is_wanted = |held: &Held| {
             let Pending { ordinal, deferred, .. } = held.message;
             let has_room = count < SPILL_MESSAGES_MAX && bytes < SPILL_BYTES_MAX;
             let is_wanted = has_room && ordinal.is_some() && deferred.is_none();
@@ -95,7 +95,7 @@ impl Lanes {
         message.value = Bytes::new();
         self.change(&key, |lane| {
             let at = lane.held.partition_point(|held| held.message.stamp < stamp);
-            lane.held.insert(at, HeldMessage { message, in_memory: false, bytes });
+            lane.held.insert(at, Held { message, in_memory: false, bytes });
         });
         self.unblock(&key, stamp)
     }
@@ -106,7 +106,7 @@ impl Lanes {
         for key in self.stalled.clone() {
             self.change(&key, |lane| {
                 let Some(&blocked) = lane.blocked.first() else { return };
-                let is_wanted = |HeldMessage { message, .. }: &HeldMessage| {
+                let is_wanted = |Held { message, .. }: &Held| {
                     message.ordinal.is_none() && message.failed == 0 && message.stamp > blocked
                 };
                 for held in lane.remove_held(is_wanted) {
@@ -171,10 +171,7 @@ impl Lane {
         self.spilled.insert(at, Spilled { revision: stamp.revision, index: stamp.index, bytes });
     }
 
-    fn remove_held(
-        &mut self,
-        is_wanted: impl FnMut(&HeldMessage) -> bool,
-    ) -> VecDeque<HeldMessage> {
+    fn remove_held(&mut self, is_wanted: impl FnMut(&Held) -> bool) -> VecDeque<Held> {
         let (removed, kept): (VecDeque<_>, _) =
             std::mem::take(&mut self.held).into_iter().partition(is_wanted);
         self.held = kept;
