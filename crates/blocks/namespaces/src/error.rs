@@ -142,6 +142,10 @@ impl From<NamespaceError> for Failure {
             }
             _ => ("OUTR-0048", Exit::Usage),
         };
-        error.remedy().into_iter().fold(Self::new(code, exit, error.to_string()), Self::help)
+        let failure = Self::new(code, exit, error.to_string());
+        match error.remedy() {
+            Some(remedy) => failure.help(remedy),
+            None => failure,
+        }
     }
 }

@@ -217,9 +217,10 @@ impl Plan {
                 *action = choice.action;
             }
         }
-        unused
-            .first()
-            .map_or(Ok(()), |choice| Err(NamespaceError::UnusedPattern(choice.pattern.clone())))
+        match unused.first() {
+            Some(choice) => Err(NamespaceError::UnusedPattern(choice.pattern.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Checks that it can be carried out.

@@ -10,7 +10,10 @@ const ASKED_EVERY: Duration = Duration::from_secs(30);
 impl Sharded {
     pub(crate) async fn check_keeps_keys(&self, shard: &str) -> Result<(), GetError> {
         let why = self.guarded(shard)?.evicts().await;
-        why.map_or(Ok(()), |why| Err(refused(format!("{shard} would lose keys: {why}"))))
+        match why {
+            Some(why) => Err(refused(format!("{shard} would lose keys: {why}"))),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn evicting(&self) -> BTreeMap<String, String> {

@@ -49,7 +49,7 @@ impl Prefix {
 
     /// `None` for a key that is not the app's, or that stays in its shard. Actors that are not placed may use a shard directly.
     pub(crate) fn placed<'a>(&self, stored: &'a str, places_actors: bool) -> Option<&'a str> {
-        self.shard_key(stored).or_else(|| places_actors.then(|| self.actor(stored)).flatten())
+        self.shard_key(stored).or_else(|| if places_actors { self.actor(stored) } else { None })
     }
 
     /// The same without actors.

@@ -195,7 +195,7 @@ impl Sharded {
             );
             return Err(ApplyError::Refused(Refusal::unsupported(why)));
         }
-        if let (true, Some((last, others))) = (is_atomic, changes.split_last()) {
+        if is_atomic && let Some((last, others)) = changes.split_last() {
             let last_key = self.shard_key(last.key());
             if let Some(other) = others
                 .iter()

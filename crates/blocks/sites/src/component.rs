@@ -217,11 +217,10 @@ impl Shared {
                     let what = format!("{store} is cut off from the site {}", peer.site);
                     let problem = ListedProblem::new(Severity::Error, "site-cut-off", &app, what)
                         .cause(cause);
-                    peer.last_contact
-                        .as_deref()
-                        .and_then(instant)
-                        .into_iter()
-                        .fold(problem, ListedProblem::since)
+                    match peer.last_contact.as_deref().and_then(instant) {
+                        Some(since) => problem.since(since),
+                        None => problem,
+                    }
                 }
                 (None, lag) if lag >= LAG_REPORTED => {
                     let what = format!(

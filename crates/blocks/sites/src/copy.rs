@@ -220,9 +220,10 @@ impl Site {
         copy: &Copying,
         (rows, last): (&[Row], Option<&Row>),
     ) -> Step<()> {
-        let (true, Some(theirs)) = (view.state.copy.as_ref() == Some(copy), &copy.merging) else {
+        if view.state.copy.as_ref() != Some(copy) {
             return Ok(());
-        };
+        }
+        let Some(theirs) = &copy.merging else { return Ok(()) };
         let origins = &view.origins();
         let is_union = Bug::MergeAsUnion.is_planted();
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
@@ -233,11 +234,10 @@ impl Site {
             let replaced = local.of(row).filter(|version| {
                 theirs.vector.covers(&version.origin) && !is_staged(version) && !is_union
             });
-            replaced
-                .map(|version| version.origin.id)
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|id| local.remove(row, id));
+            let replaced_ids: Vec<_> = replaced.map(|version| version.origin.id).collect();
+            for id in replaced_ids {
+                local.remove(row, id);
+            }
             let is_known = local.of(row).next().is_some();
             let new: Vec<_> =
                 staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();

@@ -275,11 +275,10 @@ impl Rows<'_> {
                 .of(&change.row)
                 .filter(|version| change.replaced.covers(&version.origin))
                 .map(|version| version.origin.id);
-            replaced
-                .chain([origin.id])
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|id| self.remove(&change.row, id));
+            let replaced_ids: Vec<_> = replaced.chain([origin.id]).collect();
+            for id in replaced_ids {
+                self.remove(&change.row, id);
+            }
             if let Some(content) = &change.content {
                 self.insert(&change.row, origin.clone(), content.clone());
             }

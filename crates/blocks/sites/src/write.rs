@@ -117,7 +117,9 @@ impl Site {
                 replaced: Vector::default(),
                 content: content.clone(),
             };
-            if let (true, Some(content)) = (row.is_counter(), &mut change.content) {
+            if row.is_counter()
+                && let Some(content) = &mut change.content
+            {
                 self.own_subtotal(
                     content,
                     live.iter().filter(|version| version.origin.id != view.id),

@@ -516,7 +516,7 @@ impl<'a> Topic<'a> {
         let baggage = trace.baggage.as_ref().and_then(|baggage| baggage.to_str().ok());
         let NewMessage { data, content_type, mut metadata, .. } = event;
         let is_event = envelope::is_content_type(&content_type, envelope::CONTENT_TYPE);
-        let event = is_event.then(|| Envelope::parse(&data).ok()).flatten();
+        let event = if is_event { Envelope::parse(&data).ok() } else { None };
         let mut delivery_options =
             self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?;
         delivery_options.removes =

@@ -266,7 +266,7 @@ impl Findings {
                         app_to_ask.map(StorageName::as_str),
                     ));
                 let since = (record.paused_at_ms > 0).then_some(Wall(record.paused_at_ms));
-                of_group.push(since.into_iter().fold(problem, ListedProblem::since));
+                of_group.push(dated(problem, since));
             } else {
                 of_group.extend(
                     lag.failing
@@ -293,7 +293,7 @@ impl Findings {
                 .cause(reason.unwrap_or(NOT_PASSED_ON))
                 .next("outrigger list")
                 .about("topic", topic);
-            problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
+            problems.push(dated(problem, lag.oldest));
         }
         for (app, component, lag) in &self.unsent {
             let what =
@@ -301,7 +301,7 @@ impl Findings {
             let problem = ListedProblem::new(Severity::Error, "delayed-events-lag", app, what)
                 .cause(NOT_PASSED_ON)
                 .next("outrigger list");
-            problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
+            problems.push(dated(problem, lag.oldest));
         }
         problems.extend(self.letters.iter().map(|(app, letters)| dead(readers, app, letters)));
         most_urgent(problems)
@@ -388,6 +388,13 @@ fn about(
     let problem = problem.about("pubsub", broker).about("topic", topic).about("group", group);
     match app_to_ask {
         Some(app) => problem.about("runtime", app.as_str()),
+        None => problem,
+    }
+}
+
+fn dated(problem: ListedProblem, since: Option<Wall>) -> ListedProblem {
+    match since {
+        Some(since) => problem.since(since),
         None => problem,
     }
 }

@@ -9,8 +9,8 @@ use outrigger_keyspace::{Level, Record, Snapshot, Space, StoreFault};
 use outrigger_work::{Row, Scan};
 
 impl Relay {
-    /// Whether `app_id` has an encrypted message that is not forwarded yet, and whose stored payload `is_wanted`. Only the outboxes of
-    /// the state stores whose names `is_searched` accepts are read.
+    /// Whether `app_id` has an encrypted message that is not forwarded yet, and whose stored payload `is_wanted`. Only the outboxes
+    /// of the state stores whose names `is_searched` accepts are read.
     ///
     /// # Errors
     /// When the store cannot be read.

@@ -303,9 +303,10 @@ fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = Stri
 fn check_registrations(index: &CatalogIndex, transaction: &Transaction) -> Result<(), CommitError> {
     let has_left =
         |name: &String| index.catalog.get(name).is_some_and(Namespace::has_left_common_range);
-    registered_namespaces(transaction)
-        .find(has_left)
-        .map_or(Ok(()), |name| Err(NamespaceError::Ignored(name).into_refusal()))
+    match registered_namespaces(transaction).find(has_left) {
+        Some(name) => Err(NamespaceError::Ignored(name).into_refusal()),
+        None => Ok(()),
+    }
 }
 
 fn over_quota(name: &str, quota: u64) -> CommitError {

@@ -306,7 +306,7 @@ impl Context {
             return Ok(verdicts);
         }
         let mut verdicts = verdicts.into_iter();
-        let verdict = |event| is_live(event).then(|| verdicts.next()).flatten();
+        let verdict = |event| if is_live(event) { verdicts.next() } else { None };
         Ok(events.iter().map(verdict).map(|sent| sent.unwrap_or(Verdict::Release)).collect())
     }
 

@@ -230,7 +230,7 @@ impl Reconciler {
             failed = !to_retry.is_empty();
         }
         let waits = !held_back && !self.handovers.is_empty();
-        let pause = failed.then_some(RETRY_PAUSE).or(waits.then_some(HANDOVER_PAUSE));
+        let pause = if failed { Some(RETRY_PAUSE) } else { waits.then_some(HANDOVER_PAUSE) };
         self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
         let reason = match waits {
             true => "the subscription that it replaces is finishing its deliveries",
