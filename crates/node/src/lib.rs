@@ -88,11 +88,8 @@ use outrigger_server::{
 };
 use outrigger_settings::{node::NodeSettings, ports::ReservedPorts};
 use outrigger_telemetry::traces::Exporters;
-use std::{
-    fmt,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, path::PathBuf, sync::{Arc, OnceLock}};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -192,7 +189,7 @@ impl Node {
     }
 
     fn sidecars(&self) -> MutexGuard<'_, Vec<Arc<Sidecar>>> {
-        self.sidecars.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sidecars.lock()
     }
 
     fn spawn_until_closed(

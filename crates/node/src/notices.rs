@@ -3,7 +3,7 @@
 use crate::Node;
 use outrigger_resources::Issue;
 use outrigger_telemetry::logging::NOTICE;
-use std::{collections::BTreeSet, sync::PoisonError};
+use std::collections::BTreeSet;
 
 /// A message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,12 +38,12 @@ impl Notice {
 impl Node {
     /// Queues notices until `print_notices` is called.
     pub fn notice(&self, notices: impl IntoIterator<Item = Notice>) {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(notices);
+        self.notices.lock().extend(notices);
     }
 
     /// Prints the notices that were not printed yet.
     pub fn print_notices(&self) {
-        let all = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+        let all = std::mem::take(&mut *self.notices.lock());
         // Apps that share a resource folder produce the same notices.
         let mut seen = BTreeSet::new();
         all.iter().filter(|notice| seen.insert(*notice)).for_each(Notice::log);

@@ -12,10 +12,7 @@ use outrigger_server::{
 };
 use outrigger_settings::node::DataLocation;
 use outrigger_state::{AnyStore, api::StateComponent};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, PoisonError},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The components as shown in the banner of `run`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,7 +124,7 @@ impl Node {
         else {
             return;
         };
-        let mut reported = self.reported_role.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported_role.lock();
         // During a takeover the holder is briefly unknown.
         if *reported == Some(role) || role == FolderRole::Shares(None) {
             return;

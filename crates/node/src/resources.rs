@@ -11,11 +11,8 @@ use outrigger_resources::{
     Body, Component, Configuration, Issue, Origin, Resource, Severity, codes,
 };
 use outrigger_settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings};
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, path::{Path, PathBuf}, sync::Arc};
 
 /// Folders that are looked for when none is named.
 const FOLDERS: [&str; 2] = ["resources", "components"];
@@ -98,7 +95,7 @@ impl Cache {
     }
 
     pub(super) fn read(&self, paths: &[PathBuf]) -> Arc<Loaded> {
-        let mut cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.read.lock();
         let read = || {
             Arc::new(match &self.feed {
                 Some(feed) => feed.complete(read_without_defaults(paths)),
@@ -111,7 +108,7 @@ impl Cache {
     }
 
     pub(super) fn clear(&self) {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.read.lock().clear();
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{Node, Notice};
 use outrigger_command::failure::Failure;
 use outrigger_policies::resolution::Resolution;
 use outrigger_resources::Configuration;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 impl Node {
     /// Applies the configured name resolution for apps of other hosts. If it is unchanged, cached results are kept.
@@ -15,7 +15,7 @@ impl Node {
             |configuration: &Arc<Configuration>| configuration.name_resolution.component.is_some();
         let chosen = configurations.into_iter().find(named).unwrap_or_default();
         let mut present =
-            self.name_resolution_in_use.lock().unwrap_or_else(PoisonError::into_inner);
+            self.name_resolution_in_use.lock();
         // A test runtime must not find the apps of other hosts.
         if *present == chosen.name_resolution || self.world.sandbox().is_some() {
             return Ok(());

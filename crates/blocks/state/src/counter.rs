@@ -21,11 +21,8 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault, Write};
 use outrigger_work::{Limit, Scan};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// A lifetime of zero would mean none.
@@ -338,7 +335,7 @@ impl Additions {
         let (answer, result) = oneshot::channel();
         let name = (Arc::clone(store), counter.key.clone());
         let is_first = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.lock();
             let is_first = !all.contains_key(&name);
             all.entry(name.clone()).or_default().push(Waiting {
                 counter: counter.clone(),
@@ -358,7 +355,7 @@ impl Additions {
     async fn write(self: Arc<Self>, name: Name) {
         loop {
             let batch = {
-                let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = self.0.lock();
                 let mut batch = all.get_mut(&name).map(std::mem::take).unwrap_or_default();
                 batch.retain(|it| !it.answer.is_closed());
                 if batch.is_empty() {

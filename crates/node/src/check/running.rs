@@ -11,10 +11,8 @@ use outrigger_server::{
     Host,
     problems::{self, ListedProblem, Reported},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{MutexGuard, PoisonError},
-};
+use parking_lot::MutexGuard;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The apps of a node, and the last findings about their files.
 #[derive(Default)]
@@ -110,7 +108,7 @@ impl Node {
     }
 
     fn watched(&self) -> MutexGuard<'_, Watched> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watched.lock()
     }
 }
 

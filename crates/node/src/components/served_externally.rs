@@ -13,13 +13,8 @@
 //! | `STORE secret "NAME"` | the secret has been read from a store of such a type |
 
 use outrigger_settings::node::DataLocation;
-use std::{
-    collections::BTreeSet,
-    fs::{self, OpenOptions},
-    io::Write,
-    path::PathBuf,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, fs::{self, OpenOptions}, io::Write, path::PathBuf};
 
 pub(super) const FILE: &str = "served-outside.txt";
 
@@ -50,7 +45,7 @@ impl ServedExternally {
 
     /// Whether the component `name` was served externally, by this process or an earlier one.
     pub(crate) fn knows(&self, name: &str) -> bool {
-        let here = self.here.lock().unwrap_or_else(PoisonError::into_inner);
+        let here = self.here.lock();
         here.contains(name) || self.read().lines().any(|line| line == name)
     }
 
@@ -63,7 +58,7 @@ impl ServedExternally {
         if self.knows(name) {
             return;
         }
-        self.here.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
+        self.here.lock().insert(name.to_owned());
         let (Some(file), false) = (&self.file, self.is_read_only) else { return };
         let opened = OpenOptions::new().create(true).append(true).open(file);
         // One write, so that lines of several processes do not mix.

@@ -8,16 +8,8 @@ use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
 use outrigger_kernel::{World, markers::Marker};
 use outrigger_keyspace::Space;
 use outrigger_settings::node::{IdentitySource, NodeSettings, StoreDatabase};
-use std::{
-    fs::DirBuilder,
-    os::unix::fs::DirBuilderExt,
-    path::Path,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt, path::Path, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 /// Delay after a failed attempt to claim the database.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
@@ -52,7 +44,7 @@ impl Engines {
             let world = Arc::clone(&world);
             let has_started = has_started.load(Ordering::Relaxed);
             let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
-            let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut wrong_seal = wrong_seal.lock();
             if seal.is_none() || *wrong_seal != seal {
                 let folder = own.clone();
                 let checks_seal = seal.is_some();

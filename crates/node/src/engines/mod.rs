@@ -50,14 +50,8 @@ use outrigger_settings::{
     node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},
     ports,
 };
-use std::{
-    collections::BTreeMap,
-    fs,
-    net::Ipv4Addr,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fs, net::Ipv4Addr, path::{Path, PathBuf}, sync::{Arc, OnceLock, Weak}, time::Duration};
 use tokio::runtime::Handle;
 
 /// The engines of a node.
@@ -190,7 +184,7 @@ impl Engines {
 
     pub(crate) fn held(&self) -> Held {
         let Some(Ok(durable)) = self.durable.get() else { return Held::default() };
-        durable.local.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        durable.local.lock().clone()
     }
 
     /// What serves the store to other hosts, if this process does.
@@ -370,19 +364,19 @@ impl Engines {
 
     /// The broker that other processes know by `name`, if it is open here.
     pub(super) fn shared_broker(&self, name: &str) -> Option<Arc<Broker>> {
-        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let opened = self.opened.lock();
         opened.brokers.get(&(Backend::Engine, name.to_owned())).cloned()
     }
 
     /// The key space that serves a component.
     pub(crate) fn space(&self, backend: Backend) -> Result<Space, Failure> {
-        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.lock();
         self.space_in(&mut opened, backend)
     }
 
     /// The broker called `name`; one per name, so that all apps of the process share its dispatchers.
     pub(crate) fn broker(&self, backend: Backend, name: &str) -> Result<Arc<Broker>, Failure> {
-        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.lock();
         let key = (backend, name.to_owned());
         if let Some(broker) = opened.brokers.get(&key) {
             return Ok(Arc::clone(broker));
@@ -418,14 +412,14 @@ impl Engines {
 
     /// Whether that broker is open.
     pub(crate) fn has_broker(&self, backend: Backend, name: &str) -> bool {
-        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let opened = self.opened.lock();
         opened.brokers.contains_key(&(backend, name.to_owned()))
     }
 
     /// Flushes pending writes and releases the folder.
     pub(crate) async fn close(&self, grace: Duration) {
         // They stay known while they close: a process that found none would take over groups with events in flight.
-        let opened = || self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let opened = || self.opened.lock();
         let brokers: Vec<_> = opened().brokers.values().cloned().collect();
         join_all(brokers.iter().map(|broker| broker.close(grace))).await;
         drop((brokers, std::mem::take(&mut *opened())));
@@ -522,7 +516,7 @@ fn open_folder(
         OpenError::InUse { .. } => Refused::InUse(Box::new(error)),
         _ => Refused::Failed(Box::new(error)),
     };
-    let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
+    let slot = || slot.lock();
     if settings.asks_for_node() || ClusterFile::exists(folder) {
         let runtime = cluster::Runtime {
             blocks: &BLOCKS,

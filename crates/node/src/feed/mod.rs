@@ -29,12 +29,8 @@ use outrigger_resources::{
 };
 use outrigger_server::Components;
 use outrigger_settings::{app::AppSettings, feed::FeedSettings};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeMap, BTreeSet}, fmt, path::Path, sync::{Arc, atomic::AtomicBool}};
 use tokio::sync::watch;
 
 /// The kind in the key of a default component, which has no files.
@@ -304,7 +300,7 @@ impl Feed {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

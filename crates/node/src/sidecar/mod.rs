@@ -16,10 +16,8 @@ use outrigger_keyspace::{Hold, Space};
 use outrigger_resources::Head;
 use outrigger_server::{Host, problems::Reported};
 use outrigger_settings::app::AppSettings;
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, sync::Arc};
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -136,7 +134,7 @@ impl Sidecar {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

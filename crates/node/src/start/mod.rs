@@ -16,7 +16,8 @@ use outrigger_settings::{
     ports::{self, ReservedPorts, WhenTaken},
 };
 use outrigger_telemetry::traces::Exporters;
-use std::sync::{Arc, Mutex, OnceLock};
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

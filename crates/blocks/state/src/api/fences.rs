@@ -14,10 +14,8 @@ use outrigger_server::{
     http::{Exchange, Query},
     names,
 };
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 
 /// The letters of `ifFence`, `If-Fence` and `if_fence`.
 const NAME: &str = "iffence";
@@ -56,7 +54,7 @@ impl MetadataFences {
             };
             return if is_slip { Err(misspelt(name, "ifFence")) } else { Ok(()) };
         }
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.contains_key(value) {
             return Ok(());
         }
@@ -68,7 +66,7 @@ impl MetadataFences {
     }
 
     pub(super) fn all(&self) -> Vec<Fence> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        self.0.lock().values().cloned().collect()
     }
 }
 

@@ -2,10 +2,8 @@
 
 use crate::hot_keys::HotKeys;
 use outrigger_server::Host;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The hottest keys of each store of an app.
 #[derive(Default)]
@@ -18,7 +16,7 @@ pub(super) fn count_uses<'k>(
     keys: impl Iterator<Item = &'k str>,
     is_write: bool,
 ) {
-    let Ok(mut all) = host.part().get_or_init(Heat::default).0.try_lock() else { return };
+    let Some(mut all) = host.part().get_or_init(Heat::default).0.try_lock() else { return };
     let hot = all.entry(Arc::clone(store)).or_default();
     let now = host.world.mono();
     keys.for_each(|key| hot.count(key, is_write, now));
@@ -27,13 +25,13 @@ pub(super) fn count_uses<'k>(
 /// The hottest physical keys of `store`, each with its reads and writes.
 pub(super) fn ranking(host: &Host, store: &str) -> Vec<(String, [u64; 2])> {
     let Heat(stores) = host.part().get_or_init(Heat::default);
-    let mut all = stores.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = stores.lock();
     all.get_mut(store).map(|hot| hot.ranking(host.world.mono())).unwrap_or_default()
 }
 
 /// Drops the counts of keys, which outlast the keys themselves.
 pub(crate) fn forget_hot_keys(host: &Host) {
     if let Some(Heat(stores)) = host.part().get() {
-        stores.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        stores.lock().clear();
     }
 }

@@ -2,7 +2,7 @@
 
 use super::StateComponent;
 use crate::{KeyPrefix, metrics};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, whole_millis};
 use outrigger_server::{
     Host,
     observation::{EdgeKind, Observation, Outcome},
@@ -37,7 +37,7 @@ pub(super) fn record(
         ..Observation::new(EdgeKind::State, ("", name), took, outcome)
     });
     if trace.context.sampled {
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        let took_ms = whole_millis(took);
         host.telemetry.span(FinishedSpan {
             name: format!("{operation} {name}").into(),
             kind: SpanKind::Client,

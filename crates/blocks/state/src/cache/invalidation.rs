@@ -6,11 +6,7 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::{Durability, Level, Record, Stamp, StoreFault, Write};
 use outrigger_work::{RETRY_DELAY, Scan};
-use std::{
-    convert::Infallible,
-    sync::{Arc, PoisonError, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{convert::Infallible, sync::{Arc, atomic::Ordering::SeqCst}, time::Duration};
 
 /// How long the log keeps an entry. A cache that has not read it for half as long evicts everything.
 const KEPT: Duration = Duration::from_secs(60);
@@ -138,7 +134,7 @@ impl Cache {
     }
 
     fn log_later(self: &Arc<Self>, keys: Vec<String>) {
-        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unlogged = self.unlogged.lock();
         let has_task = unlogged.is_some();
         let all = unlogged.get_or_insert_default();
         all.extend(keys);
@@ -152,7 +148,7 @@ impl Cache {
     async fn log_all(self: Arc<Self>) {
         loop {
             let keys = {
-                let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut unlogged = self.unlogged.lock();
                 let Some(keys) = unlogged.take().filter(|keys| !keys.is_empty()) else { return };
                 *unlogged = Some(Vec::new());
                 if keys.len() < UNLOGGED_MAX { keys } else { Vec::new() }

@@ -38,14 +38,8 @@ use outrigger_resilience::cache::{
     Early, Loaded, Missed, ReadThrough, ReadThroughSettings, StoreBounds,
 };
 use outrigger_work::planted::Bug;
-use std::{
-    fmt,
-    sync::{
-        Arc, Mutex, PoisonError, RwLock,
-        atomic::{AtomicU64, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use parking_lot::{Mutex, RwLock};
+use std::{fmt, sync::{Arc, atomic::{AtomicU64, Ordering::SeqCst}}, time::Duration};
 use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -315,11 +309,11 @@ impl Cache {
     }
 
     fn evict_all(&self) {
-        *self.entries.write().unwrap_or_else(PoisonError::into_inner) = empty(&self.settings);
+        *self.entries.write() = empty(&self.settings);
     }
 
     fn entries(&self) -> Entries {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.entries.read().clone()
     }
 
     fn world(&self) -> &dyn World {

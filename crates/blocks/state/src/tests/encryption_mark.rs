@@ -7,7 +7,8 @@ use crate::{
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::StoreFault;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 fn keys() -> Encryption {
     Encryption { primary: EncryptionKey::from_hex("k", &"ab".repeat(16)), ..Encryption::default() }
@@ -49,7 +50,7 @@ impl ExternalStore for Down {
         down()
     }
     fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
     fn capabilities(&self) -> &'static [&'static str] {
         &[]
@@ -106,7 +107,7 @@ async fn a_store_that_is_down_is_asked_again_and_one_shard_is_enough() {
     }
 
     let shards = vec![AnyStore::External(Arc::new(Down::default())), shard.into()];
-    *store.0.lock().unwrap() = Some(shards);
+    *store.0.lock() = Some(shards);
     with_keys.before_write(deadline).await.unwrap();
     assert_eq!(with_keys.unset_key(), None);
     assert!(matches!(without_keys.before_write(deadline).await, Err(ApplyError::Refused(_))));

@@ -44,12 +44,8 @@ use outrigger_kernel::{Mono, Wall, World};
 use outrigger_keyspace::Space;
 use outrigger_work::{Limit, Streak};
 use record::Record;
-use std::{
-    collections::{BTreeSet, VecDeque},
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::{BTreeSet, VecDeque}, fmt, sync::Arc, time::Duration};
 use tokio::sync::{Notify, OnceCell, SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -281,7 +277,7 @@ impl Shared {
     }
 
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock()
     }
 
     /// Has the store scanned after `time` at the latest.

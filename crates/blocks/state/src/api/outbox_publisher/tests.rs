@@ -11,13 +11,8 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, StoreFault, memory::Memory};
 use outrigger_sim::SimWorld;
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
 
 /// The store and the broker that all instances share.
 struct Systems {
@@ -102,15 +97,15 @@ impl ExternalBroker for Link {
             let Systems { world, latency, refused, published, .. } = &*self.systems;
             world.sleep(*latency).await;
             self.store().await;
-            if messages.iter().any(|one| one.data == *refused.lock().unwrap()) {
+            if messages.iter().any(|one| one.data == *refused.lock()) {
                 return Err(PublishError::External("it is too large".to_owned()));
             }
-            let failing = *self.systems.failing.lock().unwrap();
+            let failing = *self.systems.failing.lock();
             if messages.iter().any(|one| one.data.starts_with(failing.as_bytes())) {
                 return Err(PublishError::Status { code: 2, why: "it has failed".to_owned() });
             }
             let text = |one: NewMessage| self.label.clone() + str::from_utf8(&one.data).unwrap();
-            published.lock().unwrap().extend(messages.into_iter().map(text));
+            published.lock().extend(messages.into_iter().map(text));
             Ok(())
         })
     }
@@ -162,7 +157,7 @@ impl Systems {
         let to = (broker, name.to_owned());
         (
             OutboxPublisher::start(
-                (Arc::clone(&link) as _, self.encryption.lock().unwrap().clone()),
+                (Arc::clone(&link) as _, self.encryption.lock().clone()),
                 to,
                 (namespace, "app", name),
                 &KeyPrefix::Namespace,
@@ -197,7 +192,6 @@ impl Systems {
             self.store.apply(changes, due).await.map_err(|_| fault(http::StatusCode::CONFLICT))?;
             self.committed
                 .lock()
-                .unwrap()
                 .extend(events.iter().map(|it| String::from_utf8_lossy(&it.data).into_owned()));
             if is_answered { Ok(()) } else { Err(fault(http::StatusCode::GATEWAY_TIMEOUT)) }
         };
@@ -209,7 +203,7 @@ impl Systems {
     /// What is published after `seconds` more.
     async fn after(&self, seconds: u64) -> Vec<String> {
         self.world.sleep(Duration::from_secs(seconds)).await;
-        self.published.lock().unwrap().clone()
+        self.published.lock().clone()
     }
 }
 
@@ -287,7 +281,7 @@ async fn an_unanswered_transaction_is_found_and_a_refused_event_delays_only_its_
     systems.after(60).await;
     systems.commit(&publisher, ("", "unanswered"), false).await;
     assert_eq!(systems.after(6).await, ["unanswered"]);
-    *systems.refused.lock().unwrap() = "bad";
+    *systems.refused.lock() = "bad";
     for event in [("k", "bad"), ("k", "behind"), ("j", "other")] {
         systems.commit(&publisher, event, true).await;
     }
@@ -295,7 +289,7 @@ async fn an_unanswered_transaction_is_found_and_a_refused_event_delays_only_its_
     let (since, cause) = publisher.trouble().unwrap();
     assert_eq!(systems.world.wall().since(since).as_secs(), 100);
     assert!(cause.contains("it is too large"), "{cause}");
-    *systems.refused.lock().unwrap() = "nothing";
+    *systems.refused.lock() = "nothing";
     assert_eq!(systems.after(31).await, ["unanswered", "other", "bad", "behind"]);
     assert_eq!(publisher.trouble(), None);
 }
@@ -306,7 +300,7 @@ async fn an_event_that_fails_without_a_reason_delays_only_its_key_also_when_a_sc
         let systems = Systems::new(0);
         let (publisher, _) = systems.start(true);
         systems.after(60).await;
-        *systems.failing.lock().unwrap() = "bad";
+        *systems.failing.lock() = "bad";
         // The bad event ends a full batch of the scan.
         let mut texts = Vec::from_iter((0..99).map(|number| number.to_string()));
         for text in &texts {
@@ -318,7 +312,7 @@ async fn an_event_that_fails_without_a_reason_delays_only_its_key_also_when_a_sc
         texts.push("other".to_owned());
         assert_eq!(systems.after(60).await, texts, "{key:?}, {is_answered}");
         assert!(publisher.trouble().unwrap().1.contains("it has failed"));
-        *systems.failing.lock().unwrap() = "nothing";
+        *systems.failing.lock() = "nothing";
         texts.push("bad".to_owned());
         assert_eq!(systems.after(31).await, texts);
     }
@@ -328,13 +322,13 @@ async fn an_event_that_fails_without_a_reason_delays_only_its_key_also_when_a_sc
 async fn an_outage_that_gives_no_reason_keeps_the_order() {
     let systems = Systems::new(0);
     let (publisher, _) = systems.start(true);
-    *systems.failing.lock().unwrap() = "";
+    *systems.failing.lock() = "";
     let texts = Vec::from_iter((0..300).map(|number| number.to_string()));
     for text in &texts {
         systems.commit(&publisher, ("", text), true).await;
         systems.after(1).await;
     }
-    *systems.failing.lock().unwrap() = "nothing";
+    *systems.failing.lock() = "nothing";
     assert_eq!(systems.after(5).await, texts);
 }
 
@@ -424,19 +418,19 @@ async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
     let key = |name: &str| EncryptionKey::from_hex(name, &name.repeat(32));
     let start = |primary, secondary| {
         let encryption = Encryption { primary, secondary, is_external: true };
-        *systems.encryption.lock().unwrap() = encryption;
+        *systems.encryption.lock() = encryption;
         systems.start(true).0
     };
     // One of two events is refused, so the record is written again.
     let first = start(key("a"), None);
-    *systems.refused.lock().unwrap() = "late";
+    *systems.refused.lock() = "late";
     let event = |text: &'static str| NewMessage { data: text.into(), ..Default::default() };
     systems.commit_all(&first, &[event("early"), event("late")], true).await;
     assert_eq!(systems.after(5).await, ["early"]);
     first.close().await;
     let waiting = systems.store.list("", None, 10).await.unwrap().entries;
     assert!(waiting.iter().any(|entry| entry.item.data.ends_with(b"||a")), "{waiting:?}");
-    *systems.refused.lock().unwrap() = "nothing";
+    *systems.refused.lock() = "nothing";
 
     let second = start(key("b"), None);
     systems.commit(&second, ("", "own"), false).await;
@@ -483,7 +477,7 @@ async fn instances_publish_a_key_in_commit_order_and_leave_nothing_behind() {
         assert!(systems.after(4).await.contains(&"other".to_owned()));
         let mut published = systems.after(120).await;
         published.retain(|text| text != "other");
-        assert_eq!(published, systems.committed.lock().unwrap()[..60]);
+        assert_eq!(published, systems.committed.lock()[..60]);
         assert_eq!(
             systems.store.list("", None, 10).await.unwrap().entries.len(),
             1,
@@ -507,13 +501,13 @@ async fn an_outbox_is_unattended_only_if_its_publisher_may_have_left_events() {
     };
 
     let (failing, _) = start();
-    *systems.refused.lock().unwrap() = "paid";
+    *systems.refused.lock() = "paid";
     systems.commit(&failing, ("k", "paid"), true).await;
     assert_eq!(unattended_after(1).await, 0);
     failing.close().await;
     assert_eq!(unattended_after(0).await, 1);
 
-    *systems.refused.lock().unwrap() = "nothing";
+    *systems.refused.lock() = "nothing";
     let (idle, _) = start();
     for _ in 0..100 {
         assert_eq!(unattended_after(31).await, 0);
@@ -542,7 +536,7 @@ async fn events_that_one_of_two_stopping_publishers_leaves_count_if_they_can_be_
         idle.register_in(space);
         failing.register_in(space);
         systems.world.sleep(Duration::from_secs(100)).await;
-        *systems.refused.lock().unwrap() = "paid";
+        *systems.refused.lock() = "paid";
         systems.commit(&failing, ("k", "paid"), true).await;
         systems.world.sleep(Duration::from_secs(1)).await;
         failing.close().await;
@@ -563,14 +557,14 @@ async fn events_that_another_publisher_has_taken_over_no_longer_count() {
     }
     // By then, the periodic writes of the row are ten minutes apart.
     systems.after(1_300).await;
-    *systems.refused.lock().unwrap() = "paid";
+    *systems.refused.lock() = "paid";
     systems.commit(&failing, ("k", "paid"), true).await;
     systems.after(1).await;
     failing.close().await;
     systems.after(10).await;
     assert_eq!(unattended_outboxes(space, &app).await.unwrap(), 1);
 
-    *systems.refused.lock().unwrap() = "nothing";
+    *systems.refused.lock() = "nothing";
     assert_eq!(systems.after(40).await, ["paid"]);
     heir.close().await;
     last.close().await;
