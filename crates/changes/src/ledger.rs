@@ -173,7 +173,7 @@ impl Ledger<'_> {
     /// If that cannot be committed.
     pub async fn restore_defaults(&self, names: &[String]) -> Result<(), Unchecked> {
         let restore =
-            |history: &mut History| history.replaced_defaults.retain(|it| !names.contains(it));
+            |history: &mut History| history.replaced_defaults.retain(|name| !names.contains(name));
         self.update(&restore).await.map(drop)
     }
 
@@ -194,7 +194,7 @@ impl Ledger<'_> {
         }
         let open = self.0.open_queues(components).await;
         let own: BTreeSet<_> =
-            open.into_iter().filter_map(|it| queue_id(self.0.name, &it.queue)).collect();
+            open.into_iter().filter_map(|open| queue_id(self.0.name, &open.queue)).collect();
         usage.is_recorded &= usage.queues == own;
         usage.queues.extend(own.iter().cloned());
         for name in replacing {

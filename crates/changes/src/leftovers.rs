@@ -100,7 +100,9 @@ impl Listed {
                 vec![app.world.sleep(if is_idle { IDLE_INTERVAL } else { BUSY_INTERVAL })];
             for (step, backlog) in &left {
                 if due_since(step, backlog).is_some() {
-                    attempts.extend(app.blocks.queues().map(|it| it.pass_on(host, &backlog.queue)));
+                    attempts.extend(
+                        app.blocks.queues().map(|block| block.pass_on(host, &backlog.queue)),
+                    );
                 }
             }
             join_all(attempts).await;

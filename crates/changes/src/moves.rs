@@ -227,7 +227,7 @@ fn advise_copy(
     stage: Stage,
 ) -> Failure {
     let mut command = copy_command(&leaving.component.head.name, &leaving.app);
-    if change.is_some_and(|it| it.is_deletion) {
+    if change.is_some_and(|change| change.is_deletion) {
         command.push_str(" --prune");
     }
     let failure =

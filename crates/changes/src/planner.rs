@@ -133,7 +133,7 @@ pub fn plan(before: &Setup, wanted: &Setup, facts: &Facts) -> Plan {
     if !facts.allows_leftovers {
         steps.extend(facts.sagas.iter().map(|finding| fate_of_saga(finding, facts)));
     }
-    steps.extend(facts.moves.iter().map(|it| fate_of_move(it, facts)));
+    steps.extend(facts.moves.iter().map(|moving| fate_of_move(moving, facts)));
     steps.sort_by_key(|step| std::cmp::Reverse(step.rule.verdict()));
     Plan { steps }
 }
@@ -141,7 +141,7 @@ pub fn plan(before: &Setup, wanted: &Setup, facts: &Facts) -> Plan {
 fn change_of_component(name: &str, wanted: &Record, before: &Setup) -> Option<Step> {
     let former = before.records.get(name);
     let was_declared =
-        former.is_some_and(|it| !it.is_default) || before.replaced_defaults.contains(name);
+        former.is_some_and(|record| !record.is_default) || before.replaced_defaults.contains(name);
     if wanted.is_default && was_declared {
         return Some(Step::new(Rule::DefaultTakesOver, name, ""));
     }
@@ -150,8 +150,9 @@ fn change_of_component(name: &str, wanted: &Record, before: &Setup) -> Option<St
     };
     let has_other_type = former.type_name != wanted.type_name;
     let mut fixed = wanted.fixed.iter();
-    let redefined =
-        fixed.find(|(key, value)| former.fixed.get(*key).is_some_and(|it| it != *value));
+    let redefined = fixed.find(|(key, value)| {
+        former.fixed.get(*key).is_some_and(|former_value| former_value != *value)
+    });
     if !has_other_type && let Some((entry, _)) = redefined {
         return Some(Step::new(Rule::QueueRedefined, name, entry));
     }
@@ -227,12 +228,12 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
 
 /// Whether a new component has the database of the component `name`.
 fn is_renamed(name: &str, before: &Setup, wanted: &Setup) -> bool {
-    let Some(place) = before.records.get(name).and_then(|it| it.place.as_ref()) else {
+    let Some(place) = before.records.get(name).and_then(|record| record.place.as_ref()) else {
         return false;
     };
     wanted.records.iter().any(|(other, record)| {
         !before.records.contains_key(other)
-            && record.place.as_ref().is_some_and(|it| it.is_same_database(place))
+            && record.place.as_ref().is_some_and(|other_place| other_place.is_same_database(place))
     })
 }
 

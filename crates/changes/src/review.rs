@@ -82,9 +82,9 @@ pub(crate) fn merge_searches(first: &[Backlog], second: &Found, began: Wall) -> 
     // What has been seen is gone only when a search says so.
     let is_unknown = |seen: &&Backlog| {
         !second.is_complete
-            || second.backlog.iter().any(|it| {
-                it.queue.name == seen.queue.name
-                    && matches!(it.work, Work::Unseen | Work::Unreachable)
+            || second.backlog.iter().any(|backlog| {
+                backlog.queue.name == seen.queue.name
+                    && matches!(backlog.work, Work::Unseen | Work::Unreachable)
             })
     };
     merged.extend(first.iter().filter(is_unknown).cloned());
@@ -183,7 +183,9 @@ async fn refused_writes(
         return Vec::new();
     }
     let mut found = app.search(components, Timeouts::of(FIRST_SEARCH)).await.backlog;
-    found.retain(|it| redirected.contains(&&it.queue.name) && before.owner_of(&it.queue).is_some());
+    found.retain(|backlog| {
+        redirected.contains(&&backlog.queue.name) && before.owner_of(&backlog.queue).is_some()
+    });
     found
 }
 
@@ -267,7 +269,7 @@ pub async fn accept(app: &App<'_>, plan: &Plan) -> Result<(), Unchecked> {
         ledger.forget_actor_store().await?;
     }
     // Pods without hot reload never leave a queue, so they cannot release it themselves.
-    let left = plan.steps.iter().filter(|it| it.rule == Rule::Released || app.allows_leftovers);
-    let ids: Vec<_> = left.filter_map(|it| queue_id(app.name, &it.backlog()?.queue)).collect();
+    let left = plan.steps.iter().filter(|step| step.rule == Rule::Released || app.allows_leftovers);
+    let ids: Vec<_> = left.filter_map(|step| queue_id(app.name, &step.backlog()?.queue)).collect();
     ledger.release(&ids).await
 }

@@ -28,7 +28,9 @@ impl Sagas<'_> {
     /// `None` if the store does not respond within `timeout`.
     pub(crate) async fn find(&self, app: &App<'_>, timeout: Duration) -> Option<Vec<SagaFinding>> {
         let Some(space) = &app.space else { return Some(Vec::new()) };
-        if app.allows_leftovers || self.wanted.workflows.iter().all(|it| self.is_loaded(it)) {
+        if app.allows_leftovers
+            || self.wanted.workflows.iter().all(|workflow| self.is_loaded(workflow))
+        {
             return Some(Vec::new());
         }
         let storage_name = app.name.storage_name();
@@ -38,7 +40,8 @@ impl Sagas<'_> {
         ));
         let deadline = Deadline::after(app.world, timeout);
         let (conflict, renames) = within(app.world, deadline, search).await.ok()?.ok()?;
-        let mut findings = Vec::from_iter(conflict.map(|it| SagaFinding::Conflict(it.to_string())));
+        let mut findings =
+            Vec::from_iter(conflict.map(|conflict| SagaFinding::Conflict(conflict.to_string())));
         for RenamedTrigger { former, name, hazard } in renames {
             let is_certain = !matches!(hazard, Hazard::Overlaps(_))
                 || self.reads_external_broker(&name)
@@ -57,7 +60,8 @@ impl Sagas<'_> {
 
     /// Whether this process runs `wanted` with the same consumer groups.
     fn is_loaded(&self, wanted: &WorkflowResource) -> bool {
-        let reply_topics = |it: &WorkflowResource| it.saga.as_ref().map(Definition::reply_topics);
+        let reply_topics =
+            |workflow: &WorkflowResource| workflow.saga.as_ref().map(Definition::reply_topics);
         self.loaded.iter().any(|loaded| {
             loaded.head.name == wanted.head.name
                 && loaded.head.annotations == wanted.head.annotations
@@ -68,7 +72,9 @@ impl Sagas<'_> {
 
     /// Whether the saga `name` may go on getting events while its new name is deployed.
     async fn is_busy(&self, app: &App<'_>, space: &Space, name: &str) -> bool {
-        if self.loaded.iter().all(|it| it.head.name != name) && !self.others.any_runs().await {
+        if self.loaded.iter().all(|workflow| workflow.head.name != name)
+            && !self.others.any_runs().await
+        {
             return false;
         }
         let storage_name = app.name.storage_name();
@@ -80,16 +86,16 @@ impl Sagas<'_> {
     /// A new group on an external broker may begin at the oldest event, however quiet the topic is.
     fn reads_external_broker(&self, name: &str) -> bool {
         let brokers = self.wanted.of::<PubsubComponent>();
-        let documents = self.wanted.workflows.iter().filter(|it| it.head.name == name);
-        documents.flat_map(|it| &it.triggers).any(|(_, trigger)| {
+        let documents = self.wanted.workflows.iter().filter(|workflow| workflow.head.name == name);
+        documents.flat_map(|workflow| &workflow.triggers).any(|(_, trigger)| {
             let Trigger::Topic { topic, .. } = trigger else { return false };
-            brokers.get(&topic.pubsub).is_some_and(|it| it.broker.is_external())
+            brokers.get(&topic.pubsub).is_some_and(|pubsub| pubsub.broker.is_external())
         })
     }
 }
 
 /// Whether `one` has a saga whose name `other` lacks.
 fn has_saga_beyond(one: &[WorkflowResource], other: &[WorkflowResource]) -> bool {
-    let mut sagas = one.iter().filter(|it| it.saga.is_some());
-    sagas.any(|saga| other.iter().all(|it| it.head.name != saga.head.name))
+    let mut sagas = one.iter().filter(|workflow| workflow.saga.is_some());
+    sagas.any(|saga| other.iter().all(|workflow| workflow.head.name != saga.head.name))
 }

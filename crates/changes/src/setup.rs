@@ -132,7 +132,9 @@ impl Setup {
         for component in &documents.declared {
             if !setup.records.contains_key(&component.head.name) {
                 setup.withdrawn.insert(component.head.name.clone());
-                setup.withdrawn_adoptions.extend(Adopts::written_in(component).map(|it| it.name));
+                setup
+                    .withdrawn_adoptions
+                    .extend(Adopts::written_in(component).map(|adopts| adopts.name));
             }
         }
         let of_actors = actor_store::among(components);
@@ -186,7 +188,8 @@ fn fixed_entries(
             continue;
         }
         for key in FIXED_IN_SUBSCRIPTION {
-            let entry = subscription.metadata.iter().find(|(it, _)| it.eq_ignore_ascii_case(key));
+            let entry =
+                subscription.metadata.iter().find(|(name, _)| name.eq_ignore_ascii_case(key));
             let place = format!("{key} of the subscription to {} on {name}", subscription.topic);
             fixed.insert(place, entry.map(|(_, value)| value.clone()));
         }

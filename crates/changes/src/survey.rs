@@ -118,7 +118,7 @@ impl App<'_> {
         let (setup, queues) = self.setup(components).await;
         let mut found = Found { setup, backlog: Vec::new(), is_complete: true };
         let Some(space) = &self.space else { return found };
-        let open = Vec::from_iter(queues.into_iter().map(|it| it.queue));
+        let open = Vec::from_iter(queues.into_iter().map(|open| open.queue));
         let search = Search {
             space,
             app: self.name,

@@ -61,7 +61,7 @@ impl Node {
             following.await;
             put_on_hold.cancel();
         });
-        if self.engines.shared().is_some_and(|it| it.missing().is_none()) {
+        if self.engines.shared().is_some_and(|shared| shared.missing().is_none()) {
             let deadline = Deadline::after(&*self.world, HOLD_KNOWN_WITHIN);
             within(&*self.world, deadline, started.cancelled()).await.unwrap_or_default();
         }
@@ -70,7 +70,7 @@ impl Node {
 
 impl StoreHolder for Engines {
     fn is_elsewhere(&self) -> bool {
-        self.shared().is_some_and(|it| !it.holds())
+        self.shared().is_some_and(|shared| !shared.holds())
     }
 
     fn local_engine(&self) -> Option<Arc<Local>> {

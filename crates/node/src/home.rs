@@ -41,13 +41,14 @@ pub(crate) struct Home {
 
 impl Home {
     pub(crate) fn new(namespaces: &[&str]) -> Arc<Self> {
-        let namespaces = namespaces.iter().map(|it| namespace_or_default(it).to_owned()).collect();
+        let namespaces =
+            namespaces.iter().map(|namespace| namespace_or_default(namespace).to_owned()).collect();
         Arc::new(Self { namespaces, ..Self::default() })
     }
 
     pub(crate) fn of_pod(pod: Arc<PodIdentity>) -> Arc<Self> {
         let home = Self { namespaces: [pod.bound_to.clone()].into(), ..Self::default() };
-        home.placement.send_modify(|it| it.bound_to = Some(pod.bound_to.clone()));
+        home.placement.send_modify(|placement| placement.bound_to = Some(pod.bound_to.clone()));
         Arc::new(Self { pod: Some(pod), ..home })
     }
 
@@ -69,10 +70,10 @@ impl Home {
 
     /// The part of `store` that its apps use.
     pub(crate) fn space_in(&self, store: Space) -> Space {
-        if self.namespaces.iter().all(|it| it == DEFAULT_NAMESPACE) {
+        if self.namespaces.iter().all(|namespace| namespace == DEFAULT_NAMESPACE) {
             return store;
         }
-        self.placement.send_modify(|it| it.isolation = Isolation::Unknown);
+        self.placement.send_modify(|placement| placement.isolation = Isolation::Unknown);
         self.view.get_or_init(|| Prefixed::pending(&store)).space()
     }
 
@@ -85,7 +86,7 @@ impl Home {
         let mut placement = self.placement.subscribe();
         tokio::select! {
             why = self.lost.wait() => Err(why.clone()),
-            _ = placement.wait_for(|it| it.isolation != Isolation::Unknown) => Ok(()),
+            _ = placement.wait_for(|placement| placement.isolation != Isolation::Unknown) => Ok(()),
         }
     }
 
@@ -98,8 +99,11 @@ impl Home {
         let mut changes =
             Vec::from_iter(self.namespaces.iter().map(|name| catalog::watch(store, name)));
         if is_remote && self.pod.is_none() {
-            changes
-                .extend(self.namespaces.iter().map(|it| catalog::watch(store, &pods::name_of(it))));
+            changes.extend(
+                self.namespaces
+                    .iter()
+                    .map(|namespace| catalog::watch(store, &pods::name_of(namespace))),
+            );
         }
         loop {
             let rows = self.read(store).await;
@@ -129,7 +133,7 @@ impl Home {
             border.neighbours = placement
                 .neighbours
                 .iter()
-                .map(|it| app_namespace(&it.namespace).to_owned())
+                .map(|neighbour| app_namespace(&neighbour.namespace).to_owned())
                 .collect();
             directory.set_border(border);
             self.placement.send_replace(placement);

@@ -89,7 +89,11 @@ use outrigger_server::{
 use outrigger_settings::{node::NodeSettings, ports::ReservedPorts};
 use outrigger_telemetry::traces::Exporters;
 use parking_lot::{Mutex, MutexGuard};
-use std::{fmt, path::PathBuf, sync::{Arc, OnceLock}};
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 

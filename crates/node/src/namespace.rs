@@ -48,7 +48,8 @@ impl Node {
         use outrigger_namespaces::tables::Namespace;
         use outrigger_server::scoping::{Scoping, Undecided};
 
-        let is_waiting = |it: &Arc<Scoping>| it.applies() == Err(Undecided::StoreUnreached);
+        let is_waiting =
+            |scoping: &Arc<Scoping>| scoping.applies() == Err(Undecided::StoreUnreached);
         if !host.components.load().of::<Scoping>().values().any(is_waiting) {
             return None;
         }
@@ -64,7 +65,7 @@ impl Node {
             COMMON => Isolation::Shared,
             _ => Isolation::Isolated { was_in_use: row.was_in_use },
         };
-        home.placement.send_modify(|it| it.isolation = isolation);
+        home.placement.send_modify(|placement| placement.isolation = isolation);
         Some(())
     }
 
@@ -117,10 +118,11 @@ impl Node {
     /// Warns of each app here whose id also runs in another namespace of the common range.
     pub(crate) fn notice_shared_ids(&self) {
         for host in self.local_hosts() {
-            let own = shared_ids(&host).into_iter().filter(|it| it.app == host.storage_name());
-            self.notice(own.map(|it| Notice {
+            let own =
+                shared_ids(&host).into_iter().filter(|shared| shared.app == host.storage_name());
+            self.notice(own.map(|shared| Notice {
                 code: Some("OUTR-0048"),
-                text: format!("{}. To keep them apart: {}", it.what, it.next),
+                text: format!("{}. To keep them apart: {}", shared.what, shared.next),
             }));
         }
     }

@@ -50,8 +50,9 @@ pub(crate) async fn any_runs_elsewhere(
     };
     let answers = FuturesUnordered::new();
     for process in Registry::new(space).processes().await? {
-        let mut apps = process.apps.iter().map(|it| storage_name(&it.namespace, &it.id));
-        if let Some(app) = apps.find(|it| counts(it)) {
+        let mut apps =
+            process.apps.iter().map(|hosted| storage_name(&hosted.namespace, &hosted.id));
+        if let Some(app) = apps.find(|app| counts(app)) {
             answers.push(responds(node, peers, process.instance.id.clone(), app, timeout));
         }
     }

@@ -194,13 +194,14 @@ fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
 fn sockets(node: &Node, sidecar: &Sidecar) -> BTreeMap<String, (PathBuf, u64)> {
     let components = sidecar.host().components.load();
     let left_out = components.left_out.keys().map(|(kind, _)| kind.as_str());
-    let replaceable = components.registered.iter().filter(|it| {
-        let link = components.of::<Plugged>().get(&it.name);
-        it.external
-            && is_late_addition(&it.type_name)
-            && link.is_none_or(|it| it.0.is_to_companion())
+    let replaceable = components.registered.iter().filter(|built| {
+        let link = components.of::<Plugged>().get(&built.name);
+        built.external
+            && is_late_addition(&built.type_name)
+            && link.is_none_or(|plugged| plugged.0.is_to_companion())
     });
-    let found = node.sockets.named(left_out.chain(replaceable.map(|it| it.type_name.as_str())));
+    let found =
+        node.sockets.named(left_out.chain(replaceable.map(|built| built.type_name.as_str())));
     found.into_iter().map(|(kind, socket)| (kind.to_owned(), socket)).collect()
 }
 
@@ -497,9 +498,9 @@ fn kind(body: &Body) -> &'static str {
         Body::Resiliency(_) => "resiliency",
         Body::HttpEndpoint(_) => "HTTP endpoint",
         Body::WorkflowAccessPolicy(_) => "workflow access policy",
-        Body::Workflow(it) if it.saga.is_some() => "saga",
+        Body::Workflow(workflow) if workflow.saga.is_some() => "saga",
         Body::Workflow(_) => "workflow",
-        Body::Gateway(it) => it.kind,
+        Body::Gateway(gateway) => gateway.kind,
         Body::Other(_) => "resource",
     }
 }

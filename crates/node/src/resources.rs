@@ -12,7 +12,11 @@ use outrigger_resources::{
 };
 use outrigger_settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, path::{Path, PathBuf}, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 /// Folders that are looked for when none is named.
 const FOLDERS: [&str; 2] = ["resources", "components"];
@@ -84,13 +88,13 @@ impl Cache {
     }
 
     pub(super) fn of(settings: &NodeSettings) -> Self {
-        let feed = settings.feed.as_ref().map(|it| Arc::new(Feed::new(it)));
+        let feed = settings.feed.as_ref().map(|feed| Arc::new(Feed::new(feed)));
         Self { feed, ..Self::new(settings.default_components) }
     }
 
     /// For a command without a node. In a pod that the controller serves, it sees what the sidecar sees.
     pub(super) fn of_command(environment: &Environment) -> Self {
-        let feed = FeedSettings::of_pod(environment).map(|it| Arc::new(Feed::new(&it)));
+        let feed = FeedSettings::of_pod(environment).map(|settings| Arc::new(Feed::new(&settings)));
         Self { feed, ..Self::new(true) }
     }
 
@@ -130,7 +134,7 @@ pub fn read(paths: &[PathBuf]) -> Loaded {
         || loaded.resources.iter().filter(|one| matches!(one.body, Body::Component(_)));
     let from_home = paths.len() == 1 && paths.first() == dapr_home("components").as_ref();
     // Other resources, such as policies, do not disable the defaults. Nor do the settings of workflows, which replace none.
-    let is_of_workflows = |one: &Resource| matches!(&one.body, Body::Component(it) if it.type_name.starts_with("workflow."));
+    let is_of_workflows = |one: &Resource| matches!(&one.body, Body::Component(component) if component.type_name.starts_with("workflow."));
     loaded.defaults = components().all(is_of_workflows);
     if loaded.defaults || from_home {
         let mut defaults = built_in(&DEFAULTS);
@@ -169,7 +173,9 @@ impl Loaded {
     /// The names of the default components, or of the others.
     pub(super) fn component_names(&self, defaults: bool) -> impl Iterator<Item = &str> {
         self.resources.iter().filter_map(move |one| match &one.body {
-            Body::Component(it) if is_default(it) == defaults => Some(&*it.head.name),
+            Body::Component(component) if is_default(component) == defaults => {
+                Some(&*component.head.name)
+            }
             _ => None,
         })
     }

@@ -14,8 +14,7 @@ impl Node {
         let named =
             |configuration: &Arc<Configuration>| configuration.name_resolution.component.is_some();
         let chosen = configurations.into_iter().find(named).unwrap_or_default();
-        let mut present =
-            self.name_resolution_in_use.lock();
+        let mut present = self.name_resolution_in_use.lock();
         // A test runtime must not find the apps of other hosts.
         if *present == chosen.name_resolution || self.world.sandbox().is_some() {
             return Ok(());
@@ -36,6 +35,6 @@ impl Node {
         for app in sidecars.iter().map(|one| one.settings()) {
             endpoints.retain(|(head, _)| head.applies_to(&app.id, Some(&app.namespace)));
         }
-        self.directory.set_endpoints(endpoints.into_iter().map(|(_, it)| it).collect());
+        self.directory.set_endpoints(endpoints.into_iter().map(|(_, endpoint)| endpoint).collect());
     }
 }

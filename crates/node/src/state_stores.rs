@@ -116,7 +116,9 @@ impl Node {
         }
         let loaded = self.resources.read(&app.resources);
         let all = loaded.components(&app.id, &app.namespace);
-        let Some(own) = all.iter().find(|it| it.head.name == name) else { return Ok(None) };
+        let Some(own) = all.iter().find(|component| component.head.name == name) else {
+            return Ok(None);
+        };
         for other in &all {
             let has_keys = other.metadata.iter().any(|entry| is_key_setting(&entry.name));
             if has_keys || !other.type_name.eq_ignore_ascii_case(&own.type_name) {
@@ -147,7 +149,7 @@ impl Node {
     /// The key space with the pending writes of caches, if the app's resources have a cache.
     pub fn space_of_caches(&self, app: &AppSettings) -> Result<Option<Space>, Failure> {
         let loaded = self.resources.read(&app.resources);
-        let has_cache = loaded.resources.iter().any(|it| is_cache(&it.body));
+        let has_cache = loaded.resources.iter().any(|resource| is_cache(&resource.body));
         has_cache.then(|| self.engines.space(Backend::Engine)).transpose()
     }
 
@@ -160,20 +162,24 @@ impl Node {
         store: &OpenStateStore,
     ) -> Result<bool, Failure> {
         let loaded = self.resources.read(&app.resources);
-        let heirs = Vec::from_iter(loaded.resources.iter().filter_map(|it| match &it.body {
-            Body::Component(it) if it.head.name == name && it.entry(Adopts::SETTING).is_some() => {
-                Some(it)
-            }
-            _ => None,
-        }));
+        let heirs =
+            Vec::from_iter(loaded.resources.iter().filter_map(|resource| match &resource.body {
+                Body::Component(resource)
+                    if resource.head.name == name && resource.entry(Adopts::SETTING).is_some() =>
+                {
+                    Some(resource)
+                }
+                _ => None,
+            }));
         let space = match &store.store {
             AnyStore::Embedded(store) => store.space().clone(),
             // Such a store needs no data folder, so none is opened.
             AnyStore::External(_) if heirs.is_empty() => return Ok(false),
             AnyStore::External(_) => self.engines.space(Backend::Engine)?,
         };
-        let is_own =
-            |outbox: &str| outbox == name || heirs.iter().any(|it| Adopts::answers_to(it, outbox));
+        let is_own = |outbox: &str| {
+            outbox == name || heirs.iter().any(|heir| Adopts::answers_to(heir, outbox))
+        };
         let needs_key = |payload: &[u8]| store.encryption.needs_secondary(payload);
         let found =
             Relay::has_encrypted(&space, &app.namespace, &app.id, &is_own, &needs_key).await;
@@ -190,24 +196,27 @@ impl Node {
         mut loaded: Loaded,
     ) -> Result<OpenStateStore, Failure> {
         let (configuration, _) = resources::configuration(self, app)?;
-        if loaded.resources.iter().any(|it| {
-            is_cache(&it.body) && matches!(&it.body, Body::Component(it) if it.head.name == name)
+        if loaded.resources.iter().any(|resource| {
+            is_cache(&resource.body)
+                && matches!(&resource.body, Body::Component(resource) if resource.head.name == name)
         }) {
             let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
             return Err(failure.help("name the store behind it"));
         }
-        if loaded.resources.iter().any(|it| {
-            matches!(&it.body, Body::Component(it) if it.head.name == name && it.type_name.eq_ignore_ascii_case("state.in-memory"))
+        if loaded.resources.iter().any(|resource| {
+            matches!(&resource.body, Body::Component(resource) if resource.head.name == name && resource.type_name.eq_ignore_ascii_case("state.in-memory"))
         }) {
             let what = format!("{name} is in the memory of its runtime, which a command cannot reach");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what));
         }
         let has_actors = actor_store(&loaded, app) == name;
-        let is_shard = loaded.resources.iter().any(|it| {
-            matches!(&it.body, Body::Component(it) if components::parts_of(it).iter().any(|it| it == name))
+        let is_shard = loaded.resources.iter().any(|resource| {
+            matches!(&resource.body, Body::Component(resource) if components::parts_of(resource).iter().any(|part| part == name))
         });
-        let shards = |it: &outrigger_resources::Resource| match &it.body {
-            Body::Component(it) if it.head.name == name => components::parts_of(it),
+        let shards = |resource: &outrigger_resources::Resource| match &resource.body {
+            Body::Component(resource) if resource.head.name == name => {
+                components::parts_of(resource)
+            }
             _ => Vec::new(),
         };
         let shards = loaded.resources.iter().flat_map(shards).collect::<Vec<_>>();
@@ -286,5 +295,5 @@ fn actor_store<'a>(loaded: &'a Loaded, app: &'a AppSettings) -> &'a str {
 }
 
 fn is_cache(body: &Body) -> bool {
-    matches!(body, Body::Component(it) if factory::is_cache(it))
+    matches!(body, Body::Component(component) if factory::is_cache(component))
 }

@@ -80,7 +80,8 @@ impl Lifecycle for StateBlock {
         let components = host.components.load();
         cached::start_all(host, &components);
         if let Some(space) = space(host) {
-            api::queues::publishers(&components).for_each(|(_, it)| it.register_in(space));
+            api::queues::publishers(&components)
+                .for_each(|(_, publisher)| publisher.register_in(space));
             drain::record_destinations(space, host, &components);
         }
         Box::pin(async {})
@@ -177,8 +178,11 @@ impl Scaling for StateBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(space) = space(host) else { return Ok(Vec::new()) };
-            let writes: u64 =
-                backlogs(Some(space), |it| it == app).await?.iter().map(|it| it.writes).sum();
+            let writes: u64 = backlogs(Some(space), |owner| owner == app)
+                .await?
+                .iter()
+                .map(|backlog| backlog.writes)
+                .sum();
             let outboxes = api::unattended_outboxes(space, app).await?;
             let kinds = [("writes", writes), ("outboxes", outboxes)];
             Ok(kinds.into_iter().filter(|(_, count)| *count > 0).collect())

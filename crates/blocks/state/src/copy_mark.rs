@@ -35,7 +35,7 @@ impl<'a> CopyMark<'a> {
     pub async fn location(&self) -> Result<Option<String>, ApplyError> {
         let found = read(self.store, &self.key).await?;
         let value = found.and_then(|item| serde_json::from_slice::<Value>(&item.data).ok());
-        Ok(value.and_then(|it| it["location"].as_str().map(str::to_owned)))
+        Ok(value.and_then(|mark| mark["location"].as_str().map(str::to_owned)))
     }
 
     /// Returns `false` if the store does not take such a key.

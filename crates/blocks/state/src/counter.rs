@@ -100,7 +100,7 @@ impl Tally {
             AnyStore::External(store) => (None, store.get_many(&Vec::from_iter(parts(key))).await?),
         };
         let ends_at = items.pop().flatten().and_then(|window| window.expires_at);
-        let etags = items.iter().map(|item| item.as_ref().map(|it| it.etag.clone())).collect();
+        let etags = items.iter().map(|item| item.as_ref().map(|item| item.etag.clone())).collect();
         let mut tally = Self {
             value: row,
             key: key.to_owned(),
@@ -112,7 +112,7 @@ impl Tally {
         let has_ended = ends_at.is_none() && store.has_counter_lifetimes();
         for (at, item) in items.into_iter().enumerate() {
             // A stripe can outlast its window by a moment.
-            let Some(item) = item.filter(|it| at > 0 || it.expires_at.is_none() || !has_ended)
+            let Some(item) = item.filter(|item| at > 0 || item.expires_at.is_none() || !has_ended)
             else {
                 continue;
             };
@@ -245,9 +245,9 @@ impl Store {
         let row = self.counter_row(name, key).map_err(GetError::Key)?;
         let keys = Vec::from_iter(parts(key).map(|part| self.region().key(&part)).chain([row]));
         let mut found = self.space().snapshot(Level::Linearizable).await?.get_many(&keys).await?;
-        let sum = found.pop().flatten().map(|it| COUNTERS.decode(it.bytes)).transpose()?;
-        let items = found.into_iter().map(|value| value.map_or(Ok(None), |it| self.item(it)));
-        Ok((sum.map(|it| it.0), items.collect::<Result<_, _>>()?))
+        let sum = found.pop().flatten().map(|value| COUNTERS.decode(value.bytes)).transpose()?;
+        let items = found.into_iter().map(|value| value.map_or(Ok(None), |value| self.item(value)));
+        Ok((sum.map(|sum| sum.0), items.collect::<Result<_, _>>()?))
     }
 
     /// The row of a counter, if its stripes would fit into the store too.
@@ -357,16 +357,16 @@ impl Additions {
             let batch = {
                 let mut all = self.0.lock();
                 let mut batch = all.get_mut(&name).map(std::mem::take).unwrap_or_default();
-                batch.retain(|it| !it.answer.is_closed());
+                batch.retain(|addition| !addition.answer.is_closed());
                 if batch.is_empty() {
                     all.remove(&name);
                 }
                 batch
             };
-            let Some(last) = batch.iter().max_by_key(|it| it.deadline) else { return };
-            let sum = batch.iter().fold(0, |sum: i64, it| sum.wrapping_add(it.delta));
+            let Some(last) = batch.iter().max_by_key(|addition| addition.deadline) else { return };
+            let sum = batch.iter().fold(0, |sum: i64, addition| sum.wrapping_add(addition.delta));
             let result = last.counter.add(sum, None, last.deadline).await;
-            batch.into_iter().for_each(|it| drop(it.answer.send(result.clone())));
+            batch.into_iter().for_each(|addition| drop(addition.answer.send(result.clone())));
         }
     }
 }

@@ -78,7 +78,8 @@ impl Encryption {
             *data = encrypted(key, data)?;
             if self.is_external {
                 // The system would parse a value of that type. It is also the type of a value that has none.
-                content_type.take_if(|it| it.to_ascii_lowercase().starts_with("application/json"));
+                content_type
+                    .take_if(|text| text.to_ascii_lowercase().starts_with("application/json"));
             } else {
                 content_type.get_or_insert_default().insert_str(0, MARK);
             }
@@ -95,8 +96,8 @@ impl Encryption {
             return Ok(item);
         }
         let data = self.decrypt_bytes(&item.data)?;
-        let content_type = item.content_type.as_deref().map(|it| it.trim_start_matches(MARK));
-        let content_type = content_type.filter(|it| !it.is_empty()).map(str::to_owned);
+        let content_type = item.content_type.as_deref().map(|text| text.trim_start_matches(MARK));
+        let content_type = content_type.filter(|text| !text.is_empty()).map(str::to_owned);
         Ok(Item { data, content_type, ..item })
     }
 
@@ -137,7 +138,7 @@ impl Encryption {
     }
 
     pub(crate) fn is_encrypted(&self, data: &[u8], content_type: Option<&str>) -> bool {
-        content_type.is_some_and(|it| it.starts_with(MARK))
+        content_type.is_some_and(|text| text.starts_with(MARK))
             || self.keys().any(|key| names_key(data, key))
             || self.keys().next().is_some() && split(data).is_some()
     }
@@ -148,7 +149,7 @@ pub(crate) fn split(data: &[u8]) -> Option<(&[u8], &str)> {
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
     let (text, rest) = data.split_at(data.iter().position(|byte| !is_base64(byte))?);
     let name =
-        rest.strip_prefix(SEPARATOR.as_bytes()).filter(|it| it.len() <= KEY_NAME_BYTES_MAX)?;
+        rest.strip_prefix(SEPARATOR.as_bytes()).filter(|name| name.len() <= KEY_NAME_BYTES_MAX)?;
     // A hexadecimal digest is Base64 too. Ciphertext is hexadecimal less than once in 10^18 times.
     let has_form = text.len() % 4 == 0
         && text.len() >= OVERHEAD_BYTES.div_ceil(3) * 4

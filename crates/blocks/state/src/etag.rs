@@ -19,7 +19,9 @@ pub(crate) fn revision_of(key: &[u8], value: &Value) -> u64 {
     if !key.starts_with(&ENTRIES.number().to_be_bytes()) {
         return value.revision;
     }
-    ENTRIES.decode(value.bytes.clone()).map_or(value.revision, |it| it.revision(value.revision))
+    ENTRIES
+        .decode(value.bytes.clone())
+        .map_or(value.revision, |entry| entry.revision(value.revision))
 }
 
 /// The value with which a copy of `row` has the same etag, if it has one.

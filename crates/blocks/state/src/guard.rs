@@ -58,7 +58,7 @@ impl Guarded for Store {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<GuardedItems, GetError>> {
         Box::pin(async {
-            Ok((self.get_many(keys).await?, self.get(guard).await?.map(|it| it.etag)))
+            Ok((self.get_many(keys).await?, self.get(guard).await?.map(|item| item.etag)))
         })
     }
 

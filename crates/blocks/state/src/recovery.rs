@@ -45,7 +45,8 @@ async fn rule(tx: Tx, work: &Unfinished, ruling: Ruling) -> Result<(), TransactE
 impl Recovery for StateBlock {
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
         Box::pin(async {
-            let may_be_outdated = |it: &PendingWrite| !it.is_for_embedded && !it.is_set_aside;
+            let may_be_outdated =
+                |write: &PendingWrite| !write.is_for_embedded && !write.is_set_aside;
             rewrite(space, &PENDING, may_be_outdated, |tx, key, write| {
                 tx.put(&PENDING, key, &PendingWrite { is_set_aside: true, ..write }, None);
             })

@@ -30,11 +30,9 @@ pub(super) fn findings<'a>(
     context: &MiddlewareContext,
 ) -> Vec<Issue> {
     let mut issues = Vec::new();
-    let all = group
-        .loaded
-        .resources
-        .iter()
-        .filter_map(|it| if let Body::Component(it) = &it.body { Some(&**it) } else { None });
+    let all = group.loaded.resources.iter().filter_map(|resource| {
+        if let Body::Component(resource) = &resource.body { Some(&**resource) } else { None }
+    });
     let stores =
         all.filter(|component| Block::of(&component.type_name) == Some(Block::SecretStores));
     let secrets =

@@ -78,9 +78,11 @@ pub fn check_with(
     context: &MiddlewareContext,
 ) -> Checked {
     let files = Files::read(subject, strictness, environment, &Cache::of_command(environment));
-    let configurations = files.configurations.values().flat_map(|(it, _)| &it.origins);
+    let configurations =
+        files.configurations.values().flat_map(|(configuration, _)| &configuration.origins);
     let resources = files.groups.iter().flat_map(|group| group.loaded.written());
-    let documents: BTreeSet<_> = resources.map(|it| &it.origin).chain(configurations).collect();
+    let documents: BTreeSet<_> =
+        resources.map(|resource| &resource.origin).chain(configurations).collect();
     let mut findings = files.findings_of_each_app(environment, context);
     // A refused document is missing from the rest, and each use of its name would be one more finding.
     if !files.has_errors() {
@@ -183,11 +185,12 @@ impl<'a> Files<'a> {
                     .iter()
                     .flat_map(|folder| subfolders(folder, strictness));
                 group.unread = folders
-                    .filter(|it| !read.contains(it))
-                    .flat_map(|it| outrigger_resources::load(&[it]).0)
-                    .filter(|it| {
+                    .filter(|folder| !read.contains(folder))
+                    .flat_map(|folder| outrigger_resources::load(&[folder]).0)
+                    .filter(|resource| {
                         !is_sidecar
-                            || !matches!(it.body, Body::Gateway(_)) && group.user_of(it).is_some()
+                            || !matches!(resource.body, Body::Gateway(_))
+                                && group.user_of(resource).is_some()
                     })
                     .collect();
             }

@@ -72,7 +72,9 @@ impl Node {
             for group in files.groups.iter().filter(|group| group.gateway().is_some()) {
                 of_building.extend(route_findings(group, &context).issues);
             }
-            findings.extend(of_building.into_iter().filter(|it| it.severity != Severity::Note));
+            findings.extend(
+                of_building.into_iter().filter(|finding| finding.severity != Severity::Note),
+            );
             system::sort(&mut findings);
             strictness.apply(&mut findings);
         }
@@ -96,8 +98,11 @@ impl Node {
         let mut watched = self.watched();
         let folders: BTreeSet<_> = watched.subject.apps.iter().map(|app| &app.resources).collect();
         let loaded: Vec<_> = folders.into_iter().map(|paths| self.resources.read(paths)).collect();
-        let documents: BTreeMap<_, _> =
-            loaded.iter().flat_map(|it| &it.resources).map(|it| (&it.origin, &it.body)).collect();
+        let documents: BTreeMap<_, _> = loaded
+            .iter()
+            .flat_map(|of_app| &of_app.resources)
+            .map(|resource| (&resource.origin, &resource.body))
+            .collect();
         // A subscription that does not work is a problem of its own kind.
         let is_of_subscription = |Issue { origin, .. }: &Issue| matches!(documents.range::<&Origin, _>(..=origin).next_back(), Some((start, Body::Subscription(_))) if start.file == origin.file);
         let warnings = watched

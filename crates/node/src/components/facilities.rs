@@ -58,7 +58,7 @@ impl Facilities for AppFacilities<'_> {
 
     fn is_durable(&self, space: &Space) -> bool {
         let durable = self.node.engines.durable().ok().flatten();
-        durable.is_some_and(|it| Arc::ptr_eq(it.engine(), space.engine()))
+        durable.is_some_and(|durable| Arc::ptr_eq(durable.engine(), space.engine()))
     }
 
     fn policy(

@@ -70,7 +70,7 @@ pub(super) fn check(
                 reserved.insert(topic, readers);
             }
         }
-        let expects_app = app.channel.as_ref().is_some_and(|it| it.port.is_some());
+        let expects_app = app.channel.as_ref().is_some_and(|channel| channel.port.is_some());
         let reserved = ReservedTopics::new(reserved, expects_app);
         let is_strict = has_one_group || strictness == Strictness::Strict;
         built.insert(name.clone(), Arc::new(reserved.strict(is_strict)));
@@ -87,7 +87,7 @@ fn check_direct_exchange(
     let is_direct =
         component.type_name == RABBITMQ && component.literal("exchangeKind") == Some("direct");
     let pubsub = built.of::<PubsubComponent>().get(&component.head.name);
-    let Some(pubsub) = pubsub.filter(|it| is_direct && it.broker.is_external()) else {
+    let Some(pubsub) = pubsub.filter(|pubsub| is_direct && pubsub.broker.is_external()) else {
         return Ok(());
     };
     for (topic, readers) in readers_by_topic(built, pubsub, app) {

@@ -53,14 +53,13 @@ pub(crate) fn compile_routes(
     context: &MiddlewareContext,
     previous: Option<&Table>,
 ) -> (Table, Vec<Issue>) {
-    let all = loaded
-        .resources
-        .iter()
-        .filter_map(|it| if let Body::Gateway(it) = &it.body { Some(&**it) } else { None });
+    let all = loaded.resources.iter().filter_map(|resource| {
+        if let Body::Gateway(resource) = &resource.body { Some(&**resource) } else { None }
+    });
     let (own, others): (Vec<_>, Vec<_>) =
-        all.partition(|it| it.head.applies_to(id, Some(namespace)));
+        all.partition(|resource| resource.head.applies_to(id, Some(namespace)));
     let mistakes: Vec<_> =
-        own.iter().filter_map(|it| it.spec.as_ref().err()).flatten().cloned().collect();
+        own.iter().filter_map(|resource| resource.spec.as_ref().err()).flatten().cloned().collect();
     if !mistakes.is_empty() {
         return (Table::default(), mistakes);
     }
@@ -73,7 +72,7 @@ pub(crate) fn compile_routes(
             );
         }
     };
-    if !own.iter().any(|it| it.is_route()) {
+    if !own.iter().any(|resource| resource.is_route()) {
         table.notices.push(NO_ROUTES.to_owned());
     }
     let mut issues = table.lost_guards(&own, &others);
@@ -88,19 +87,19 @@ fn of_other_namespaces(
     id: &str,
     namespace: &str,
 ) -> Vec<Issue> {
-    let has_routes = own.iter().any(|it| it.is_route());
-    let skipped = others
-        .iter()
-        .filter(|it| it.head.applies_to(id, None) && (it.is_route() || it.kind == "Gateway"));
-    let issue = |it: &&GatewayResource| {
-        let theirs = it.head.namespace.as_deref().unwrap_or_default();
+    let has_routes = own.iter().any(|resource| resource.is_route());
+    let skipped = others.iter().filter(|other| {
+        other.head.applies_to(id, None) && (other.is_route() || other.kind == "Gateway")
+    });
+    let issue = |resource: &&GatewayResource| {
+        let theirs = resource.head.namespace.as_deref().unwrap_or_default();
         Issue {
             severity: if has_routes { Severity::Warning } else { Severity::Error },
             code: codes::BAD_ROUTE.id,
-            origin: it.origin.clone(),
+            origin: resource.origin.clone(),
             message: format!(
                 "the {} {} is not served: its namespace is {theirs}, and that of the gateway is {namespace}",
-                it.kind, it.head.name
+                resource.kind, resource.head.name
             ),
             remedy: format!(
                 "Remove its metadata.namespace, start the gateway with --namespace {theirs}, or give it the scopes of the gateway that it is for."
@@ -122,7 +121,7 @@ impl Builder<'_> {
             namespace,
             settings.listen,
             &context,
-            previous.map(|it| it.table()),
+            previous.map(|routes| routes.table()),
         );
         let table = usable(table, &issues)?;
         for service in table.services() {

@@ -96,11 +96,11 @@ impl Node {
         let mut manifest = Manifest::of(&space, component, target);
         // After one app has recorded the move, another may still be refused for its copy.
         let is_awaited = stand_in::is_embedded(&space, component).await?
-            || !manifest.locations().await.map_err(|it| unusable(component, &it))?.is_empty();
+            || !manifest.locations().await.map_err(|error| unusable(component, &error))?.is_empty();
         if !is_awaited {
             return Ok(None);
         }
-        manifest.locate(target).await.map_err(|it| unusable(component, &it))?;
+        manifest.locate(target).await.map_err(|error| unusable(component, &error))?;
         manifest.has_moved = !self.moved_apps(app, name).is_empty();
         Ok(Some(manifest))
     }
@@ -116,11 +116,11 @@ impl Node {
         let loaded = self.resources.read(&app.resources);
         // The command ignores scopes, if the app has no component of that name.
         let of_any_app = loaded.resources.iter().filter_map(|resource| match &resource.body {
-            Body::Component(it) => Some(&**it),
+            Body::Component(component) => Some(&**component),
             _ => None,
         });
         let mut all = loaded.components(&app.id, &app.namespace).into_iter().chain(of_any_app);
-        all.find(|it| it.head.name == name && is_state_store(it)).cloned()
+        all.find(|component| component.head.name == name && is_state_store(component)).cloned()
     }
 }
 
@@ -243,7 +243,7 @@ impl Manifest {
     pub(super) async fn actor_prefix(&self, in_source: &str) -> Result<Option<String>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let found = snapshot.get(&self.key(&self.location, digest_of_actors(in_source))).await?;
-        Ok(found.map(|it| NOTES.decode(it.bytes)).transpose()?.map(|note| note.actor_prefix))
+        Ok(found.map(|value| NOTES.decode(value.bytes)).transpose()?.map(|note| note.actor_prefix))
     }
 
     /// The notes of all locations, as a cursor for [`Self::next_deleted`].
@@ -260,7 +260,7 @@ impl Manifest {
     ) -> Result<Option<Vec<Row>>, StoreFault> {
         let Some(deletions) = self.next_deletions(notes).await? else { return Ok(None) };
         let uncopied = self.uncopied(deletions, slice::from_ref(&self.location)).await?;
-        Ok(Some(uncopied.into_iter().map(|it| it.row).collect()))
+        Ok(Some(uncopied.into_iter().map(|change| change.row).collect()))
     }
 
     /// A change that none of `locations` has, of a row whose key `counts`.
@@ -271,7 +271,9 @@ impl Manifest {
     ) -> Result<Option<RowChange>, StoreFault> {
         let counted = |mut changes: Vec<RowChange>| {
             // A mark is about the store that has it.
-            changes.retain(|it| counts(it.row.key()) && !EncryptionMark::owns(it.row.key()));
+            changes.retain(|change| {
+                counts(change.row.key()) && !EncryptionMark::owns(change.row.key())
+            });
             changes
         };
         // Deletions come first, because their remedy also copies the writes.
@@ -342,7 +344,8 @@ impl Manifest {
             if changes.is_empty() {
                 break;
             }
-            let keys = Vec::from_iter(changes.iter().map(|it| self.key_of(&it.row, location)));
+            let keys =
+                Vec::from_iter(changes.iter().map(|change| self.key_of(&change.row, location)));
             let notes = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
             let mut left = Vec::new();
             for (change, note) in changes.into_iter().zip(notes) {
@@ -368,7 +371,7 @@ impl Manifest {
 
     fn put(&self, digest: Bytes, note: &Note, expires_at: Option<Wall>) -> Write {
         let latest = self.space.now().plus(KEPT_FOR);
-        let expires_at = Some(expires_at.map_or(latest, |it| it.min(latest)));
+        let expires_at = Some(expires_at.map_or(latest, |expiry| expiry.min(latest)));
         let key = self.key(&self.location, digest);
         Write::Put { key, value: note.encode_record(), expires_at }
     }

@@ -108,8 +108,9 @@ pub(super) async fn build(
         .sharing(node.engines.limits(), &app.namespace)
         .without(|kind, name| sandbox::is_policy_off(&*node.world, kind, name));
     let components = loaded.components(&app.id, &app.namespace).into_iter();
-    let confined = Vec::from_iter(components.map(|it| sandbox::confined(&*node.world, it)));
-    let components = Vec::from_iter(confined.iter().map(|it| &**it));
+    let confined =
+        Vec::from_iter(components.map(|component| sandbox::confined(&*node.world, component)));
+    let components = Vec::from_iter(confined.iter().map(|component| &**component));
     let facilities = AppFacilities::new(node, app, &policies);
     let mut assembly = Assembly::new(&app.id, &app.namespace, &facilities, &components);
     assembly.names_in_files = loaded.component_names(false).collect();
@@ -146,7 +147,8 @@ pub(super) async fn build(
     builder.add_pipelines(&components)?;
     builder.assembly.notices.extend(ineffective::warnings(&bodies, &loaded.resources, app));
     // Restore the order of the files; components were built in dependency order.
-    let position = |one: &Registered| components.iter().position(|it| it.head.name == one.name);
+    let position =
+        |one: &Registered| components.iter().position(|component| component.head.name == one.name);
     builder.assembly.built.registered.sort_by_key(position);
     for body in bodies {
         builder.add_document(body)?;
@@ -298,7 +300,7 @@ impl Builder<'_> {
         let name = &component.head.name;
         let previous = self.assembly.previous;
         let is_in_use =
-            previous.is_some_and(|all| all.registered.iter().any(|it| it.name == *name));
+            previous.is_some_and(|all| all.registered.iter().any(|built| built.name == *name));
         let why = if self.is_optional(component) && !is_in_use {
             let Issue { message, remedy, .. } = failure.into_issue(&component.origin);
             if remedy.is_empty() { message } else { format!("{message}; {remedy}") }
@@ -399,7 +401,9 @@ impl Builder<'_> {
         let probe = addresses.as_ref().and_then(|addresses| match self.ping.get() {
             Some(ping) => Some(Probe::new(Arc::clone(ping))),
             // A direct connection says nothing about a service behind a proxy.
-            None if self.has_proxy() && addresses.iter().any(|it| !it.is_loopback()) => None,
+            None if self.has_proxy() && addresses.iter().any(|address| !address.is_loopback()) => {
+                None
+            }
             None => Probe::connecting(addresses.clone()),
         });
         // A test runtime does not even connect to external systems.

@@ -81,7 +81,7 @@ pub(crate) async fn record_external(
 ) -> Result<(), Failure> {
     // Brokers come first: their refusal asks the user to run the apps again.
     let (stores, brokers): (Vec<_>, Vec<_>) =
-        components.iter().partition(|it| is_state_store(&it.component));
+        components.iter().partition(|candidate| is_state_store(&candidate.component));
     for unrecorded in brokers.into_iter().chain(stores) {
         match node.engines.space(Backend::Engine) {
             Ok(space) => {

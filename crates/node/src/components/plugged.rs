@@ -56,7 +56,7 @@ impl Builder<'_> {
     /// Finds out which programs offer the types of `components`.
     pub(super) async fn find_programs(&mut self, components: &[&Component]) -> Result<(), Failure> {
         let mut contested: BTreeSet<&str> =
-            components.iter().map(|it| it.type_name.as_str()).collect();
+            components.iter().map(|component| component.type_name.as_str()).collect();
         contested.retain(|kind| backend::is_late_addition(kind));
         if self.assembly.previous.is_none() {
             self.node.wait_for_containers(&contested).await;
@@ -73,8 +73,9 @@ impl Builder<'_> {
         if self.node.settings.components_program.is_none() {
             return Ok(());
         }
-        let unserved = components.iter().copied().find(|it| {
-            !self.offers.contains_key(&it.type_name) && backend::unsupported_type(it).is_some()
+        let unserved = components.iter().copied().find(|component| {
+            !self.offers.contains_key(&component.type_name)
+                && backend::unsupported_type(component).is_some()
         });
         if let Some(component) = unserved {
             let launch = self.launch();

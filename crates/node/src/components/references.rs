@@ -69,8 +69,8 @@ pub(crate) struct Fetched {
 
 impl Fetched {
     pub(super) fn after(previous: Option<&Self>, world: &dyn World) -> Self {
-        let uuid_seed =
-            previous.map_or_else(|| [world.random(), world.random()], |it| it.uuid_seed);
+        let uuid_seed = previous
+            .map_or_else(|| [world.random(), world.random()], |previous| previous.uuid_seed);
         Self { uuid_seed, ..Self::default() }
     }
 
@@ -222,8 +222,9 @@ impl Builder<'_> {
                     (is_optional(place) && !is_required(place)).then_some(Err(why))
                 }
             };
-            answers
-                .extend(answer.or_else(|| earlier(place).cloned()).map(|it| (place.clone(), it)));
+            answers.extend(
+                answer.or_else(|| earlier(place).cloned()).map(|answer| (place.clone(), answer)),
+            );
         }
     }
 
@@ -233,8 +234,9 @@ impl Builder<'_> {
         let mut deciding = Wanted::new();
         for component in declared {
             let Some(store) = &component.secret_store else { continue };
-            let is_of_companion =
-                declared.iter().any(|it| it.head.name == *store && self.has_companion_for(it));
+            let is_of_companion = declared.iter().any(|component| {
+                component.head.name == *store && self.has_companion_for(component)
+            });
             // Without the program, every start has had the same empty settings.
             if !is_of_companion || self.launch().find().is_err() {
                 continue;
@@ -253,8 +255,9 @@ impl Builder<'_> {
 
     /// The names of the components without which the runtime starts by default.
     fn optional_components(&self) -> BTreeSet<String> {
-        let optional = self.assembly.declared.iter().filter(|it| self.is_optional(it));
-        optional.map(|it| it.head.name.clone()).collect()
+        let optional =
+            self.assembly.declared.iter().filter(|component| self.is_optional(component));
+        optional.map(|component| component.head.name.clone()).collect()
     }
 
     pub(super) fn is_optional(&self, component: &Component) -> bool {

@@ -59,7 +59,7 @@ pub(super) fn is_policy_off(world: &dyn World, kind: PolicyKind, name: &str) -> 
 }
 
 pub(super) fn is_real(world: &dyn World, name: &str) -> bool {
-    world.sandbox().is_none_or(|it| it.stub_address(name).is_none())
+    world.sandbox().is_none_or(|sandbox| sandbox.stub_address(name).is_none())
 }
 
 impl Builder<'_> {

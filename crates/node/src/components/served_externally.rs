@@ -14,7 +14,12 @@
 
 use outrigger_settings::node::DataLocation;
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, fs::{self, OpenOptions}, io::Write, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    fs::{self, OpenOptions},
+    io::Write,
+    path::PathBuf,
+};
 
 pub(super) const FILE: &str = "served-outside.txt";
 

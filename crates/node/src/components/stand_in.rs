@@ -152,8 +152,10 @@ impl Builder<'_> {
     /// At a reload, what serves `component` so far.
     fn choice_in_use(&self, component: &Component) -> Option<Choice> {
         let mut all = self.assembly.previous?.registered.iter();
-        all.find(|it| it.name == component.head.name && it.type_name == component.type_name)
-            .map(|it| choice(it.external))
+        all.find(|built| {
+            built.name == component.head.name && built.type_name == component.type_name
+        })
+        .map(|built| choice(built.external))
     }
 
     /// Whether the store says that another runtime has used the external system, and has no data of `component` itself.
@@ -225,7 +227,10 @@ pub(super) async fn choose_external(
 ) -> Result<Choice, RecordError> {
     let choosing = space.transact(deadline(space), |tx| async move {
         let key = key(component);
-        let recorded = tx.get::<_, _, DataError>(&IS_EXTERNAL, &key).await?.map(|(it, _)| it);
+        let recorded = tx
+            .get::<_, _, DataError>(&IS_EXTERNAL, &key)
+            .await?
+            .map(|(is_external, _)| is_external);
         if !may_move && needs_move(recorded, space, component).await? {
             return Ok::<_, RecordError>(Choice::Embedded);
         }

@@ -9,7 +9,16 @@ use outrigger_kernel::{World, markers::Marker};
 use outrigger_keyspace::Space;
 use outrigger_settings::node::{IdentitySource, NodeSettings, StoreDatabase};
 use parking_lot::Mutex;
-use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt, path::Path, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    fs::DirBuilder,
+    os::unix::fs::DirBuilderExt,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// Delay after a failed attempt to claim the database.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);

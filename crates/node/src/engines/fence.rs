@@ -51,7 +51,7 @@ impl MoveFence {
         let stand_in =
             Arc::new(StandIn { name: name.to_owned(), key, unmoved_at: AtomicU64::new(0) });
         self.stand_ins.rcu(|all| {
-            let in_use = all.iter().filter(|it| it.strong_count() > 0).cloned();
+            let in_use = all.iter().filter(|stand_in| stand_in.strong_count() > 0).cloned();
             Vec::from_iter(in_use.chain([Arc::downgrade(&stand_in)]))
         });
         stand_in
@@ -87,7 +87,11 @@ fn refusal(name: &str) -> ReadError {
 
 /// The latest revision at which none of `stand_ins` had moved, as far as is known.
 fn unmoved_at(stand_ins: &[Arc<StandIn>]) -> u64 {
-    stand_ins.iter().map(|it| it.unmoved_at.load(Ordering::Relaxed)).min().unwrap_or_default()
+    stand_ins
+        .iter()
+        .map(|stand_in| stand_in.unmoved_at.load(Ordering::Relaxed))
+        .min()
+        .unwrap_or_default()
 }
 
 struct Fenced {
@@ -116,7 +120,7 @@ impl Fenced {
         stand_ins: &[Arc<StandIn>],
     ) -> Result<Committed, CommitError> {
         let is_blind = transaction.read_keys.is_empty() && transaction.read_ranges.is_empty();
-        transaction.read_keys.extend(stand_ins.iter().map(|it| it.key.clone()));
+        transaction.read_keys.extend(stand_ins.iter().map(|stand_in| stand_in.key.clone()));
         if is_blind {
             return self.commit_blind(transaction, stand_ins).await;
         }
@@ -219,11 +223,11 @@ impl FencedSnapshot {
     }
 
     async fn get_and_check(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>, ReadError> {
-        let record_keys = self.stand_ins.iter().map(|it| &it.key);
+        let record_keys = self.stand_ins.iter().map(|stand_in| &stand_in.key);
         let all_keys = Vec::from_iter(keys.iter().chain(record_keys).cloned());
         let mut values = self.snapshot.get_many(&all_keys).await?;
         for (stand_in, record) in self.stand_ins.iter().zip(values.split_off(keys.len())) {
-            let is_external = record.map(|it| IS_EXTERNAL.decode(it.bytes)).transpose();
+            let is_external = record.map(|value| IS_EXTERNAL.decode(value.bytes)).transpose();
             if is_external.map_err(|error| ReadError::Damaged(error.to_string()))? == Some(true) {
                 drop(self.fence.moved.set(stand_in.name.clone()));
                 return Err(refusal(&stand_in.name));

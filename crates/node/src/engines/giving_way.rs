@@ -58,7 +58,7 @@ impl Engines {
         let Some(server) = self.store_server() else { return self.warn_of_standby(&connect).await };
         let mut is_cut_off = server.is_cut_off.subscribe();
         loop {
-            drop(is_cut_off.wait_for(|it| *it).await);
+            drop(is_cut_off.wait_for(|is_cut_off| *is_cut_off).await);
             for _ in 0..LOOKS {
                 self.host.sleep(STANDBY_INTERVAL).await;
                 if has_standby(&connect, &*self.host).await.unwrap_or(false) && *is_cut_off.borrow()

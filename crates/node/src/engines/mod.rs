@@ -51,7 +51,14 @@ use outrigger_settings::{
     ports,
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, fs, net::Ipv4Addr, path::{Path, PathBuf}, sync::{Arc, OnceLock, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 use tokio::runtime::Handle;
 
 /// The engines of a node.

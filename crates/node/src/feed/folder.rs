@@ -28,7 +28,7 @@ pub(super) fn write(
     for path in old.keys().filter(|path| !new.contains_key(*path)) {
         let file = folder.join(path);
         fs::remove_file(&file)?;
-        for parent in file.ancestors().skip(1).take_while(|it| *it != folder) {
+        for parent in file.ancestors().skip(1).take_while(|ancestor| *ancestor != folder) {
             // This fails for a folder that has other files.
             drop(fs::remove_dir(parent));
         }

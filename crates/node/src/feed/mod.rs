@@ -30,7 +30,12 @@ use outrigger_resources::{
 use outrigger_server::Components;
 use outrigger_settings::{app::AppSettings, feed::FeedSettings};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeMap, BTreeSet}, fmt, path::Path, sync::{Arc, atomic::AtomicBool}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    path::Path,
+    sync::{Arc, atomic::AtomicBool},
+};
 use tokio::sync::watch;
 
 /// The kind in the key of a default component, which has no files.
@@ -181,7 +186,7 @@ impl Feed {
         let loaded = node.resources.read(&app.resources);
         let of_check = node.check_before_reload();
         if let Some(error) =
-            loaded.issues.iter().chain(&of_check).find(|it| it.severity == Severity::Error)
+            loaded.issues.iter().chain(&of_check).find(|issue| issue.severity == Severity::Error)
         {
             return Err(error.into());
         }
@@ -295,7 +300,7 @@ impl Feed {
         let path = file.strip_prefix(&self.settings.folder).ok()?.to_str()?;
         let state = self.state();
         let (key, version) =
-            state.staged.as_ref()?.iter().find(|(_, it)| it.files.contains_key(path))?;
+            state.staged.as_ref()?.iter().find(|(_, version)| version.files.contains_key(path))?;
         Some((key.clone(), Arc::clone(version)))
     }
 

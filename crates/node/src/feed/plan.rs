@@ -53,12 +53,15 @@ impl Plan {
         let new = Vec::from_iter(
             wanted
                 .iter()
-                .filter_map(|all| all.iter().find(|it| self.reason(it).is_none()))
+                .filter_map(|all| all.iter().find(|change| self.reason(change).is_none()))
                 .cloned(),
         );
         let best = self.best();
         let alone = new.clone().into_iter().chain(wanted.concat()).map(|change| vec![change]);
-        [new, best].into_iter().chain(alone).find(|it| !it.is_empty() && !self.failed.contains(it))
+        [new, best]
+            .into_iter()
+            .chain(alone)
+            .find(|changes| !changes.is_empty() && !self.failed.contains(changes))
     }
 
     /// Whether all that is left to try has been refused before, both alone and together. The halves of a rename pass only together.
@@ -66,12 +69,13 @@ impl Plan {
         let best = self.best();
         let is_tried_together =
             best.len() < 2 || self.failed.contains(&best) || best == self.refused_together;
-        is_tried_together && self.wanted().iter().flatten().all(|it| self.reason(it).is_some())
+        is_tried_together
+            && self.wanted().iter().flatten().all(|change| self.reason(change).is_some())
     }
 
     /// The keys of the resources that have yet to change.
     pub(crate) fn outdated(&self) -> BTreeSet<String> {
-        self.wanted().into_iter().flatten().map(|it| it.key).collect()
+        self.wanted().into_iter().flatten().map(|change| change.key).collect()
     }
 
     /// What is in force after `changes`.
@@ -99,7 +103,7 @@ impl Plan {
         }
         let blamed = changes
             .iter()
-            .find(|it| changes.len() == 1 || rejection.key.as_ref() == Some(&it.key))?;
+            .find(|change| changes.len() == 1 || rejection.key.as_ref() == Some(&change.key))?;
         // The reason of a change alone stands, so that two reasons do not take turns.
         if self.reason(blamed).is_some_and(|known| changes.len() > 1 || known == rejection) {
             return None;
@@ -124,7 +128,7 @@ impl Plan {
         kind: &'a str,
         selection: &'a Selection,
     ) -> impl Iterator<Item = &'a String> {
-        let offers = self.received.iter().flat_map(|it| &it.set.offers);
+        let offers = self.received.iter().flat_map(|received| &received.set.offers);
         let lagging = offers.filter(move |(key, offer)| {
             is_of_kind(key, kind)
                 && (offer.item.problem.is_some() || offer.versions.first() != selection.get(*key))
@@ -135,17 +139,20 @@ impl Plan {
     /// Whether the resource `old` has been deleted, and `new` is not in force yet.
     pub(crate) fn may_replace(&self, old: &str, new: &str) -> bool {
         !self.in_force.contains_key(new)
-            && self.received.as_ref().is_some_and(|it| !it.set.offers.contains_key(old))
+            && self.received.as_ref().is_some_and(|received| !received.set.offers.contains_key(old))
     }
 
     /// Whether `change` goes back to an earlier generation of the same object.
     pub(crate) fn is_rollback(&self, change: &Change) -> bool {
-        change.version.as_ref().is_some_and(|it| self.is_older(&change.key, it))
+        change.version.as_ref().is_some_and(|version| self.is_older(&change.key, version))
     }
 
     fn is_replaced(&self, default: &str) -> bool {
         self.in_force.contains_key(&component_key(default))
-            || self.replaced_defaults.as_ref().is_none_or(|all| all.iter().any(|it| it == default))
+            || self
+                .replaced_defaults
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|name| name == default))
     }
 
     fn is_older(&self, key: &str, version: &Version) -> bool {
@@ -155,7 +162,7 @@ impl Plan {
     }
 
     fn reason(&self, change: &Change) -> Option<&Rejection> {
-        self.refused.iter().find(|(it, _)| it == change).map(|(_, reason)| reason)
+        self.refused.iter().find(|(refused, _)| refused == change).map(|(_, reason)| reason)
     }
 
     /// The best change of each resource.
@@ -174,13 +181,17 @@ impl Plan {
             }
             let own = self.in_force.get(key);
             // The last good version can lag behind this sidecar, and going back might undo a restriction.
-            let is_outdated =
-                |it: &Version| it.generation != offer.item.generation && self.is_older(key, it);
-            let better =
-                offer.versions.iter().take_while(|it| Some(*it) != own && !is_outdated(it));
-            wanted.push(Vec::from_iter(
-                better.map(|it| Change { key: key.clone(), version: Some(Arc::clone(it)) }),
-            ));
+            let is_outdated = |version: &Version| {
+                version.generation != offer.item.generation && self.is_older(key, version)
+            };
+            let better = offer
+                .versions
+                .iter()
+                .take_while(|version| Some(*version) != own && !is_outdated(version));
+            wanted.push(Vec::from_iter(better.map(|candidate| Change {
+                key: key.clone(),
+                version: Some(Arc::clone(candidate)),
+            })));
         }
         let removed = self.in_force.keys().filter(|key| !offers.contains_key(*key));
         wanted.extend(removed.map(|key| vec![Change { key: key.clone(), version: None }]));

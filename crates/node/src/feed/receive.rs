@@ -21,7 +21,8 @@ pub(super) async fn run(feed: Arc<Feed>, world: Arc<dyn World>) {
     let mut logged = String::new();
     for connection in 1_u64.. {
         let Err(error) = Box::pin(feed.connect(connection, &world)).await;
-        if feed.received.borrow().as_ref().is_some_and(|it| it.connection == connection) {
+        if feed.received.borrow().as_ref().is_some_and(|received| received.connection == connection)
+        {
             backoff.reset();
             logged.clear();
         }

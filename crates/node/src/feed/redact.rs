@@ -9,15 +9,16 @@ const CHARACTERS_MAX: usize = 600;
 
 /// `text` on one line, without `secrets` and their words: a driver may quote only a part of a connection string.
 pub(super) fn redact(text: &str, secrets: &BTreeSet<String>) -> String {
-    let is_separator = |it: char| !it.is_alphanumeric();
+    let is_separator = |character: char| !character.is_alphanumeric();
     let mut text = text.to_owned();
     let mut words = BTreeSet::new();
-    for secret in secrets.iter().map(|it| it.trim()).filter(|it| !it.is_empty()) {
+    for secret in secrets.iter().map(|secret| secret.trim()).filter(|secret| !secret.is_empty()) {
         if secret.len() >= WORD_BYTES_MIN {
             text = text.replace(secret, MASK);
         }
-        let telling =
-            secret.split(is_separator).filter(|it| it.len() >= WORD_BYTES_MIN || *it == secret);
+        let telling = secret
+            .split(is_separator)
+            .filter(|word| word.len() >= WORD_BYTES_MIN || *word == secret);
         words.extend(telling.map(str::to_lowercase));
     }
     let mut redacted = String::new();

@@ -20,7 +20,7 @@ pub(crate) fn refuse_both_names(
     }
     for one in &components.workflows {
         let name = &one.head.name;
-        for other in components.workflows.iter().filter(|it| it.head.name != *name) {
+        for other in components.workflows.iter().filter(|workflow| workflow.head.name != *name) {
             let other_name = &other.head.name;
             let (relation, may_divide) = if other.new_name(name) == Some(other_name.as_str()) {
                 ("are an old and a new name", false)
@@ -49,8 +49,8 @@ fn common_topic<'a>(
 ) -> Option<&'a str> {
     one.triggers.iter().find_map(|(_, trigger)| {
         let Trigger::Topic { topic, when, .. } = trigger else { return None };
-        let is_common = other.triggers.iter().any(|(_, it)| {
-            matches!(it, Trigger::Topic { topic: other_topic, when: other_when, .. }
+        let is_common = other.triggers.iter().any(|(_, trigger)| {
+            matches!(trigger, Trigger::Topic { topic: other_topic, when: other_when, .. }
                 if other_topic == topic && (!may_divide || other_when == when))
         });
         is_common.then_some(topic.topic.as_str())

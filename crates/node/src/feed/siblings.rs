@@ -68,10 +68,13 @@ impl<'a> Siblings<'a> {
             Some(space) => Registry::new(space).processes().await?,
             None => Vec::new(),
         };
-        all.retain(|one| one.apps.iter().any(|it| storage_name(&it.namespace, &it.id) == app));
+        all.retain(|one| {
+            one.apps.iter().any(|hosted| storage_name(&hosted.namespace, &hosted.id) == app)
+        });
         // The oldest are the most likely to have the former settings.
-        all.sort_by_key(|it| it.incarnation);
-        let processes = all.into_iter().take(ASKED_MAX).map(|it| it.instance.id).collect();
+        all.sort_by_key(|process| process.incarnation);
+        let processes =
+            all.into_iter().take(ASKED_MAX).map(|process| process.instance.id).collect();
         Ok(Self { node, processes })
     }
 
@@ -160,8 +163,8 @@ async fn respond(node: &Node, feed: &Feed, host: &Arc<Host>, question: Question)
     match question {
         Question::WorksOtherwise { name, salt, digest } => {
             let own = feed.in_force(&component_key(&name));
-            own.is_some_and(|it| digest_of(&it, salt) != digest)
-                && components.registered.iter().any(|it| it.name == name)
+            own.is_some_and(|own| digest_of(&own, salt) != digest)
+                && components.registered.iter().any(|built| built.name == name)
                 && ping(&*node.world, components.probes.get(&name)).await.is_ok()
         }
         Question::MayLeave { name, id } => {

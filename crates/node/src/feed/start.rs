@@ -91,11 +91,11 @@ struct Starter<'a> {
 impl Starter<'_> {
     async fn build(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
         let Self { feed, node, app, .. } = *self;
-        let staged = feed.read(node, app, selection).map_err(|it| feed.rejection(it))?;
+        let staged = feed.read(node, app, selection).map_err(|error| feed.rejection(error))?;
         let built =
             Box::pin(components::build(node, app, &staged.configuration, &staged.loaded, None))
                 .await;
-        Ok((staged, built.map_err(|it| feed.rejection(it))?))
+        Ok((staged, built.map_err(|error| feed.rejection(error))?))
     }
 
     async fn start(&mut self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
@@ -106,7 +106,9 @@ impl Starter<'_> {
         }
         choice.replaced_defaults = ledger.history().await?.replaced_defaults;
         let (staged, built) = Box::pin(self.choose(choice, &app)).await?;
-        for name in choice.set.defaults.iter().filter(|it| choice.replaced_defaults.contains(it)) {
+        for name in
+            choice.set.defaults.iter().filter(|name| choice.replaced_defaults.contains(name))
+        {
             tracing::warn!(target: NOTICE, "the app has no {name}: its Component was deleted, and the default does not take its place; declare it again, or start the app once with {ALLOW_LEFTOVERS_IN_POD}");
         }
         Ok((staged, built))
@@ -116,7 +118,7 @@ impl Starter<'_> {
     async fn build_new(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
         let (staged, built) = self.build(selection).await?;
         refuse_both_names(self.node, &built.components, |_, _| false)
-            .map_err(|it| self.feed.rejection(it))?;
+            .map_err(|error| self.feed.rejection(error))?;
         Ok((staged, built))
     }
 
@@ -261,19 +263,24 @@ impl<'a> Choice<'a> {
     }
 
     fn has_older(&self, key: &str) -> bool {
-        self.set.offers.get(key).is_some_and(|it| it.versions.len() > 1)
+        self.set.offers.get(key).is_some_and(|offer| offer.versions.len() > 1)
     }
 
     /// The chosen version of a resource that the pod cannot do without.
     fn required_version(&self, key: &str) -> Option<&Arc<Version>> {
-        self.set.offers.get(key).filter(|it| !it.item.is_optional)?.versions.get(self.position(key))
+        self.set
+            .offers
+            .get(key)
+            .filter(|offer| !offer.item.is_optional)?
+            .versions
+            .get(self.position(key))
     }
 
     /// The names of the components that exist, and that the pod does without for lack of a version.
     fn left_out(&self) -> Vec<String> {
         let offers = self.set.offers.iter();
         let lacking =
-            offers.filter(|(key, it)| is_of_kind(key, COMPONENT) && it.versions.is_empty());
+            offers.filter(|(key, offer)| is_of_kind(key, COMPONENT) && offer.versions.is_empty());
         lacking.filter_map(|(key, _)| Some(key.split_once('/')?.1.to_owned())).collect()
     }
 
@@ -282,14 +289,14 @@ impl<'a> Choice<'a> {
         let failed = failures.iter().map(|(name, why)| Rejection::of(&component_key(name), why));
         left_out(components)
             .chain(failed)
-            .find(|it| it.key.as_ref().is_some_and(|key| self.has_older(key)))
+            .find(|rejection| rejection.key.as_ref().is_some_and(|key| self.has_older(key)))
     }
 
     fn selection(&self) -> Result<Selection, Rejection> {
         let mut selection = Selection::new();
         for (key, offer) in &self.set.offers {
             if default_name(key)
-                .is_some_and(|name| self.replaced_defaults.iter().any(|it| it == name))
+                .is_some_and(|name| self.replaced_defaults.iter().any(|replaced| replaced == name))
             {
                 continue;
             }

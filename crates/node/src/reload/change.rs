@@ -64,7 +64,7 @@ impl Change<'_> {
         // For the other rules, the mistake may as well be in another document.
         let is_at_fault = matches!(step.rule, Rule::ServerSilent | Rule::ActorsMove);
         let components = self.loaded.components(app_id, &self.host.namespace);
-        match components.into_iter().find(|it| it.head.name == step.subject) {
+        match components.into_iter().find(|component| component.head.name == step.subject) {
             Some(component) if is_at_fault => Err(failure.at(&component.origin)),
             _ => Err(failure),
         }

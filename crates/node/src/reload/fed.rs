@@ -152,7 +152,7 @@ impl Reloader {
         let outdated = self.plan.outdated();
         self.plan.aim_at(sets.borrow_and_update().clone());
         let is_undone =
-            outdated.difference(&self.plan.outdated()).any(|it| is_of_kind(it, COMPONENT));
+            outdated.difference(&self.plan.outdated()).any(|key| is_of_kind(key, COMPONENT));
         if is_undone {
             // A pod with the undone change may have released a queue that this one goes on using.
             self.usage.is_recorded = false;
@@ -166,8 +166,12 @@ impl Reloader {
     }
 
     async fn apply(&mut self, node: &Node, prepared: Prepared, changes: &[Change]) {
-        let describe = |it: &Change| {
-            format!("{} {}", it.key, if it.version.is_some() { "applied" } else { "removed" })
+        let describe = |change: &Change| {
+            format!(
+                "{} {}",
+                change.key,
+                if change.version.is_some() { "applied" } else { "removed" }
+            )
         };
         let mut parts = Vec::from_iter(changes.iter().map(describe));
         if changes.is_empty() {
@@ -181,7 +185,7 @@ impl Reloader {
         // First, so that a crash cannot bring back a store that this process has already left.
         self.feed.keep_copy(&self.plan.in_force);
         let outdated = self.plan.outdated();
-        for change in changes.iter().filter(|it| !outdated.contains(&it.key)) {
+        for change in changes.iter().filter(|change| !outdated.contains(&change.key)) {
             if self.passed_over.remove(&change.key) {
                 self.feed.keep_passed_over(&self.passed_over);
             }
@@ -229,7 +233,7 @@ impl Reloader {
         let Some(received) = &self.plan.received else { return };
         let host = self.known.sidecar.host();
         let refused = self.plan.refusals();
-        if refused.values().all(|it| it.cause != Cause::Delay) {
+        if refused.values().all(|rejection| rejection.cause != Cause::Delay) {
             self.delays.clear();
         }
         if refused.is_empty() {
@@ -238,8 +242,9 @@ impl Reloader {
             self.problem = Some(list_failure(node, host, REFUSED));
         }
         let components = host.components.load();
-        let mut refusals =
-            BTreeMap::from_iter(left_out(&components).filter_map(|it| Some((it.key.clone()?, it))));
+        let mut refusals = BTreeMap::from_iter(
+            left_out(&components).filter_map(|rejection| Some((rejection.key.clone()?, rejection))),
+        );
         let later = after_restart(&self.started_with, &self.known.configuration);
         if !later.is_empty() {
             for key in self.plan.in_force.keys().filter(|key| is_of_kind(key, "Configuration")) {
@@ -251,7 +256,8 @@ impl Reloader {
         }
         refusals.extend(refused);
         // A Gateway would count as broken whenever a guarded route changes.
-        refusals.retain(|key, it| it.cause != Cause::Delay || !is_of_kind(key, GATEWAY));
+        refusals
+            .retain(|key, rejection| rejection.cause != Cause::Delay || !is_of_kind(key, GATEWAY));
         self.feed.report(received, refusals, None);
     }
 }

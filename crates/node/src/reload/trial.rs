@@ -50,18 +50,18 @@ impl Trial<'_> {
         }
         let Staged { loaded, configuration, issues } = feed
             .read(node, known.sidecar.settings(), &selection)
-            .map_err(|it| feed.rejection(it))?;
+            .map_err(|error| feed.rejection(error))?;
         self.delay(&loaded, delays)?;
         let prepared = prepare(node, known, loaded, configuration, issues)
             .await
-            .map_err(|it| feed.rejection(it))?;
+            .map_err(|error| feed.rejection(error))?;
         let working = known.sidecar.host().components.load_full();
         self.keep_components(&working, &prepared.built.components)?;
         self.keep_actors(&working, &prepared.built.components, &selection)?;
         let is_renamed =
             |old: &str, new: &str| self.plan.may_replace(&key(SAGA, old), &key(SAGA, new));
         refuse_both_names(node, &prepared.built.components, is_renamed)
-            .map_err(|it| feed.rejection(it))?;
+            .map_err(|error| feed.rejection(error))?;
         Ok(prepared)
     }
 
@@ -73,7 +73,7 @@ impl Trial<'_> {
         if version.is_none()
             && is_of_kind(key, SAGA)
             && let Some(heir) =
-                self.plan.lagging(SAGA, selection).find(|it| !selection.contains_key(*it))
+                self.plan.lagging(SAGA, selection).find(|lagging| !selection.contains_key(*lagging))
         {
             return Err(Rejection::of(
                 key,
@@ -86,21 +86,25 @@ impl Trial<'_> {
     /// Holds back what may well be undone in a moment.
     fn delay(&self, loaded: &Loaded, delays: &mut Delays) -> Result<(), Rejection> {
         let world = &*self.node.world;
-        let guards = vanished_guards(&self.known.loaded, loaded).into_iter().map(|it| {
+        let guards = vanished_guards(&self.known.loaded, loaded).into_iter().map(|guard| {
             (
                 format!(
                     "the protection {} stays for a moment, in case it is being replaced",
-                    it.head().name
+                    guard.head().name
                 ),
                 GUARD_MISSING_FOR,
             )
         });
-        let rollbacks = self.changes.iter().filter(|it| self.plan.is_rollback(it)).map(|it| {
-            (
-                format!("the controller has an older generation of {} than this sidecar", it.key),
-                STALE_FOR,
-            )
-        });
+        let rollbacks =
+            self.changes.iter().filter(|change| self.plan.is_rollback(change)).map(|change| {
+                (
+                    format!(
+                        "the controller has an older generation of {} than this sidecar",
+                        change.key
+                    ),
+                    STALE_FOR,
+                )
+            });
         let mut outcome = Ok(());
         for (reason, time) in guards.chain(rollbacks) {
             let end = delays.entry(reason.clone()).or_insert_with(|| Deadline::after(world, time));
@@ -114,9 +118,12 @@ impl Trial<'_> {
     /// Refuses a change that leaves a working component out, as a typo in its type does.
     fn keep_components(&self, working: &Components, new: &Components) -> Result<(), Rejection> {
         let is_lost = |key: &String| {
-            self.touches(key) && working.registered.iter().any(|it| component_key(&it.name) == *key)
+            self.touches(key)
+                && working.registered.iter().any(|built| component_key(&built.name) == *key)
         };
-        left_out(new).find(|it| it.key.as_ref().is_some_and(is_lost)).map_or(Ok(()), Err)
+        left_out(new)
+            .find(|rejection| rejection.key.as_ref().is_some_and(is_lost))
+            .map_or(Ok(()), Err)
     }
 
     /// Refuses to give actors a store by default, while the one that they are meant to get may be the one that is missing.
@@ -139,6 +146,6 @@ impl Trial<'_> {
     }
 
     fn touches(&self, key: &str) -> bool {
-        self.changes.iter().any(|it| it.key == key)
+        self.changes.iter().any(|change| change.key == key)
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn endings(loaded: &Loaded, configurations: &[PathBuf]) -> BTreeMap<P
     let files = loaded
         .resources
         .iter()
-        .map(|it| &*it.origin.file)
+        .map(|resource| &*resource.origin.file)
         .chain(configurations.iter().map(PathBuf::as_path));
     BTreeSet::from_iter(files).into_iter().map(|file| (file.to_owned(), Ending::of(file))).collect()
 }
@@ -96,13 +96,13 @@ pub(super) fn refuse_cut_files(
     configuration: &Configuration,
 ) -> Result<(), Failure> {
     let mut changed = Vec::from_iter(
-        vanished_guards(&known.loaded, loaded).into_iter().map(|it| &*it.origin.file),
+        vanished_guards(&known.loaded, loaded).into_iter().map(|guard| &*guard.origin.file),
     );
     let now = BTreeMap::from_iter(protections(loaded));
     for (component @ (file, _), had) in protections(&known.loaded) {
         changed.extend(
             now.get(&component)
-                .is_some_and(|has| had.iter().any(|it| !has.contains(it)))
+                .is_some_and(|has| had.iter().any(|entry| !has.contains(entry)))
                 .then_some(file),
         );
     }
@@ -148,11 +148,12 @@ fn restrictions(of: &Configuration) -> impl PartialEq {
 
 /// Whether a file with resources in force has been emptied just now. One that stays empty must not delay every later reload.
 pub(super) fn has_emptied_file(known: &[Applied], world: &dyn World) -> bool {
-    let resources = known.iter().flat_map(|it| &it.loaded.resources);
-    let files: BTreeSet<_> = resources.map(|it| &it.origin.file).collect();
+    let resources = known.iter().flat_map(|known| &known.loaded.resources);
+    let files: BTreeSet<_> = resources.map(|resource| &resource.origin.file).collect();
     let now = UNIX_EPOCH + Duration::from_millis(world.host_wall().0);
     let is_recent = |modified| now.duration_since(modified).unwrap_or_default() < EMPTIED_FOR;
     files.into_iter().any(|file| {
-        file.metadata().is_ok_and(|it| it.len() == 0 && it.modified().is_ok_and(is_recent))
+        file.metadata()
+            .is_ok_and(|metadata| metadata.len() == 0 && metadata.modified().is_ok_and(is_recent))
     })
 }

@@ -46,7 +46,7 @@ impl Sidecar {
     /// The app's share of the calls. A pod that is not ready has none, but stays callable as a last resort: its probe may depend
     /// on a call, and nobody reports that it has become ready while the controller is down.
     fn weight(&self) -> u32 {
-        let is_pod_ready = self.is_pod_ready.as_ref().is_none_or(|it| *it.borrow());
+        let is_pod_ready = self.is_pod_ready.as_ref().is_none_or(|is_ready| *is_ready.borrow());
         if is_pod_ready { self.host.metadata.profile().borrow().weight } else { 0 }
     }
 

@@ -120,7 +120,7 @@ impl Sidecar {
 
     /// The store, if it is on hold. The app can then be called, but the runtime brings it no work.
     fn held_store(&self) -> Option<&Space> {
-        self.store.as_ref().filter(|it| it.hold() == Hold::Held)
+        self.store.as_ref().filter(|space| space.hold() == Hold::Held)
     }
 
     /// Whether the app is healthy; `true` without health checks.

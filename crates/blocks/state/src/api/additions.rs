@@ -83,8 +83,10 @@ impl StateStore<'_> {
             increment.marker.is_some().then_some(Feature::Inbox),
             increment.lifetime.is_some().then_some(Feature::CounterLifetimes),
         ];
-        let checked =
-            features.into_iter().flatten().try_for_each(|it| store.capabilities().check(it));
+        let checked = features
+            .into_iter()
+            .flatten()
+            .try_for_each(|feature| store.capabilities().check(feature));
         let Err(lacking) = checked else { return Ok(()) };
         let mut message = format!("could not add to a counter of {name}: {lacking}");
         if lacking.feature == Feature::CounterLifetimes {

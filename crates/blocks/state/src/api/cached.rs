@@ -103,7 +103,7 @@ pub(super) fn components_of(
         components::find(
             all,
             "state",
-            cached.as_ref().map_or(name, |it| &it.settings().store),
+            cached.as_ref().map_or(name, |cache| &cache.settings().store),
             entries,
         )?,
         cached,
@@ -120,7 +120,7 @@ pub(crate) fn start_all(host: &Host, components: &Components) {
 
 pub(crate) async fn close_all(host: &Host) {
     let components = host.components.load_full();
-    let all = components.of::<CachedComponent>().values().filter_map(|it| it.running.get());
+    let all = components.of::<CachedComponent>().values().filter_map(|cache| cache.running.get());
     join_all(all.map(|(cache, _)| cache.close())).await;
 }
 

@@ -221,9 +221,9 @@ fn of_steps<'a>(
     for step in steps {
         if step.operation.as_deref() == Some("publish") {
             let item = step.request.unwrap_or_default();
-            let data = item
-                .value
-                .map_or(Bytes::from_static(b"null"), |it| body.slice_ref(it.get().as_bytes()));
+            let data = item.value.map_or(Bytes::from_static(b"null"), |value| {
+                body.slice_ref(value.get().as_bytes())
+            });
             let Metadata(own) = item.metadata.unwrap_or_default();
             store.note_fences(&own)?;
             changes.publish(
@@ -288,7 +288,7 @@ async fn list(
     let limit = query
         .limit
         .get()
-        .map_or(Some(100), |text| text.parse().ok().filter(|it| (1..=STEP_MAX).contains(it)));
+        .map_or(Some(100), |text| text.parse().ok().filter(|limit| (1..=STEP_MAX).contains(limit)));
     let limit = limit.ok_or_else(|| malformed("limit is a number from 1 to 1000"))?;
     let has_values = query.values.get().map_or(Ok(false), outrigger_resources::spellings::switch);
     let has_values = has_values.map_err(|_| malformed("values is true or false"))?;

@@ -212,7 +212,7 @@ impl StateStore<'_> {
     /// Passes the request's context to a store that has sites.
     pub(super) fn in_session(self, headers: &HeaderMap) -> Self {
         let AnyStore::External(store) = &self.component.store else { return self };
-        let context = headers.get(CONTEXT).map_or(&b""[..], |it| it.as_bytes());
+        let context = headers.get(CONTEXT).map_or(&b""[..], |value| value.as_bytes());
         let Some(store) = store.for_session(&String::from_utf8_lossy(context)) else { return self };
         let for_request = Some(AnyStore::External(store));
         let session = Some(!context.is_empty());
@@ -252,11 +252,11 @@ impl StateStore<'_> {
 
     /// The name by which the request has asked for it.
     pub(super) fn name(&self) -> &str {
-        self.cached.as_ref().map_or(&self.component.name, |it| &it.settings().owner.1)
+        self.cached.as_ref().map_or(&self.component.name, |cache| &cache.settings().owner.1)
     }
 
     pub(super) fn writes_back(&self) -> bool {
-        self.cached.as_ref().is_some_and(|it| it.settings().writes_back)
+        self.cached.as_ref().is_some_and(|cache| cache.settings().writes_back)
     }
 
     /// Makes the fences in `metadata` conditions of this request's write.
@@ -529,9 +529,10 @@ impl StateStore<'_> {
         F: Future<Output = Result<T, E>>,
     {
         let Self { host, component, .. } = self;
-        let (policy, name) = shard
-            .as_ref()
-            .map_or((&component.outbound, &*component.name), |it| (&*it.policy, &*it.name));
+        let (policy, name) =
+            shard.as_ref().map_or((&component.outbound, &*component.name), |shard| {
+                (&*shard.policy, &*shard.name)
+            });
         let started = host.world.mono();
         let result = policy.run(host, ("Statestore", name), deadline, class, attempt).await;
         let ok = matches!(result, Ok(Ok(_)));

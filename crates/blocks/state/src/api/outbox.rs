@@ -110,13 +110,15 @@ impl<'a> Transaction<'a> {
             ));
         }
         let outbox = self.store.outbox();
-        let pubsub = metadata.remove(PUBSUB_NAME).or_else(|| outbox.map(|it| it.pubsub.clone()));
+        let pubsub =
+            metadata.remove(PUBSUB_NAME).or_else(|| outbox.map(|outbox| outbox.pubsub.clone()));
         let Some(pubsub) = pubsub.filter(|pubsub| !pubsub.is_empty() && !topic.is_empty()) else {
             return Err(malformed(
                 "a publish operation needs the topic as its key, and the metadata pubsubName",
             ));
         };
-        let is_of_outbox = outbox.is_some_and(|it| it.pubsub == pubsub && it.topic == topic);
+        let is_of_outbox =
+            outbox.is_some_and(|outbox| outbox.pubsub == pubsub && outbox.topic == topic);
         let found = Topic::find(self.store.host(), &pubsub, topic)?;
         if !is_of_outbox && !self.store.space().is_some_and(|space| found.is_in(space)) {
             let store = &self.store.component.name;

@@ -69,7 +69,9 @@ impl Marks {
 
     async fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Mark>>, StoreFault> {
         let values = self.space.snapshot(Level::Linearizable).await?.get_many(keys).await?;
-        let marks = values.into_iter().map(|it| it.map(|it| MARKS.decode(it.bytes)).transpose());
+        let marks = values
+            .into_iter()
+            .map(|stored| stored.map(|value| MARKS.decode(value.bytes)).transpose());
         Ok(marks.collect::<Result<_, _>>()?)
     }
 }
@@ -168,7 +170,7 @@ impl Pending {
         deadline: Deadline,
     ) -> Result<(Vec<Bytes>, bool), Fault> {
         if let Some(other) =
-            self.choice.get().filter(|it| self.yields() && !self.waits() && *it != "fail")
+            self.choice.get().filter(|choice| self.yields() && !self.waits() && *choice != "fail")
         {
             return Err(malformed(&format!("onPending is fail, wait or proceed, not {other:?}")));
         }
@@ -185,7 +187,7 @@ impl Pending {
         if !self.yields() {
             let found = marks.space.unless_unavailable(LOOKUP_TIMEOUT, marks.read(&keys)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();
-            found.iter().flatten().find(is_foreign).map(|it| self.seen.set(it.saga.clone()));
+            found.iter().flatten().find(is_foreign).map(|mark| self.seen.set(mark.saga.clone()));
             return Ok(Default::default());
         }
         let world = &*host.world;
@@ -198,11 +200,12 @@ impl Pending {
             })?;
             let mut marked = keys.iter().zip(&found);
             let Some((key, mark)) =
-                marked.find_map(|(key, it)| Some((key, it.as_ref().filter(is_foreign)?)))
+                marked.find_map(|(key, mark)| Some((key, mark.as_ref().filter(is_foreign)?)))
             else {
                 let is_atomic =
-                    space.is_some_and(|it| Arc::ptr_eq(it.engine(), marks.space.engine()));
-                let free = keys.into_iter().zip(found).filter(|(_, it)| is_atomic && it.is_none());
+                    space.is_some_and(|space| Arc::ptr_eq(space.engine(), marks.space.engine()));
+                let free =
+                    keys.into_iter().zip(found).filter(|(_, mark)| is_atomic && mark.is_none());
                 return Ok((free.map(|(key, _)| key).collect(), watch.is_some()));
             };
             let is_over = match &mut watch {
@@ -220,7 +223,8 @@ impl Pending {
                 let message =
                     format!("a key is pending for the saga {} of {}", mark.saga, mark.app);
                 let header = http::HeaderValue::try_from(&mark.saga).ok();
-                let header = header.map(|it| (http::HeaderName::from_static(names::PENDING), it));
+                let header =
+                    header.map(|value| (http::HeaderName::from_static(names::PENDING), value));
                 return Err(Fault::new(&codes::STATE_PENDING, message)
                     .headers(header.into_iter().collect()));
             }

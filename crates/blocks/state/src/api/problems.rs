@@ -23,7 +23,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     };
     let components = host.components.load();
     let mut problems: Vec<_> =
-        components.of::<StateComponent>().values().filter_map(|it| problem(it)).collect();
+        components.of::<StateComponent>().values().filter_map(|store| problem(store)).collect();
     for (name, _) in
         components.of::<EncryptionMark>().iter().filter(|(_, mark)| mark.refuses_writes())
     {

@@ -32,10 +32,10 @@ pub(crate) async fn open(
     };
     for (name, store) in components.of::<StateComponent>() {
         let outbox = store.outbox.as_ref();
-        if let Some(relay) = outbox.and_then(|it| it.relay.as_ref()) {
+        if let Some(relay) = outbox.and_then(|outbox| outbox.relay.as_ref()) {
             add(name, queue_of_relay(relay, app, space), Box::new(Relayed(Arc::clone(store))));
         }
-        if let Some(publisher) = outbox.and_then(|it| it.publisher.as_ref()) {
+        if let Some(publisher) = outbox.and_then(|outbox| outbox.publisher.as_ref()) {
             let queue = external_outbox(publisher.name(), &publisher.place());
             add(name, queue, Box::new(Published(Arc::clone(store))));
         }
@@ -50,7 +50,9 @@ pub(crate) async fn open(
     }
     for (name, cache) in components.of::<CachedComponent>() {
         let behind = components.of::<StateComponent>().get(&cache.settings().store);
-        let Some(store) = behind.map(|it| it.store.as_cached(&it.name)) else { continue };
+        let Some(store) = behind.map(|behind| behind.store.as_cached(&behind.name)) else {
+            continue;
+        };
         let owner = owner_of_writes(cache).await;
         let queue = Queue { name: owner.1.clone(), content: Content::Writes(store) };
         let choice = cache.choice.clone();
@@ -97,13 +99,13 @@ pub(super) fn queue_of_write(name: &str, write: &PendingWrite) -> Queue {
 /// The relays of all outboxes, with the names of their components.
 pub(super) fn relays(all: &Components) -> impl Iterator<Item = (&String, &Relay)> {
     let stores = all.of::<StateComponent>().iter();
-    stores.filter_map(|(name, it)| Some((name, it.outbox.as_ref()?.relay.as_ref()?)))
+    stores.filter_map(|(name, store)| Some((name, store.outbox.as_ref()?.relay.as_ref()?)))
 }
 
 /// The same for publishers.
 pub(crate) fn publishers(all: &Components) -> impl Iterator<Item = (&String, &OutboxPublisher)> {
     let stores = all.of::<StateComponent>().iter();
-    stores.filter_map(|(name, it)| Some((name, it.outbox.as_ref()?.publisher.as_ref()?)))
+    stores.filter_map(|(name, store)| Some((name, store.outbox.as_ref()?.publisher.as_ref()?)))
 }
 
 /// The locks in the store with the storage name `store`. They are `own` if a saga of the app `app_id` holds one.
@@ -130,7 +132,7 @@ struct Relayed(Arc<StateComponent>);
 impl Carrier for Relayed {
     fn work_from(&self, time: Wall) -> BoxFuture<'_, Work> {
         Box::pin(async move {
-            let relay = self.0.outbox.as_ref().and_then(|it| it.relay.as_ref());
+            let relay = self.0.outbox.as_ref().and_then(|outbox| outbox.relay.as_ref());
             let Some(relay) = relay else { return Work::Empty };
             Work::of_carrier(relay.has_messages_from(time).await)
         })
@@ -143,7 +145,7 @@ struct Published(Arc<StateComponent>);
 impl Carrier for Published {
     fn work_from(&self, time: Wall) -> BoxFuture<'_, Work> {
         Box::pin(async move {
-            let publisher = self.0.outbox.as_ref().and_then(|it| it.publisher.as_ref());
+            let publisher = self.0.outbox.as_ref().and_then(|outbox| outbox.publisher.as_ref());
             let Some(publisher) = publisher else { return Work::Empty };
             Work::of_carrier(publisher.has_records_from(time).await)
         })

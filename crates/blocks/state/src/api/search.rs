@@ -254,9 +254,9 @@ impl<'a> Search<'a> {
         matches: &(dyn Fn(&Found) -> Result<bool, Fault> + Sync),
     ) -> Result<(Vec<Found>, Position), Fault> {
         let matching = |entries: Vec<Found>| {
-            let judged = entries
-                .into_iter()
-                .filter_map(|it| matches(&it).map(|holds| holds.then_some(it)).transpose());
+            let judged = entries.into_iter().filter_map(|entry| {
+                matches(&entry).map(|holds| holds.then_some(entry)).transpose()
+            });
             judged.collect::<Result<Vec<_>, _>>()
         };
         let mut found = matching(self.carried(carried).await?)?;
@@ -333,7 +333,7 @@ impl<'a> Search<'a> {
         let start = store.key_start();
         self.spent.requests += 1;
         self.spent.entries += entries.len();
-        self.spent.bytes += entries.iter().map(|it| it.item.data.len()).sum::<usize>();
+        self.spent.bytes += entries.iter().map(|entry| entry.item.data.len()).sum::<usize>();
         let own = |Listed { key, item }| {
             if matches!(crate::StoredKey::parse(&key), crate::StoredKey::ActorFence { .. }) {
                 return None;
@@ -343,7 +343,7 @@ impl<'a> Search<'a> {
             })?;
             let item = store.decrypt(key, Some(item)).transpose()?;
             let is_id =
-                item.as_ref().map_or(key.starts_with(PREFIX), |it| is_marker(key, &it.data));
+                item.as_ref().map_or(key.starts_with(PREFIX), |item| is_marker(key, &item.data));
             let is_hidden = is_id && !self.prefix.starts_with(PREFIX)
                 || key.starts_with(RECEIPT_PREFIX) && !self.prefix.starts_with(RECEIPT_PREFIX);
             (!is_hidden).then(|| (key.to_owned(), item))

@@ -6,7 +6,11 @@ use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, within};
 use outrigger_keyspace::{Durability, Level, Record, Stamp, StoreFault, Write};
 use outrigger_work::{RETRY_DELAY, Scan};
-use std::{convert::Infallible, sync::{Arc, atomic::Ordering::SeqCst}, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 /// How long the log keeps an entry. A cache that has not read it for half as long evicts everything.
 const KEPT: Duration = Duration::from_secs(60);

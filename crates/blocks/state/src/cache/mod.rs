@@ -39,7 +39,14 @@ use outrigger_resilience::cache::{
 };
 use outrigger_work::planted::Bug;
 use parking_lot::{Mutex, RwLock};
-use std::{fmt, sync::{Arc, atomic::{AtomicU64, Ordering::SeqCst}}, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -218,7 +225,7 @@ impl Cache {
         let now = world.wall();
         let is_old = move |(item, began): &Entry| {
             asked.since(*began) > self.settings.ttl
-                || item.iter().flat_map(|it| it.expires_at).any(|at| at <= now)
+                || item.iter().flat_map(|item| item.expires_at).any(|at| at <= now)
         };
         let get = |at: usize| async move {
             let get = || entries.get(world, keys[at].clone(), self.loader(&keys[at]));

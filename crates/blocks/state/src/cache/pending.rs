@@ -29,10 +29,18 @@ pub(crate) async fn backlog(
     owner: &(String, String),
 ) -> Result<(u64, Flushed), StoreFault> {
     let mut found = snapshot.get_many(&[WRITTEN.key(owner), FLUSHED.key(owner)]).await?;
-    let flushed =
-        found.pop().flatten().map(|it| FLUSHED.decode(it.bytes)).transpose()?.unwrap_or_default();
-    let written =
-        found.pop().flatten().map(|it| WRITTEN.decode(it.bytes)).transpose()?.unwrap_or_default();
+    let flushed = found
+        .pop()
+        .flatten()
+        .map(|value| FLUSHED.decode(value.bytes))
+        .transpose()?
+        .unwrap_or_default();
+    let written = found
+        .pop()
+        .flatten()
+        .map(|value| WRITTEN.decode(value.bytes))
+        .transpose()?
+        .unwrap_or_default();
     Ok((written.0.cast_unsigned().saturating_sub(flushed.writes), flushed))
 }
 
@@ -49,7 +57,7 @@ pub(crate) async fn first_to_flush(
         let Some(last) = rows.last() else { return Ok(Vec::new()) };
         range = range.after(&last.stored_key);
         let writes = rows.into_iter().map(|row| row.value);
-        let found = Vec::from_iter(writes.filter(|it| !it.is_set_aside).take(count));
+        let found = Vec::from_iter(writes.filter(|write| !write.is_set_aside).take(count));
         if !found.is_empty() {
             return Ok(found);
         }
@@ -71,7 +79,7 @@ pub async fn has_pending_write(
     let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&()));
     while let Some(row) = rows.next().await? {
         if row.key.2.0.starts_with(prefix)
-            && row.value.item(space.now()).is_some_and(|it| is_wanted(&it))
+            && row.value.item(space.now()).is_some_and(|item| is_wanted(&item))
         {
             return Ok(true);
         }
@@ -108,7 +116,7 @@ impl Cache {
         let writes = self.pending_rows(keys).await?;
         let now = self.space.now();
         let value = |write: Option<PendingWrite>| {
-            write.filter(|it| !it.is_set_aside).map(|it| it.item(now))
+            write.filter(|write| !write.is_set_aside).map(|write| write.item(now))
         };
         Ok(writes.into_iter().map(value).collect())
     }

@@ -59,33 +59,35 @@ impl QueueChoice {
         let known =
             Scan::new(snapshot, &CACHE_QUEUES, CACHE_QUEUES.range(&(app.clone(),))).rows().await?;
         let (same, other): (Vec<_>, Vec<_>) =
-            known.iter().partition(|it| self.store.is(&it.key.2, it.value.place));
+            known.iter().partition(|row| self.store.is(&row.key.2, row.value.place));
         if let Some(row) =
-            same.iter().filter(|it| it.key.1 == *own).max_by_key(|it| it.key == self.key)
+            same.iter().filter(|row| row.key.1 == *own).max_by_key(|row| row.key == self.key)
         {
             return Ok(row.value.name.clone());
         }
         // A cache of another store may have inherited the queue of this name.
         let is_a_siblings = |queue: &str| {
-            other.iter().any(|it| it.value.name == queue && self.siblings.contains(&it.key.1))
+            other.iter().any(|row| row.value.name == queue && self.siblings.contains(&row.key.1))
         };
         let mut used = Scan::new(snapshot, &WRITTEN, WRITTEN.range(&(app.clone(),))).rows().await?;
-        used.retain(|it| !is_a_siblings(&it.key.1) && !self.siblings.contains(&it.key.1));
-        if used.iter().any(|it| it.key.1 == *own) {
+        used.retain(|row| !is_a_siblings(&row.key.1) && !self.siblings.contains(&row.key.1));
+        if used.iter().any(|row| row.key.1 == *own) {
             return Ok(own.clone());
         }
-        used.sort_by_key(|it| it.revision);
+        used.sort_by_key(|row| row.revision);
         for Row { key: queue, .. } in used.iter().rev() {
             if self.has_store_of(snapshot, queue).await? {
                 return Ok(queue.1.clone());
             }
         }
         // A predecessor may have no write to show yet.
-        let has_no_other_store = |queue: &str| other.iter().all(|it| it.value.name != queue);
+        let has_no_other_store = |queue: &str| other.iter().all(|row| row.value.name != queue);
         let predecessor = same
             .iter()
-            .filter(|it| !self.siblings.contains(&it.key.1) && has_no_other_store(&it.value.name))
-            .max_by_key(|it| it.revision);
+            .filter(|row| {
+                !self.siblings.contains(&row.key.1) && has_no_other_store(&row.value.name)
+            })
+            .max_by_key(|row| row.revision);
         Ok(match predecessor {
             Some(row) => row.value.name.clone(),
             None if is_a_siblings(own) => format!("{own}@{store}"),
@@ -108,8 +110,8 @@ impl QueueChoice {
         let flushed = snapshot
             .get(&FLUSHED.key(queue))
             .await?
-            .map(|it| FLUSHED.decode(it.bytes))
+            .map(|value| FLUSHED.decode(value.bytes))
             .transpose()?;
-        Ok(flushed.is_some_and(|it| self.store.is(&it.store, None)))
+        Ok(flushed.is_some_and(|flushed| self.store.is(&flushed.store, None)))
     }
 }

@@ -43,7 +43,7 @@ impl Cache {
         if changes.len() > OPERATIONS_MAX {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
-        let keys: Vec<_> = changes.iter().map(|it| it.key().to_owned()).collect();
+        let keys: Vec<_> = changes.iter().map(|change| change.key().to_owned()).collect();
         let CacheSettings { store, pending_max, .. } = &self.settings;
         let backlog = *self.backlog.borrow();
         // A key that is pending takes no more room, and a new value may be what gets it through.
@@ -91,7 +91,7 @@ impl Cache {
         let mut backlog = self.backlog.subscribe();
         let is_needed = async {
             if !self.settings.writes_back {
-                drop(backlog.wait_for(|it| *it > Some(0)).await);
+                drop(backlog.wait_for(|count| *count > Some(0)).await);
             }
             until_done(self.world(), "cache flushes", || self.queue()).await
         };
@@ -149,7 +149,7 @@ impl Cache {
             });
             let next = async {
                 sleep_until_due(world, pause, pause).await;
-                drop(backlog.wait_for(|it| *it > Some(0)).await);
+                drop(backlog.wait_for(|count| *count > Some(0)).await);
             };
             if is_last {
                 if has_failed {
@@ -335,7 +335,7 @@ impl Cache {
         let remove = |tx: Tx| async move {
             let remove_one = async |(row, revision): &(&Bytes, u64)| {
                 // A key that is known to have changed is not read, since it may conflict again and again.
-                if tx.peek_raw(row).await?.is_some_and(|it| it.revision == *revision)
+                if tx.peek_raw(row).await?.is_some_and(|value| value.revision == *revision)
                     || Bug::DropNewerPendingWrite.is_planted()
                 {
                     tx.get_raw(row).await?;
@@ -365,8 +365,10 @@ impl Cache {
         } else {
             Concurrency::LastWrite
         };
-        let etag =
-            stored.as_ref().map(|it| it.etag.clone()).filter(|etag| has_etags && !etag.is_empty());
+        let etag = stored
+            .as_ref()
+            .map(|item| item.etag.clone())
+            .filter(|etag| has_etags && !etag.is_empty());
         let Some(Item { data, content_type, expires_at, .. }) = wanted else {
             return stored.map(|_| Change::Delete(Delete { etag, ..Delete::new(key) }));
         };

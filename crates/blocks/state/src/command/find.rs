@@ -174,7 +174,7 @@ async fn hot(StoreArgs { store, args }: &StoreArgs, context: &Context) -> Result
     }
     let mut rows: Vec<_> =
         sums.into_iter().map(|(key, (reads, writes))| HotKey { key, reads, writes }).collect();
-    rows.sort_by_key(|it| std::cmp::Reverse(it.reads + it.writes));
+    rows.sort_by_key(|row| std::cmp::Reverse(row.reads + row.writes));
     let columns = [Column("KEY", "key"), Column("READS", "reads"), Column("WRITES", "writes")];
     output::rows(args.output.format(), &columns, &rows);
     Ok(())

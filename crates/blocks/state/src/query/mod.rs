@@ -55,7 +55,7 @@ impl Query {
             return Err(QueryError::TooLarge);
         }
         let json = serde_json::from_slice(without_bom(text))
-            .map_err(|it| QueryError::Json(why_unread(text, &it)))?;
+            .map_err(|error| QueryError::Json(why_unread(text, &error)))?;
         let [filter, sort, page] = fields(json, "a query", ["filter", "sort", "page"])?;
         let [limit, token] = fields(page, "page", ["limit", "token"])?;
         let written_filter = only_member(filter.clone());

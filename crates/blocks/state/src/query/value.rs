@@ -33,7 +33,7 @@ impl Comparable {
             Json::Digits(digits) => Self::Number(Decimal::of(digits.get())),
             Json::Array(items) => Self::List(items.iter().map(Self::of).collect()),
             Json::Object(members) => Self::Object(
-                members.iter().map(|(name, it)| (name.clone(), Self::of(it))).collect(),
+                members.iter().map(|(name, member)| (name.clone(), Self::of(member))).collect(),
             ),
         }
     }

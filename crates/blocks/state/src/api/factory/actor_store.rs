@@ -34,25 +34,29 @@ impl outrigger_server::Component for StoreFacts {}
 /// The name of the store that actors use.
 #[must_use]
 pub fn among(built: &Components) -> &str {
-    let marked = built.of::<StoreFacts>().iter().find(|(_, it)| it.is_for_actors);
+    let marked = built.of::<StoreFacts>().iter().find(|(_, facts)| facts.is_for_actors);
     marked.map_or(DEFAULT_NAME, |(name, _)| name)
 }
 
 /// Whether actors use the store `store`, and a document says so.
 #[must_use]
 pub fn is_chosen(components: &[&Component], store: &str) -> bool {
-    let names_it = |it: &Component| !is_cache(it) || it.literal("store") == Some(store);
-    name(components) == store && meant(components).is_some_and(|it| is_marked(it) && names_it(it))
+    let names_it =
+        |component: &Component| !is_cache(component) || component.literal("store") == Some(store);
+    name(components) == store
+        && meant(components).is_some_and(|component| is_marked(component) && names_it(component))
 }
 
 fn is_marked(component: &Component) -> bool {
-    component.literal("actorStateStore").is_some_and(|it| switch(it) == Ok(true))
+    component.literal("actorStateStore").is_some_and(|value| switch(value) == Ok(true))
 }
 
 /// What [`among`] will say, from the documents alone.
 #[must_use]
 pub fn name<'a>(components: &[&'a Component]) -> &'a str {
-    let has_default = components.iter().any(|it| it.head.name == DEFAULT_NAME && !is_cache(it));
+    let has_default = components
+        .iter()
+        .any(|component| component.head.name == DEFAULT_NAME && !is_cache(component));
     match meant(components) {
         Some(store) if !is_cache(store) => &store.head.name,
         // Beside a store with the default name, 0.3 has put their state into that.
@@ -66,9 +70,11 @@ fn meant<'a>(components: &[&'a Component]) -> Option<&'a Component> {
     let marked = components
         .iter()
         .copied()
-        .filter(|it| is_marked(it))
-        .min_by_key(|it| (is_cache(it), &it.head.name));
-    marked.or_else(|| components.iter().copied().find(|it| it.head.name == DEFAULT_NAME))
+        .filter(|component| is_marked(component))
+        .min_by_key(|component| (is_cache(component), &component.head.name));
+    marked.or_else(|| {
+        components.iter().copied().find(|component| component.head.name == DEFAULT_NAME)
+    })
 }
 
 /// Settles which store it is, and checks its capabilities. All components have been built.
@@ -97,7 +103,7 @@ fn pass_cache_by(assembly: &mut Assembly<'_>, meant: &Component) -> Result<(), F
         return Ok(());
     };
     let behind = cache.settings().store.clone();
-    if behind == DEFAULT_NAME || stores.values().any(|it| it.is_for_actors) {
+    if behind == DEFAULT_NAME || stores.values().any(|store| store.is_for_actors) {
         return Ok(());
     }
     if let Some(default) = stores.get(DEFAULT_NAME) {

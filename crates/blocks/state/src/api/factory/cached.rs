@@ -64,12 +64,16 @@ impl Factory for CacheFactory {
             return Err(settings.unusable("store", why).into());
         }
         // It goes on with the pending writes of the former name, so that reads see them and no flush replaces a newer write.
-        let queue = adoption::read(assembly, spec)?.map_or_else(|| name.to_owned(), |it| it.name);
+        let queue =
+            adoption::read(assembly, spec)?.map_or_else(|| name.to_owned(), |adopts| adopts.name);
         let cache = read_settings(settings, store, (assembly.storage_name(), queue))?;
         let writes_back = cache.writes_back;
-        let others = assembly.declared.iter().filter(|it| is_cache(it) && it.head.name != name);
+        let others =
+            assembly.declared.iter().filter(|other| is_cache(other) && other.head.name != name);
         let siblings = others
-            .map(|it| it.literal(Adopts::SETTING).map_or(&*it.head.name, str::trim).to_owned())
+            .map(|other| {
+                other.literal(Adopts::SETTING).map_or(&*other.head.name, str::trim).to_owned()
+            })
             .collect();
         let choice = QueueChoice::new(&cache, &behind.store, siblings);
         warn_of_cache(assembly, name, store, writes_back);
@@ -80,10 +84,12 @@ impl Factory for CacheFactory {
             .built
             .registered
             .iter()
-            .filter(|it| it.name == store)
-            .flat_map(|it| it.capabilities.clone());
+            .filter(|built| built.name == store)
+            .flat_map(|built| built.capabilities.clone());
         Ok(of_store
-            .filter(|it| !writes_back || !["ETAG", "TRANSACTIONAL"].contains(&&**it))
+            .filter(|capability| {
+                !writes_back || !["ETAG", "TRANSACTIONAL"].contains(&&**capability)
+            })
             .collect())
     }
 }
@@ -102,13 +108,13 @@ fn read_settings(
         .text("maxSize")
         .map_or(Ok(BYTES_DEFAULT), spellings::size)
         .ok()
-        .and_then(|it| usize::try_from(it).ok());
+        .and_then(|bytes| usize::try_from(bytes).ok());
     Ok(CacheSettings {
         store: store.to_owned(),
         owner,
         ttl: duration(settings, "ttl", 60, (86_400, "a duration such as 60s, of a day at most"))?,
         bytes_max: size
-            .filter(|it| *it >= BYTES_MIN)
+            .filter(|bytes| *bytes >= BYTES_MIN)
             .ok_or_else(|| settings.malformed("maxSize", "a size such as 64Mi, of 1Ki at least"))?,
         writes_back,
         flush_interval: duration(
@@ -125,21 +131,17 @@ fn read_settings(
 
 fn warn_of_cache(assembly: &mut Assembly<'_>, name: &str, store: &str, writes_back: bool) {
     if writes_back
-        && assembly
-            .built
-            .registered
-            .iter()
-            .any(|it| it.name == store && it.type_name.eq_ignore_ascii_case("state.in-memory"))
+        && assembly.built.registered.iter().any(|built| {
+            built.name == store && built.type_name.eq_ignore_ascii_case("state.in-memory")
+        })
     {
         assembly.notices.push(format!(
             "{name} writes back to {store}, which each runtime has for itself. Only the one that flushes keeps the writes."
         ));
     }
-    if let Some((other, _)) =
-        assembly.built.of::<CachedComponent>().iter().find(|(_, it)| {
-            it.settings().store == store && (writes_back || it.settings().writes_back)
-        })
-    {
+    if let Some((other, _)) = assembly.built.of::<CachedComponent>().iter().find(|(_, cache)| {
+        cache.settings().store == store && (writes_back || cache.settings().writes_back)
+    }) {
         assembly.notices.push(format!(
             "{other} and {name} both cache {store}, and one writes back. Write each key through one of them: a flush replaces what the other has written."
         ));
@@ -156,6 +158,6 @@ fn duration(
     let given =
         settings.text(name).map_or(Ok(Duration::from_secs(default)), spellings::duration).ok();
     given
-        .filter(|it| !it.is_zero() && *it <= Duration::from_secs(max))
+        .filter(|duration| !duration.is_zero() && *duration <= Duration::from_secs(max))
         .ok_or_else(|| settings.malformed(name, wanted))
 }

@@ -26,7 +26,7 @@ pub(super) fn unread_sqlite_file(
     let address = settings.text("connectionString").or(settings.text("url")).unwrap_or_default();
     let path = address.trim_start_matches("file:").split('?').next().unwrap_or_default();
     let file = file_of(assembly.runtime.folder(), component, path);
-    let has_data = file.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+    let has_data = file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0);
     Ok(has_data.then_some(file))
 }
 

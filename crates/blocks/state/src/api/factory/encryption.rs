@@ -50,7 +50,7 @@ pub(super) async fn guard(
     .with_roster(Roster {
         app: assembly.app_id.to_owned(),
         own: name.clone(),
-        components: assembly.names_in_files.iter().map(|it| (*it).to_owned()).collect(),
+        components: assembly.names_in_files.iter().map(|name| (*name).to_owned()).collect(),
     });
     if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
         if allows_unencrypted {
@@ -79,8 +79,9 @@ fn predecessor<'a>(
     state: &StateComponent,
 ) -> Option<&'a Arc<StateComponent>> {
     let previous = assembly.previous?.of::<StateComponent>();
-    let start =
-        |it: &StateComponent| it.prefix.start(assembly.app_id, assembly.namespace, &it.name);
+    let start = |store: &StateComponent| {
+        store.prefix.start(assembly.app_id, assembly.namespace, &store.name)
+    };
     let renamed = || removed_from_place(assembly, state).find(|old| start(old) == start(state));
     previous.get(&*state.name).or_else(renamed)
 }

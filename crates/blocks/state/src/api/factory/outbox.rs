@@ -66,7 +66,7 @@ pub(super) fn start(
         .built
         .registered
         .iter()
-        .any(|it| it.name == pubsub && it.type_name == "pubsub.in-memory");
+        .any(|built| built.name == pubsub && built.type_name == "pubsub.in-memory");
     if adopts.is_some() && is_in_memory {
         return Err(settings
             .unusable(Adopts::SETTING, "a broker in memory would lose the events")
@@ -80,7 +80,9 @@ pub(super) fn start(
         (_, _, Some(Adopts { name, is_embedded: true })) if spec.backend != Backend::Memory => {
             Some((Backend::Engine, &**name))
         }
-        (AnyStore::Embedded(_), ..) => Some((spec.backend, adopts.map_or(name, |it| &it.name))),
+        (AnyStore::Embedded(_), ..) => {
+            Some((spec.backend, adopts.map_or(name, |adopts| &adopts.name)))
+        }
         (AnyStore::External(_), ..) => None,
     };
     if let Some(queue) = relayed {
@@ -88,7 +90,7 @@ pub(super) fn start(
         outbox.relay = Some(relay(assembly, spec, queue, (broker.clone(), topic), cipher)?);
     }
     if let AnyStore::External(store) = &state.store {
-        let queue = adopts.filter(|it| !it.is_embedded).map_or(name, |it| &it.name);
+        let queue = adopts.filter(|adopts| !adopts.is_embedded).map_or(name, |adopts| &adopts.name);
         outbox.publisher = Some(OutboxPublisher::start_when_released(
             assembly.runtime.space(Backend::Engine).ok(),
             (Arc::clone(store), state.encryption.clone()),

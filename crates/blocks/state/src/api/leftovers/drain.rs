@@ -47,15 +47,14 @@ fn outboxes<'a>(
     components: &'a Components,
 ) -> Vec<(&'a String, String, String)> {
     let app = AppName::new(&host.namespace, &host.app_id);
-    let embedded = relays(components).filter(|(_, it)| it.is_in(space));
-    let embedded = embedded.map(|(component, it)| {
-        (component, queue_of_relay(it, app, Some(space)).name, EMBEDDED.to_owned())
+    let embedded = relays(components).filter(|(_, relay)| relay.is_in(space));
+    let embedded = embedded.map(|(component, relay)| {
+        (component, queue_of_relay(relay, app, Some(space)).name, EMBEDDED.to_owned())
     });
     embedded
-        .chain(
-            publishers(components)
-                .map(|(component, it)| (component, it.name().to_owned(), it.place())),
-        )
+        .chain(publishers(components).map(|(component, publisher)| {
+            (component, publisher.name().to_owned(), publisher.place())
+        }))
         .collect()
 }
 
@@ -131,7 +130,7 @@ fn broker_of(destination: &Destination, components: &Components) -> Option<AnyBr
     components
         .registered
         .iter()
-        .find(|it| it.name == *name && it.type_name != "pubsub.in-memory")?;
+        .find(|built| built.name == *name && built.type_name != "pubsub.in-memory")?;
     Some(components.of::<PubsubComponent>().get(name)?.broker.clone())
 }
 
@@ -145,8 +144,9 @@ fn relay(
     let RelayBrokers(brokers) = &**components.of::<RelayBrokers>().values().next()?;
     let here = brokers.open(Backend::Engine, &Relay::broker_name(&host.namespace, name)).ok()?;
     let store = likeliest(components.of::<StateComponent>().values(), topic);
-    let cipher = store
-        .map(|it| Arc::new(OutboxCipher { keys: it.encryption.clone(), encrypts: false }) as _);
+    let cipher = store.map(|store| {
+        Arc::new(OutboxCipher { keys: store.encryption.clone(), encrypts: false }) as _
+    });
     Relay::start_with_cipher(here, (&host.app_id, topic), to, cipher).ok()
 }
 
@@ -157,7 +157,7 @@ fn publisher(
     to: AnyBroker,
     topic: String,
 ) -> Option<OutboxPublisher> {
-    let is_there = |it: &&Arc<StateComponent>| matches!(&it.store, AnyStore::External(store) if place_of(&**store) == place);
+    let is_there = |component: &&Arc<StateComponent>| matches!(&component.store, AnyStore::External(store) if place_of(&**store) == place);
     let component = likeliest(components.of::<StateComponent>().values().filter(is_there), &topic)?;
     let AnyStore::External(store) = &component.store else { return None };
     Some(OutboxPublisher::start(
@@ -174,7 +174,10 @@ fn likeliest<'a>(
     stores: impl Iterator<Item = &'a Arc<StateComponent>>,
     topic: &str,
 ) -> Option<&'a Arc<StateComponent>> {
-    stores.max_by_key(|it| {
-        (it.outbox.as_ref().is_some_and(|it| it.topic == topic), it.encryption.primary.is_some())
+    stores.max_by_key(|store| {
+        (
+            store.outbox.as_ref().is_some_and(|outbox| outbox.topic == topic),
+            store.encryption.primary.is_some(),
+        )
     })
 }

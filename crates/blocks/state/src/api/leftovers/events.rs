@@ -50,7 +50,8 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
     stores.retain(|place, _| {
         // The first read of a database can create its tables, so only an app that runs reads one that may be new.
         registered.keys().any(|(_, known)| known == place)
-            || search.host.is_some() && publishers(components).any(|(_, it)| it.place() == *place)
+            || search.host.is_some()
+                && publishers(components).any(|(_, publisher)| publisher.place() == *place)
     });
     // This is what is known without a search.
     let mut found = BTreeMap::new();
@@ -98,8 +99,9 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
 
 /// The external stores that can list their keys, by their places. A shard may have had an outbox before it became one.
 fn searchable(components: &Components) -> BTreeMap<String, Arc<dyn ExternalStore>> {
-    let mut stores =
-        Vec::from_iter(components.of::<StateComponent>().values().map(|it| it.store.clone()));
+    let mut stores = Vec::from_iter(
+        components.of::<StateComponent>().values().map(|component| component.store.clone()),
+    );
     let mut found = BTreeMap::new();
     while let Some(store) = stores.pop() {
         if let AnyStore::External(store) = store
@@ -131,8 +133,11 @@ async fn unpublished(
         if search.is_served(&external_outbox(&name, &place_of(store))) {
             continue;
         }
-        let namesakes =
-            Vec::from_iter(publishers(components).map(|(_, it)| it).filter(|it| it.name() == name));
+        let namesakes = Vec::from_iter(
+            publishers(components)
+                .map(|(_, publisher)| publisher)
+                .filter(|publisher| publisher.name() == name),
+        );
         for publisher in namesakes {
             // Two addresses may lead to one store.
             if publisher.has_record(&key).await? {

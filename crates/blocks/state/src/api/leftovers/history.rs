@@ -20,7 +20,8 @@ impl History {
         Box::pin(async move {
             let key = &(app.to_owned(),);
             let update = |tx: Tx| async move {
-                let before = tx.get(&HISTORIES, key).await?.map(|(it, _)| it).unwrap_or_default();
+                let before =
+                    tx.get(&HISTORIES, key).await?.map(|(history, _)| history).unwrap_or_default();
                 let mut after = before.clone();
                 change(&mut after);
                 if after != before {
@@ -35,7 +36,7 @@ impl History {
 
     /// Notes that the app goes on without the queue `id`.
     pub fn release(&mut self, id: &str) {
-        self.released.retain(|it| it != id);
+        self.released.retain(|released| released != id);
         self.released.push(id.to_owned());
         if self.released.len() > RELEASED_MAX {
             self.released.remove(0);

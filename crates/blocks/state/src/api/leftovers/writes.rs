@@ -29,7 +29,8 @@ pub(super) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
         let Some(oldest) = writes.iter().min_by_key(|write| write.at_ms) else { continue };
         let store = if oldest.store.is_empty() { "their store" } else { &oldest.store };
         let mut open = search.open.iter();
-        let has_cache = open.any(|it| it.name == *name && matches!(it.content, Content::Writes(_)));
+        let has_cache =
+            open.any(|queue| queue.name == *name && matches!(queue.content, Content::Writes(_)));
         let remedy = if has_cache {
             format!("let the cache have the store {store}, as it was, until they are flushed")
         } else {

@@ -50,7 +50,7 @@ impl Line {
         let is_ready = |key: &String, record: &mut Record| {
             let lanes = lanes(shared, record);
             let is_ready = lanes.is_disjoint(&held_up)
-                && record.links.after.iter().all(|it| done.contains(it));
+                && record.links.after.iter().all(|predecessor| done.contains(predecessor));
             if is_ready {
                 done.insert(key.clone());
             } else {

@@ -43,9 +43,14 @@ use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_keyspace::Space;
 use outrigger_work::{Limit, Streak};
-use record::Record;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::{BTreeSet, VecDeque}, fmt, sync::Arc, time::Duration};
+use record::Record;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::{Notify, OnceCell, SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -186,8 +191,8 @@ impl OutboxPublisher {
             let has_one = page
                 .entries
                 .iter()
-                .filter_map(|it| self.0.origin(&it.key))
-                .any(|it| it.time <= time);
+                .filter_map(|entry| self.0.origin(&entry.key))
+                .any(|origin| origin.time <= time);
             after = page.next;
             if has_one {
                 return Ok(true);

@@ -95,7 +95,7 @@ pub(super) async fn run(
     own_store: Option<Space>,
 ) {
     let _running = shared.closed.clone().drop_guard();
-    if let Some(held) = own_store.filter(|it| it.hold() == Hold::Held)
+    if let Some(held) = own_store.filter(|space| space.hold() == Hold::Held)
         && shared.closing.run_until_cancelled(held.until_released()).await.is_none()
     {
         return;
@@ -429,7 +429,12 @@ impl Task<'_> {
                         && let Some(record) = record()
                     {
                         // With a clock that is behind, it only seems older. It and its predecessor would wait for each other.
-                        let keys = if record.links.after.iter().any(|it| self.is_own(it)) {
+                        let keys = if record
+                            .links
+                            .after
+                            .iter()
+                            .any(|predecessor| self.is_own(predecessor))
+                        {
                             &mut chained
                         } else {
                             &mut inherited
@@ -508,7 +513,11 @@ impl Task<'_> {
                 let count = record.events.len();
                 let mut error = None;
                 record.events.retain(|_| {
-                    results.next().and_then(Result::err).map(|it| error = Some(it)).is_some()
+                    results
+                        .next()
+                        .and_then(Result::err)
+                        .map(|failure| error = Some(failure))
+                        .is_some()
                 });
                 changes
                     .extend((record.events.len() < count || count == 0).then(|| record.change()));
@@ -585,7 +594,7 @@ impl Task<'_> {
         };
         loop {
             let due = Vec::from_iter(
-                self.unstored.values().filter(|it| !shared.is_lost(it.key())).cloned(),
+                self.unstored.values().filter(|change| !shared.is_lost(change.key())).cloned(),
             );
             let results =
                 within(&*shared.world, self.deadline(), join_all(due.into_iter().map(apply))).await;

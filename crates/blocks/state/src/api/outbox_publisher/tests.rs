@@ -12,7 +12,13 @@ use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, StoreFault, memory::Memory};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
-use std::{sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// The store and the broker that all instances share.
 struct Systems {

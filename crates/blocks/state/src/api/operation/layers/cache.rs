@@ -66,7 +66,7 @@ impl<L: Layer> Cached<L> {
         commit: Commit,
     ) -> Result<(), Fault> {
         let Commit { kind, deadline, .. } = commit;
-        let keys: Vec<_> = commit.changes.iter().map(|it| it.key().to_owned()).collect();
+        let keys: Vec<_> = commit.changes.iter().map(|change| change.key().to_owned()).collect();
         // The store may refuse a pending write for ever, so it is replaced, and the flush is what writes through.
         if is_plain(&commit)
             && cache.has_backlog()
@@ -100,7 +100,7 @@ impl<L: Layer> Cached<L> {
 /// Whether `commit` has no condition, and so can wait in the cache.
 fn is_plain(commit: &Commit) -> bool {
     let is_conditional =
-        |it: &Change| it.etag().is_some() || it.concurrency() != Concurrency::LastWrite;
+        |change: &Change| change.etag().is_some() || change.concurrency() != Concurrency::LastWrite;
     commit.kind.name != TRANSACT.name
         && commit.fences.is_empty()
         && !commit.changes.iter().any(is_conditional)
