@@ -73,8 +73,7 @@ pub fn queue_id(app: AppName<'_>, queue: &Queue) -> Option<String> {
         }
         // It names the store, since a cache inherits the queue of an earlier cache of that store.
         Content::Writes(store) => Some(format!("writes/{}", store.name)),
-        Content::Locks => Some(format!("locks/{name}")),
-        Content::Outbox(Place::Memory) | Content::Delayed(_) => None,
+        Content::Outbox(Place::Memory) | Content::Locks | Content::Delayed(_) => None,
     }
 }
 

@@ -188,8 +188,9 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
         return None;
     }
     let owner = before.owner_of(queue).unwrap_or(&queue.name);
-    let is_of_other_sagas = *work == Work::OfOtherApps && queue.content == Content::Locks;
-    if is_of_other_sagas && !is_renamed(owner, before, wanted) {
+    let is_of_other_apps = *work == Work::OfOtherApps;
+    let unlocks_keys = queue.content == Content::Locks && is_renamed(owner, before, wanted);
+    if queue.content == Content::Locks && is_of_other_apps && !unlocks_keys {
         return None;
     }
     let missing_broker = missing_broker(queue, wanted);
@@ -197,18 +198,18 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
     let rule =
         if wanted.withdrawn.contains(owner) || wanted.withdrawn_adoptions.contains(&queue.name) {
             Rule::Withdrawn
-        } else if is_of_other_sagas {
-            Rule::LocksOfOtherApps
-        } else if *work == Work::OfOtherApps {
-            Rule::OfOtherApps
         } else if *work == Work::Unreachable {
             Rule::Unreachable
+        } else if unlocks_keys && (is_attended || is_of_other_apps) {
+            Rule::RenamedWithLocks
+        } else if is_of_other_apps {
+            Rule::OfOtherApps
         } else if missing_broker.is_some() {
             Rule::BrokerMissing
         } else if *work == Work::Unseen {
             Rule::WorkUnseen
-        } else if is_attended && matches!(queue.content, Content::Delayed(_)) {
-            Rule::DelayedEventsStay
+        } else if is_attended && !queue.content.is_ordered() {
+            Rule::UnorderedWorkStays
         } else if is_attended {
             Rule::WorkWaits
         } else if facts.allows_leftovers {
@@ -226,8 +227,11 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
     Some(Step { rule, subject: owner.to_owned(), detail: Detail::Work(backlog) })
 }
 
-/// Whether a new component has the database of the component `name`.
+/// Whether the component `name` is gone, and a new one has its database.
 fn is_renamed(name: &str, before: &Setup, wanted: &Setup) -> bool {
+    if wanted.records.contains_key(name) {
+        return false;
+    }
     let Some(place) = before.records.get(name).and_then(|record| record.place.as_ref()) else {
         return false;
     };

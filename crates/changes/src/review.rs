@@ -150,9 +150,9 @@ pub fn at_reload<'a>(
         abandoned.retain(|open| wanted.owner_of(&open.queue).is_none());
         let mut drains = Vec::new();
         for open in &abandoned {
-            let if_full =
-                Facts { backlog: vec![backlog_of(open, Work::Attended)], ..Facts::default() };
-            if plan(&before, &wanted, &if_full).has(&[Rule::WorkWaits, Rule::BrokerMissing]) {
+            let backlog = vec![backlog_of(open, Work::Attended)];
+            let if_full = plan(&before, &wanted, &Facts { backlog, ..Facts::default() });
+            if if_full.has(&[Rule::WorkWaits, Rule::BrokerMissing, Rule::RenamedWithLocks]) {
                 drains.push(async move { backlog_of(open, drain(app.world, open).await) });
             }
         }

@@ -16,8 +16,8 @@ pub enum Rule {
     Stranded,
     /// The same, and the operator allows leftovers.
     GivenUp,
-    /// The work is delayed events, which have no order. A runtime with the former broker goes on publishing them.
-    DelayedEventsStay,
+    /// The work has no order, and a runtime of the app runs. That goes on publishing delayed events, and ends the sagas that hold locks.
+    UnorderedWorkStays,
     /// The component still exists, but the app does not get it. Taking access away must not wait.
     Withdrawn,
     /// A runtime that had the queue has let go of it.
@@ -30,8 +30,8 @@ pub enum Rule {
     WorkUnseen,
     /// An outbox with events keeps its component, and loses its broker.
     BrokerMissing,
-    /// A store is renamed, while sagas of other apps hold locks under its name.
-    LocksOfOtherApps,
+    /// A store is renamed while running sagas hold locks under its name. Under the new name, their keys would be unlocked.
+    RenamedWithLocks,
 
     /// The server of a component does not respond, while the former one does.
     ServerSilent,
@@ -75,6 +75,8 @@ pub enum Verdict {
 pub enum Until {
     /// The work has been passed on.
     WorkIsDone,
+    /// The sagas that hold locks have ended.
+    SagasEnd,
     /// A server responds.
     ServerResponds,
     /// A new process starts.
@@ -92,16 +94,17 @@ impl Rule {
             | Self::Removed
             | Self::Relocated
             | Self::GivenUp
-            | Self::DelayedEventsStay
+            | Self::UnorderedWorkStays
             | Self::Withdrawn
             | Self::Released
             | Self::OfOtherApps
             | Self::Unreachable
             | Self::MoveLeavesRest
             | Self::SagaMayRepeat => Verdict::Apply,
-            Self::WorkWaits | Self::WorkUnseen | Self::BrokerMissing | Self::LocksOfOtherApps => {
+            Self::WorkWaits | Self::WorkUnseen | Self::BrokerMissing => {
                 Verdict::Wait(Until::WorkIsDone)
             }
+            Self::RenamedWithLocks => Verdict::Wait(Until::SagasEnd),
             Self::ServerSilent | Self::SagaUnchecked => Verdict::Wait(Until::ServerResponds),
             Self::QueueRedefined => Verdict::Wait(Until::Restart),
             Self::DefaultTakesOver | Self::ActorsMove | Self::ActorsLoseStore => {
@@ -150,7 +153,8 @@ impl Occasion {
             Self::NewPod { .. } if rule == Rule::DefaultTakesOver => false,
             Self::NewPod { is_confirmed } => match until {
                 Until::ServerResponds => true,
-                Until::Restart => false,
+                // It is a restart, and it knows of a rename only from the records, which may be out of date.
+                Until::SagasEnd | Until::Restart => false,
                 Until::WorkIsDone | Until::Confirmed => !is_confirmed,
             },
         }

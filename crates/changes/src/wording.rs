@@ -24,6 +24,7 @@ impl fmt::Display for Verdict {
         f.write_str(match self {
             Self::Apply => "apply",
             Self::Wait(Until::WorkIsDone) => "wait for the work",
+            Self::Wait(Until::SagasEnd) => "wait for the sagas",
             Self::Wait(Until::ServerResponds) => "wait for the server",
             Self::Wait(Until::Restart) => "wait for a restart",
             Self::Wait(Until::Confirmed) => "wait for confirmation",
@@ -37,7 +38,7 @@ impl fmt::Display for Step {
         let Self { rule, subject, detail } = self;
         let detail = match detail {
             Detail::Text(text) => text,
-            Detail::Work(Backlog { queue, .. }) if *rule == Rule::DelayedEventsStay => {
+            Detail::Work(Backlog { queue, .. }) if *rule == Rule::UnorderedWorkStays && matches!(queue.content, Content::Delayed(_)) => {
                 return write!(
                     f,
                     "delayed events of {} are published only until the app's runtimes stop, and the next start is refused",

@@ -75,6 +75,14 @@ pub enum Content {
     Delayed(Place),
 }
 
+impl Content {
+    /// Whether it is lost or overtaken if the app goes on without its queue. Locks end with their sagas, and delayed events have no order.
+    #[must_use]
+    pub fn is_ordered(&self) -> bool {
+        matches!(self, Self::Outbox(_) | Self::Writes(_))
+    }
+}
+
 /// A queue of one app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {

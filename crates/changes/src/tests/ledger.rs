@@ -25,6 +25,8 @@ fn queues_have_the_ids_that_pods_of_0_4_use() {
     assert_eq!(id(Content::Outbox(Place::Embedded)), "relay/outbox:eu/orders");
     assert_eq!(id(Content::Outbox(database("one"))), "outbox/orders/one");
     assert_eq!(id(Content::Writes(store)), "writes/db");
+    // They never release the locks of a store, so no pod may wait for that.
+    assert_eq!(queue_id(AppName::new("eu", "shop"), &queue(Content::Locks)), None);
 }
 
 #[test]

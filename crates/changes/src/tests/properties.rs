@@ -55,9 +55,8 @@ async fn work_is_passed_on_or_the_plan_says_where_it_stays() {
             assert_eq!(step.is_none(), has_heir, "seed {seed}");
             let Some(step) = step.filter(|it| it.rule != Rule::Withdrawn) else { continue };
             let is_attended = case.facts.is_running || backlog.work == Work::Attended;
-            let is_ordered = !matches!(backlog.queue.content, Content::Delayed(_));
             assert_eq!(step.rule.verdict() == Verdict::Refuse, !is_attended, "seed {seed}");
-            if is_ordered {
+            if backlog.queue.content.is_ordered() {
                 let new_pod = Occasion::NewPod { is_confirmed: false };
                 for occasion in [Occasion::Reload, Occasion::RunningPod, new_pod] {
                     assert!(plan.admit("shop", occasion).is_err(), "seed {seed}");
@@ -76,7 +75,8 @@ async fn the_same_components_always_apply() {
 }
 
 /// Runtimes of earlier releases write no records. Without one, a queue is taken to belong to the component of its name, so that
-/// component must not be a withdrawn namesake.
+/// component must not be a withdrawn namesake. Only the records show the rename of a store with locks, which therefore holds
+/// back no process that reads them.
 #[tokio::test]
 async fn missing_records_never_make_a_verdict_milder() {
     for seed in 0..2_000 {
@@ -87,7 +87,9 @@ async fn missing_records_never_make_a_verdict_milder() {
             }
         }
         let unrecorded = case.clone().with(|case| case.before = Setup::default());
-        assert!(unrecorded.plan().verdict() >= case.plan().verdict(), "seed {seed}");
+        let mut recorded = case.plan();
+        recorded.steps.retain(|step| step.rule != Rule::RenamedWithLocks);
+        assert!(unrecorded.plan().verdict() >= recorded.verdict(), "seed {seed}");
     }
 }
 

@@ -135,8 +135,18 @@ fn examples(row: &str) -> Vec<Case> {
     } else if begins("Its outbox may have events") {
         let removal = Case::removal(Content::Outbox(database("one")), Work::Unseen);
         vec![heir(removal.clone(), Content::Outbox(database("two"))), removal.running()]
+    } else if begins("You rename an external store") {
+        let renamed = |work| Case::removal(Content::Locks, work).wanting("new", record(&[]));
+        vec![renamed(Work::OfOtherApps), renamed(DUE).running()]
     } else if begins("It has delayed events") {
-        vec![Case::removal(DELAYED, DUE).running()]
+        let removal = || Case::removal(Content::Locks, DUE).running();
+        let elsewhere = Record { place: Some(database("two")), ..record(&[]) };
+        vec![
+            Case::removal(DELAYED, DUE).running(),
+            removal(),
+            removal().wanting("new", elsewhere.clone()),
+            removal().wanting("new", record(&[])).wanting("old", elsewhere),
+        ]
     } else if begins("It has other work") {
         vec![
             Case::removal(OUTBOX, DUE).running(),
@@ -146,19 +156,17 @@ fn examples(row: &str) -> Vec<Case> {
                 case.before.records.insert("new".to_owned(), adopter);
                 case.wanted.withdrawn.insert("old".to_owned());
             }),
-            Case::removal(Content::Locks, DUE).running(),
             Case::removal(writes("db", None), Work::Attended),
         ]
     } else if begins("It has work, and no runtime") {
         vec![
             Case::removal(OUTBOX, DUE),
             Case::removal(Content::Locks, DUE),
+            Case::removal(Content::Locks, DUE).wanting("new", record(&[])),
             heir(Case::removal(DELAYED, DUE), Content::Delayed(Place::External(None))),
             heir(Case::removal(writes("db", Some(1)), DUE), writes("other", Some(2))),
             heir(Case::removal(writes("db", Some(1)), DUE), writes("db", None)),
         ]
-    } else if begins("You rename an external store") {
-        vec![Case::removal(Content::Locks, Work::OfOtherApps).wanting("new", record(&[]))]
     } else if begins("Its server does not respond") {
         let outage = Outage { component: "db".to_owned(), why: String::new() };
         vec![Case::default().with(|case| case.facts.outages.push(outage))]
