@@ -43,7 +43,7 @@ pub struct CachedStore {
     pub name: String,
     /// A hash of its location.
     pub location_hash: Option<u64>,
-    /// Whether it is an external system, if that is known.
+    /// Whether it is an external system. Release 0.4 did not store that for a store without a location.
     pub is_external: Option<bool>,
 }
 
@@ -55,9 +55,17 @@ impl CachedStore {
     }
 
     /// Whether it may get the writes that were accepted for `other`. The embedded store and an external system have different data.
-    fn takes_writes_for(&self, other: &Self) -> bool {
-        let changes_kind = self.is_external.zip(other.is_external).is_some_and(|(a, b)| a != b);
-        !changes_kind && (other.name.is_empty() || self.is(&other.name, other.location_hash))
+    #[must_use]
+    pub fn takes_writes_for(&self, other: &Self) -> bool {
+        if other.name.is_empty() {
+            return true;
+        }
+        let is_same_kind = match other.is_external {
+            Some(_) => self.is_external == other.is_external,
+            // It had no location, so it may have been the embedded store.
+            None => self.location_hash.is_none(),
+        };
+        is_same_kind && self.is(&other.name, other.location_hash)
     }
 }
 

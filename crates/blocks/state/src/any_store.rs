@@ -3,8 +3,10 @@
 //! An external store may itself be built on stores of either kind, as shards and sites are. So its trait names this type too.
 
 mod external;
+mod unconnected;
 
 pub use external::{CONTEXT, ExternalStore, PARTITION_KEY, Shards, StoreQuery};
+pub use unconnected::UnconnectedStore;
 
 use crate::{
     capabilities::{Capabilities, Capability, Feature, Lacking},

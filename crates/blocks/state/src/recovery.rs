@@ -46,7 +46,7 @@ impl Recovery for StateBlock {
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
         Box::pin(async {
             let may_be_outdated =
-                |write: &PendingWrite| !write.is_for_embedded && !write.is_set_aside;
+                |write: &PendingWrite| write.is_for_embedded != Some(true) && !write.is_set_aside;
             rewrite(space, &PENDING, may_be_outdated, |tx, key, write| {
                 tx.put(&PENDING, key, &PendingWrite { is_set_aside: true, ..write }, None);
             })

@@ -80,9 +80,9 @@ pub(crate) struct PendingWrite {
     /// A hash of where that store keeps its keys, by which it is known under another name.
     #[prost(fixed64, optional, tag = "6")]
     pub(crate) place: Option<u64>,
-    /// Whether that store is known to be an embedded one, which a backup has at the same point in time as this write.
-    #[prost(bool, tag = "7")]
-    pub(crate) is_for_embedded: bool,
+    /// Whether that store is an embedded one, which a backup has at the same point in time as this write. Release 0.4 does not say.
+    #[prost(bool, optional, tag = "7")]
+    pub(crate) is_for_embedded: Option<bool>,
     /// Whether a restore has set it aside. It is neither read nor flushed until an operator says so.
     #[prost(bool, tag = "8")]
     pub(crate) is_set_aside: bool,

@@ -10,7 +10,7 @@ use outrigger_kernel::{AppName, BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     Components,
-    queues::{CachedStore, Carrier, Content, OpenQueue, Place, Queue, Work},
+    queues::{Carrier, Content, OpenQueue, Place, Queue, Work},
     storage_name,
 };
 use outrigger_work::{Limit, Scan};
@@ -87,13 +87,7 @@ pub(super) fn external_outbox(name: &str, place: &str) -> Queue {
 
 /// The queue that `write` is in, which is stored under `name`.
 pub(super) fn queue_of_write(name: &str, write: &PendingWrite) -> Queue {
-    let is_external = match write.place {
-        Some(_) => Some(true),
-        None if write.is_for_embedded => Some(false),
-        None => None,
-    };
-    let store = CachedStore { name: write.store.clone(), location_hash: write.place, is_external };
-    Queue { name: name.to_owned(), content: Content::Writes(store) }
+    Queue { name: name.to_owned(), content: Content::Writes(write.destination()) }
 }
 
 /// The relays of all outboxes, with the names of their components.

@@ -11,6 +11,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, within};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, TransactError, Tx};
+use outrigger_server::queues::CachedStore;
 use outrigger_work::{Limit, Scan, Slots};
 use std::time::Duration;
 
@@ -166,7 +167,16 @@ impl Cache {
 impl PendingWrite {
     /// Whether it was accepted for `store`, which is called `name`.
     pub(crate) fn is_for(&self, name: &str, store: &AnyStore) -> bool {
-        self.store.is_empty() || store.as_cached(name).is(&self.store, self.place)
+        store.as_cached(name).takes_writes_for(&self.destination())
+    }
+
+    /// The store that it was accepted for.
+    pub(crate) fn destination(&self) -> CachedStore {
+        let is_external = match self.place {
+            Some(_) => Some(true),
+            None => self.is_for_embedded.map(|is_embedded| !is_embedded),
+        };
+        CachedStore { name: self.store.clone(), location_hash: self.place, is_external }
     }
 
     pub(super) fn of(change: Change, now: Wall) -> Self {

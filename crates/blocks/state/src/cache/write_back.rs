@@ -69,7 +69,7 @@ impl Cache {
                 value: PendingWrite {
                     store: store.clone(),
                     place: self.store.location_hash(),
-                    is_for_embedded: matches!(self.store, AnyStore::Embedded(_)),
+                    is_for_embedded: Some(matches!(self.store, AnyStore::Embedded(_))),
                     ..PendingWrite::of(change, now)
                 }
                 .encode_record(),

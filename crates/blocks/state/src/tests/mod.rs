@@ -2,6 +2,7 @@
 
 mod bounds;
 mod conditions;
+mod destinations;
 mod encryption;
 mod encryption_mark;
 mod engine;
