@@ -29,9 +29,12 @@ pub async fn is_drained(
     name: &str,
     id: &str,
 ) -> Option<bool> {
-    let mut queues = app.open_queues(components).await;
+    let mut queues = app.open_queues(components);
     queues.retain(|open| queue_id(app.name, &open.queue).as_deref() == Some(id));
-    // Two caches of one store have the same id. The name may be a guess, so it only chooses between them.
+    // Two caches of one store have the same id, and the name chooses between them. Without the store, neither can be looked into.
+    if queues.len() > 1 {
+        drop(app.resolve_names(&mut queues, app.response_deadline()).await);
+    }
     let open = queues.into_iter().max_by_key(|open| open.queue.name == name)?;
     Some(drain(app.world, &open).await != Work::Attended)
 }

@@ -11,13 +11,13 @@
 
 use crate::{
     setup::{Record, Setup},
-    survey::{App, RESPONSE_TIMEOUT},
+    survey::{App, Unchecked},
 };
 use bytes::Bytes;
 use futures_util::future::try_join3;
 use outrigger_actors::api::{forget_store, recorded_store};
 use outrigger_events::Relay;
-use outrigger_kernel::{AppName, Deadline, within};
+use outrigger_kernel::AppName;
 use outrigger_keyspace::{Corrupt, Level, Record as _, Space, StoreFault, Table, Write};
 use outrigger_server::{
     Components,
@@ -46,17 +46,6 @@ impl outrigger_keyspace::Record for Stored {
     fn decode_record(bytes: Bytes) -> Result<Self, Corrupt> {
         Ok(Self(serde_json::from_slice(&bytes).ok()))
     }
-}
-
-/// The store cannot be asked. That is no fault of any resource.
-#[derive(Debug, thiserror::Error)]
-pub enum Unchecked {
-    /// It does not respond.
-    #[error("cannot check where the app has its data: the store does not respond")]
-    Timeout,
-    /// It has failed.
-    #[error("cannot check where the app has its data: {0}")]
-    Store(#[from] StoreFault),
 }
 
 /// The name by which runtimes of all releases tell each other about `queue`. `None` if no other runtime waits for it.
@@ -103,10 +92,11 @@ impl Ledger<'_> {
     /// Reads all tables into one setup.
     ///
     /// # Errors
-    /// If the store cannot be read.
+    /// If the history or the store of actors cannot be read.
     pub async fn read(&self) -> Result<Remembered, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(Remembered::default()) };
-        let records = self.ask(self.records(space));
+        // A missing record hides no work, so records that cannot be read keep no pod out.
+        let records = async { Ok(self.ask(self.records(space)).await.unwrap_or_default()) };
         let (records, history, actor_store) =
             try_join3(records, self.history(), self.actor_store()).await?;
         let replaced_defaults = history.replaced_defaults.into_iter().collect();
@@ -191,7 +181,7 @@ impl Ledger<'_> {
             // A later note must not take back a default that an operator has restored.
             usage.replaced_defaults.retain(|name| replacing.contains(&name.as_str()));
         }
-        let open = self.0.open_queues(components).await;
+        let open = self.0.open_queues(components);
         let own: BTreeSet<_> =
             open.into_iter().filter_map(|open| queue_id(self.0.name, &open.queue)).collect();
         usage.is_recorded &= usage.queues == own;
@@ -227,7 +217,7 @@ impl Ledger<'_> {
 
     async fn update(&self, change: &(dyn Fn(&mut History) + Sync)) -> Result<History, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(History::default()) };
-        let deadline = Deadline::after(self.0.world, RESPONSE_TIMEOUT);
+        let deadline = self.0.response_deadline();
         self.ask(History::update(space, &self.0.name.storage_name(), deadline, change)).await
     }
 
@@ -235,8 +225,6 @@ impl Ledger<'_> {
         &self,
         request: impl Future<Output = Result<T, StoreFault>>,
     ) -> Result<T, Unchecked> {
-        let deadline = Deadline::after(self.0.world, RESPONSE_TIMEOUT);
-        let response = within(self.0.world, deadline, Box::pin(request)).await;
-        Ok(response.map_err(|_| Unchecked::Timeout)??)
+        self.0.ask(self.0.response_deadline(), request).await
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     review::SETTLING_TIME,
     rules::Rule,
     setup::Setup,
-    survey::{App, Timeouts},
+    survey::{App, Timeouts, Unchecked},
 };
 use futures_util::future::{join, join_all};
 use outrigger_kernel::{AppName, Wall};
@@ -68,11 +68,17 @@ pub async fn watch(host: Arc<Host>, space: Option<Space>, is_durable: bool) {
 
 async fn keep_recorded(app: &App<'_>, host: &Host) -> Infallible {
     loop {
-        let (setup, _) = app.setup(&host.components.load_full()).await;
         // A missing record hides no work, and an outage of the store is reported elsewhere.
-        let is_written = Ledger(app).write(&setup).await.is_ok();
+        let is_written = record(app, host).await.is_ok();
         app.world.sleep(if is_written { RECORD_INTERVAL } else { BUSY_INTERVAL }).await;
     }
+}
+
+async fn record(app: &App<'_>, host: &Host) -> Result<(), Unchecked> {
+    let components = host.components.load_full();
+    let mut queues = app.open_queues(&components);
+    app.resolve_names(&mut queues, app.response_deadline()).await?;
+    Ledger(app).write(&Setup::of(&components).with_queues(&queues)).await
 }
 
 /// The leftovers that the last search has found.
@@ -87,13 +93,14 @@ impl Listed {
         loop {
             let found =
                 app.search(&host.components.load_full(), Timeouts::of(SEARCH_TIMEOUT)).await;
+            let is_complete = found.is_complete();
             let facts = Facts { backlog: found.backlog, ..Facts::default() };
             let steps = plan(&Setup::default(), &found.setup, &facts).steps;
             let mut left = Vec::new();
             for step in &steps {
                 left.extend(step.backlog().map(|backlog| (step, backlog)));
             }
-            let is_idle = found.is_complete && left.is_empty();
+            let is_idle = is_complete && left.is_empty();
             left.retain(|(_, backlog)| !may_be_in_flight(backlog.work, app.world.wall()));
             self.replace(host, &left);
             let mut attempts =

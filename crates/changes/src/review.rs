@@ -4,23 +4,23 @@
 //! |---|---|---|---|
 //! | [`at_start`] | the ledger | a search, and a longer one on suspicion | it goes on |
 //! | [`at_reload`] | the components in use | asks those components | it goes on |
-//! | [`from_outside`] | the ledger | a search, and the word of the running pods | it fails |
+//! | [`from_outside`] | the ledger | a search, and the word of the running pods | it fails; a pod needs only the ordered work |
 
 use crate::{
-    ledger::{Ledger, Unchecked, queue_id},
+    ledger::{Ledger, queue_id},
     moves::Move,
     planner::{Facts, Outage, Plan, SagaFinding, plan},
     rules::{Rule, Until, Verdict},
     sagas::Sagas,
     setup::{Documents, Setup},
-    survey::{App, Found, OtherRuntimes, RESPONSE_TIMEOUT, Timeouts, drain, ping},
+    survey::{App, Found, OtherRuntimes, RESPONSE_TIMEOUT, Timeouts, Unchecked, drain, ping},
     wording::how_to_empty,
 };
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join_all, join3};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_server::{
     Components,
-    queues::{Backlog, Content, OpenQueue, Work},
+    queues::{Backlog, CachedStore, Content, OpenQueue, Queue, Work},
 };
 use std::{collections::BTreeSet, time::Duration};
 
@@ -66,7 +66,8 @@ pub fn at_start<'a>(
         }
         let second = app.search(components, Timeouts::of(SEARCH_ON_SUSPICION)).await;
         facts.backlog = merge_searches(&facts.backlog, &second, began);
-        plan(&before, &second.setup, &facts)
+        let wanted = if second.ordered_failure.is_none() { second.setup } else { first.setup };
+        plan(&before, &wanted, &facts)
     })
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn merge_searches(first: &[Backlog], second: &Found, began: Wall) -> 
     }
     // What has been seen is gone only when a search says so.
     let is_unknown = |seen: &&Backlog| {
-        !second.is_complete
+        !second.is_complete()
             || second.backlog.iter().any(|backlog| {
                 backlog.queue.name == seen.queue.name
                     && matches!(backlog.work, Work::Unseen | Work::Unreachable)
@@ -126,7 +127,9 @@ pub fn at_reload<'a>(
 ) -> BoxFuture<'a, Result<(Plan, Vec<OpenQueue>), Unchecked>> {
     Box::pin(async move {
         let Reload { old, new, changed, others } = reload;
-        let ((mut before, mut abandoned), (wanted, _)) = join(app.setup(old), app.setup(new)).await;
+        let (mut abandoned, new_queues) = queues_of_reload(app, old, new).await;
+        let mut before = Setup::of(old).with_queues(&abandoned);
+        let wanted = Setup::of(new).with_queues(&new_queues);
         let is_actor_store_changed = before.actor_store != wanted.actor_store;
         before.actor_store = app.host.and_then(|host| outrigger_actors::api::store_in_use(host));
         if app.is_pod && before.actor_store.is_none() && is_actor_store_changed {
@@ -164,6 +167,30 @@ pub fn at_reload<'a>(
     })
 }
 
+/// The queues of the `old` and of the `new` components.
+async fn queues_of_reload(
+    app: &App<'_>,
+    old: &Components,
+    new: &Components,
+) -> (Vec<OpenQueue>, Vec<OpenQueue>) {
+    let mut queues = app.open_queues(old);
+    let old_count = queues.len();
+    queues.extend(app.open_queues(new));
+    let (old_queues, new_queues) = queues.split_at(old_count);
+    // Caches that stay as they are keep their queues, whatever those are called. So most reloads do not wait for the store.
+    if queues_of_writes(old_queues) != queues_of_writes(new_queues) {
+        // If this fails, no new cache counts as an heir. The queues of the old ones are then looked into, by their carriers.
+        drop(app.resolve_names(&mut queues, app.response_deadline()).await);
+    }
+    let new_queues = queues.split_off(old_count);
+    (queues, new_queues)
+}
+
+fn queues_of_writes(queues: &[OpenQueue]) -> Vec<&Queue> {
+    let queues = queues.iter().map(|open| &open.queue);
+    queues.filter(|queue| matches!(queue.content, Content::Writes(_))).collect()
+}
+
 /// The pending writes that a cache would refuse although it keeps its queue. A write names its store as that was when the write
 /// was accepted. It follows a store that gets another name or another address, but not one that gets both, even in two steps.
 async fn refused_writes(
@@ -172,21 +199,36 @@ async fn refused_writes(
     wanted: &Setup,
     components: &Components,
 ) -> Vec<Backlog> {
-    let mut redirected = Vec::new();
-    for new in wanted.records.values().flat_map(|record| &record.queues) {
-        let mut former = before.records.values().flat_map(|record| &record.queues);
-        if former.any(|old| old != new && new.serves(old)) {
-            redirected.push(&new.name);
-        }
-    }
-    if redirected.is_empty() {
+    let former_stores = cached_stores(before);
+    let is_redirected = |new: &CachedStore| {
+        former_stores.iter().any(|(_, old)| *old != new && new.takes_writes_for(old))
+    };
+    if !cached_stores(wanted).iter().any(|(_, store)| is_redirected(store)) {
         return Vec::new();
     }
-    let mut found = app.search(components, Timeouts::of(FIRST_SEARCH)).await.backlog;
-    found.retain(|backlog| {
-        redirected.contains(&&backlog.queue.name) && before.owner_of(&backlog.queue).is_some()
+    // Without a host the search writes nothing, and pending writes are in no external system.
+    let observer = App { host: None, ..app.clone() };
+    let timeouts = Timeouts { external: Duration::ZERO, whole: RESPONSE_TIMEOUT };
+    let Found { setup, mut backlog, .. } = observer.search(components, timeouts).await;
+    let mut redirected = cached_stores(&setup);
+    redirected.retain(|(_, store)| is_redirected(store));
+    backlog.retain(|Backlog { queue, .. }| {
+        let Content::Writes(store) = &queue.content else { return false };
+        redirected.iter().any(|(name, _)| *name == queue.name)
+            && former_stores.iter().any(|(_, old)| old.takes_writes_for(store))
     });
-    found
+    backlog
+}
+
+/// The store behind each cache, after the name of the cache's queue.
+fn cached_stores(setup: &Setup) -> Vec<(&str, &CachedStore)> {
+    let mut stores = Vec::new();
+    for queue in setup.records.values().flat_map(|record| &record.queues) {
+        if let Content::Writes(store) = &queue.content {
+            stores.push((queue.name.as_str(), store));
+        }
+    }
+    stores
 }
 
 fn backlog_of(open: &OpenQueue, work: Work) -> Backlog {
@@ -236,11 +278,17 @@ pub fn from_outside<'a>(
         let before = &remembered.setup;
         let sagas = Sagas { loaded: &[], wanted: components, others };
         let sagas = sagas.find(app, RESPONSE_TIMEOUT).await.ok_or(Unchecked::Timeout)?;
-        let timeouts = Timeouts { external: FIRST_SEARCH, whole: RESPONSE_TIMEOUT };
-        let Found { setup: mut wanted, backlog, is_complete } =
+        let timeouts = Timeouts { external: FIRST_SEARCH, whole: FIRST_SEARCH + RESPONSE_TIMEOUT };
+        let Found { setup: mut wanted, backlog, ordered_failure, unordered_failure } =
             app.search(components, timeouts).await;
-        if !is_complete {
-            return Err(Unchecked::Timeout);
+        if let Some(failure) = ordered_failure {
+            return Err(failure);
+        }
+        // A pod cannot overtake that work, and its start searches again. A plan for a user must not pass for lack of an answer.
+        if let Some(failure) = unordered_failure
+            && !app.is_pod
+        {
+            return Err(failure);
         }
         wanted.withdrawn.extend(withdrawn);
         let is_running = !backlog.is_empty() && others.any_runs().await;

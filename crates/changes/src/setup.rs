@@ -7,7 +7,7 @@ use outrigger_keyspace::Space;
 use outrigger_resources::{Body, Component, ValueSource};
 use outrigger_server::{
     Adopts, Components,
-    queues::{Place, Queue},
+    queues::{OpenQueue, Place, Queue},
 };
 use outrigger_state::api::{StateComponent, factory::actor_store};
 use serde::{Deserialize, Serialize};
@@ -147,6 +147,15 @@ impl Setup {
     pub fn of(components: &Components) -> Self {
         let attached = components.of::<Self>().values().next();
         attached.map(|setup| Self::clone(setup)).unwrap_or_default()
+    }
+
+    /// The same with `queues` in the records of their components.
+    pub(crate) fn with_queues(mut self, queues: &[OpenQueue]) -> Self {
+        for open in queues {
+            let record = self.records.entry(open.component.clone()).or_default();
+            record.queues.push(open.queue.clone());
+        }
+        self
     }
 
     /// The name of the component that passes on the work of `queue`.

@@ -1,12 +1,12 @@
 //! Asks the blocks which queues the components of an [`App`] have, and what waits in them.
 
 use crate::{planner::Facts, setup::Setup};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all, try_join_all};
 use outrigger_kernel::{AppName, BoxFuture, Deadline, Wall, World, within};
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Blocks, Components, Host, Probe,
-    queues::{Backlog, OpenQueue, Work},
+    queues::{Backlog, OpenQueue, Queue, Work},
     roles::Search,
 };
 use std::{future::ready, sync::Arc, time::Duration};
@@ -72,14 +72,34 @@ impl Timeouts {
     }
 }
 
+/// The store cannot be asked. That is no fault of any resource.
+#[derive(Debug, thiserror::Error)]
+pub enum Unchecked {
+    /// It does not respond.
+    #[error("cannot check where the app has its data: the store does not respond")]
+    Timeout,
+    /// It has failed.
+    #[error("cannot check where the app has its data: {0}")]
+    Store(#[from] StoreFault),
+}
+
 /// What a search has found.
+#[derive(Default)]
 pub(crate) struct Found {
     /// The setup of the components, with their queues.
     pub(crate) setup: Setup,
     /// The other queues that have, or may have, work.
     pub(crate) backlog: Vec<Backlog>,
-    /// Whether every block has answered.
-    pub(crate) is_complete: bool,
+    /// Why the backlog lacks the ordered work, if it does. The setup may then lack the stored names of its queues.
+    pub(crate) ordered_failure: Option<Unchecked>,
+    /// Why it lacks some of the other work, if it does.
+    pub(crate) unordered_failure: Option<Unchecked>,
+}
+
+impl Found {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.ordered_failure.is_none() && self.unordered_failure.is_none()
+    }
 }
 
 impl App<'_> {
@@ -93,53 +113,101 @@ impl App<'_> {
         }
     }
 
-    /// The queues of `components`.
-    pub async fn open_queues(&self, components: &Components) -> Vec<OpenQueue> {
-        let mut all = Vec::new();
+    /// The queues of `components`, under the names that their settings give.
+    #[must_use]
+    pub fn open_queues(&self, components: &Components) -> Vec<OpenQueue> {
+        let mut queues = Vec::new();
         for block in self.blocks.queues() {
-            all.extend(block.open_queues(self.name, self.space.as_ref(), components).await);
+            queues.extend(block.open_queues(self.name, self.space.as_ref(), components));
         }
-        all
+        queues
     }
 
-    /// The setup of `components` with their queues, and what passes the work of those on.
-    pub(crate) async fn setup(&self, components: &Components) -> (Setup, Vec<OpenQueue>) {
-        let mut setup = Setup::of(components);
-        let queues = self.open_queues(components).await;
-        for open in &queues {
-            let record = setup.records.entry(open.component.clone()).or_default();
-            record.queues.push(open.queue.clone());
+    /// Gives `queues` the names under which they are stored. If it fails, it has changed none.
+    pub(crate) async fn resolve_names(
+        &self,
+        queues: &mut [OpenQueue],
+        deadline: Deadline,
+    ) -> Result<(), Unchecked> {
+        let lookups = Vec::from_iter(queues.iter().map(|open| open.carrier.stored_name()));
+        let names = self.ask(deadline, try_join_all(lookups)).await?;
+        for (open, name) in queues.iter_mut().zip(names) {
+            if let Some(name) = name {
+                open.queue.name = name;
+            }
         }
-        (setup, queues)
+        Ok(())
     }
 
     /// Searches the stores for work that none of `components` passes on.
     pub(crate) async fn search(&self, components: &Components, timeouts: Timeouts) -> Found {
-        let (setup, queues) = self.setup(components).await;
-        let mut found = Found { setup, backlog: Vec::new(), is_complete: true };
-        let Some(space) = &self.space else { return found };
-        let open = Vec::from_iter(queues.into_iter().map(|open| open.queue));
-        let search = Search {
-            space,
-            app: self.name,
-            host: self.host,
-            components,
-            open: &open,
-            deadline: Deadline::after(self.world, timeouts.external),
-        };
-        let deadline = Deadline::after(self.world, timeouts.whole);
-        let mut searches = Vec::new();
-        for block in self.blocks.queues() {
-            searches.push(within(self.world, deadline, block.search(search)));
-        }
-        for answer in join_all(searches).await {
-            match answer {
-                Ok(Ok(backlog)) => found.backlog.extend(backlog),
-                Ok(Err(_)) | Err(_) => found.is_complete = false,
+        let mut queues = self.open_queues(components);
+        let mut found = Found::default();
+        if let Some(space) = &self.space {
+            let deadline = Deadline::after(self.world, timeouts.whole);
+            let search = Search {
+                space,
+                app: self.name,
+                host: self.host,
+                components,
+                open: &without_carriers(&queues),
+                deadline: Deadline::after(self.world, timeouts.external),
+            };
+            let mut unordered = Vec::new();
+            for block in self.blocks.queues() {
+                unordered.push(self.ask(deadline, block.search_unordered(search)));
+            }
+            let ordered = self.search_ordered(search, &mut queues, deadline);
+            let (ordered, unordered) = join(ordered, join_all(unordered)).await;
+            match ordered {
+                Ok(backlog) => found.backlog = backlog,
+                Err(failure) => found.ordered_failure = Some(failure),
+            }
+            for answer in unordered {
+                match answer {
+                    Ok(backlog) => found.backlog.extend(backlog),
+                    Err(failure) => found.unordered_failure = Some(failure),
+                }
             }
         }
+        found.setup = Setup::of(components).with_queues(&queues);
         found
     }
+
+    async fn search_ordered(
+        &self,
+        search: Search<'_>,
+        queues: &mut [OpenQueue],
+        deadline: Deadline,
+    ) -> Result<Vec<Backlog>, Unchecked> {
+        // Without its stored name, an inherited queue would seem to be left behind.
+        self.resolve_names(queues, deadline).await?;
+        let open = without_carriers(queues);
+        let mut searches = Vec::new();
+        for block in self.blocks.queues() {
+            searches.push(block.search_ordered(Search { open: &open, ..search }));
+        }
+        Ok(self.ask(deadline, try_join_all(searches)).await?.concat())
+    }
+
+    /// Waits for a `request` to the runtime's own store.
+    pub(crate) async fn ask<T>(
+        &self,
+        deadline: Deadline,
+        request: impl Future<Output = Result<T, StoreFault>>,
+    ) -> Result<T, Unchecked> {
+        let response = within(self.world, deadline, Box::pin(request)).await;
+        Ok(response.map_err(|_| Unchecked::Timeout)??)
+    }
+
+    /// Until when a system that is asked now has to respond.
+    pub(crate) fn response_deadline(&self) -> Deadline {
+        Deadline::after(self.world, RESPONSE_TIMEOUT)
+    }
+}
+
+fn without_carriers(queues: &[OpenQueue]) -> Vec<Queue> {
+    queues.iter().map(|open| open.queue.clone()).collect()
 }
 
 /// Gives the work that is in `queue` now a moment to leave it. Returns what is left of that work.

@@ -3,9 +3,9 @@
 //! These are facts. What they mean for a change of the components is decided by the crate `changes`.
 
 use outrigger_kernel::{BoxFuture, Wall};
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{Space, StoreFault};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 /// Where data is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,6 +145,11 @@ impl Work {
 pub trait Carrier: Send + Sync {
     /// The work from `time` or earlier that still waits.
     fn work_from(&self, time: Wall) -> BoxFuture<'_, Work>;
+
+    /// The name of its queue, if the runtime's store decides that, as for a cache that may have inherited a queue.
+    fn stored_name(&self) -> BoxFuture<'_, Result<Option<String>, StoreFault>> {
+        Box::pin(ready(Ok(None)))
+    }
 }
 
 /// A queue of a component that has been built.

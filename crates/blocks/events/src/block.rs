@@ -148,16 +148,16 @@ impl Callbacks for EventsBlock {
 }
 
 impl Queues for EventsBlock {
-    fn open_queues<'a>(
+    fn open_queues(
         &self,
-        _: AppName<'a>,
-        space: Option<&'a Space>,
-        components: &'a Components,
-    ) -> BoxFuture<'a, Vec<OpenQueue>> {
-        Box::pin(async move { api::queues::open(space, components) })
+        _: AppName<'_>,
+        space: Option<&Space>,
+        components: &Components,
+    ) -> Vec<OpenQueue> {
+        api::queues::open(space, components)
     }
 
-    fn search<'a>(&self, search: Search<'a>) -> FromStore<'a, Backlog> {
+    fn search_unordered<'a>(&self, search: Search<'a>) -> FromStore<'a, Backlog> {
         Box::pin(api::leftovers::find(search))
     }
 }

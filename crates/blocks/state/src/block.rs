@@ -94,17 +94,21 @@ impl Lifecycle for StateBlock {
 }
 
 impl Queues for StateBlock {
-    fn open_queues<'a>(
+    fn open_queues(
         &self,
-        app: AppName<'a>,
-        space: Option<&'a Space>,
-        components: &'a Components,
-    ) -> BoxFuture<'a, Vec<OpenQueue>> {
-        Box::pin(api::queues::open(app, space, components))
+        app: AppName<'_>,
+        space: Option<&Space>,
+        components: &Components,
+    ) -> Vec<OpenQueue> {
+        api::queues::open(app, space, components)
     }
 
-    fn search<'a>(&self, search: Search<'a>) -> FromStore<'a, queues::Backlog> {
-        Box::pin(api::leftovers::find(search))
+    fn search_ordered<'a>(&self, search: Search<'a>) -> FromStore<'a, queues::Backlog> {
+        Box::pin(api::leftovers::find_ordered(search))
+    }
+
+    fn search_unordered<'a>(&self, search: Search<'a>) -> FromStore<'a, queues::Backlog> {
+        Box::pin(api::leftovers::locks::find(search))
     }
 
     fn pass_on<'a>(&self, host: &'a Arc<Host>, queue: &'a Queue) -> BoxFuture<'a, ()> {

@@ -2,6 +2,7 @@
 
 mod ledger;
 mod properties;
+mod slow_stores;
 mod table;
 
 use crate::{Facts, Plan, Record, Setup, plan};

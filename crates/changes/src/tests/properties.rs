@@ -1,7 +1,7 @@
 //! What holds for random changes, and for two searches that see different things.
 
 use super::{Case, DUE, database, record};
-use crate::{Occasion, Rule, Setup, Verdict, review::merge_searches, survey::Found};
+use crate::{Occasion, Rule, Setup, Unchecked, Verdict, review::merge_searches, survey::Found};
 use outrigger_kernel::{Wall, World};
 use outrigger_server::queues::{Backlog, Content, Place, Queue, Work};
 use outrigger_sim::SimWorld;
@@ -96,8 +96,9 @@ async fn missing_records_never_make_a_verdict_milder() {
 #[test]
 fn work_that_was_seen_is_gone_only_when_a_second_search_says_so() {
     let with = |work| Case::removal(Content::Outbox(database("one")), work).facts.backlog;
-    let merged = |backlog, is_complete| {
-        let second = Found { setup: Setup::default(), backlog, is_complete };
+    let merged = |backlog, is_complete: bool| {
+        let ordered_failure = (!is_complete).then_some(Unchecked::Timeout);
+        let second = Found { backlog, ordered_failure, ..Found::default() };
         Vec::from_iter(merge_searches(&with(DUE), &second, Wall(10)).iter().map(|it| it.work))
     };
     assert_eq!(merged(Vec::new(), true), []);

@@ -19,7 +19,7 @@ use crate::{
     Node,
     resources::{self, Loaded},
 };
-use outrigger_changes::{LEFT_BEHIND, POSTPONED, ledger::Unchecked};
+use outrigger_changes::{LEFT_BEHIND, POSTPONED, Unchecked};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::companion::HOW_TO_INSTALL;
 use outrigger_kubernetes::feed::{self, Report, SECRET_STORE, Set, Version};

@@ -17,7 +17,7 @@ use crate::{
 use futures_util::future::join_all;
 use outrigger_changes::{
     ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Plan, Rule,
-    ledger::{Ledger, Unchecked},
+    Unchecked, ledger::Ledger,
     ping,
     review::{self, Outside},
 };

@@ -6,22 +6,20 @@ use crate::{
     tables::{MARKS, PENDING, PendingWrite},
 };
 use outrigger_events::Relay;
-use outrigger_kernel::{AppName, BoxFuture, Deadline, Wall, within};
+use outrigger_kernel::{AppName, BoxFuture, Wall};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     Components,
-    queues::{Carrier, Content, OpenQueue, Place, Queue, Work},
+    queues::{CachedStore, Carrier, Content, OpenQueue, Place, Queue, Work},
     storage_name,
 };
 use outrigger_work::{Limit, Scan};
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-/// How long the store has to say which queue a cache has inherited.
-const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many marks of a store are looked at for one of the app.
 const MARKS_SAMPLE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 
-pub(crate) async fn open(
+pub(crate) fn open(
     app: AppName<'_>,
     space: Option<&Space>,
     components: &Components,
@@ -53,22 +51,12 @@ pub(crate) async fn open(
         let Some(store) = behind.map(|behind| behind.store.as_cached(&behind.name)) else {
             continue;
         };
-        let owner = owner_of_writes(cache).await;
-        let queue = Queue { name: owner.1.clone(), content: Content::Writes(store) };
+        let owner = cache.settings().owner.clone();
+        let queue = Queue { name: owner.1.clone(), content: Content::Writes(store.clone()) };
         let choice = cache.choice.clone();
-        let writes =
-            PendingWrites { space: cache.space.clone(), choice, owner, queue: queue.clone() };
-        add(name, queue, Box::new(writes));
+        add(name, queue, Box::new(PendingWrites { space: cache.space.clone(), choice, owner, store }));
     }
     all
-}
-
-/// While the store is down, a cache is taken to have the queue of its own name.
-async fn owner_of_writes(cache: &CachedComponent) -> Owner {
-    let world = &**cache.space.world();
-    let asking = async { cache.queue(&*cache.space.snapshot(Level::Linearizable).await?).await };
-    let answer = within(world, Deadline::after(world, CHOICE_TIMEOUT), Box::pin(asking)).await;
-    answer.ok().and_then(Result::ok).unwrap_or_else(|| cache.settings().owner.clone())
 }
 
 pub(super) fn queue_of_relay(relay: &Relay, app: AppName<'_>, space: Option<&Space>) -> Queue {
@@ -149,25 +137,27 @@ impl Carrier for Published {
 /// It does not keep its cache, which flushes once more when it is dropped.
 struct PendingWrites {
     space: Space,
-    /// It is asked at each look, because `owner` is a guess if the store was slow.
     choice: Option<QueueChoice>,
+    /// The queue that its settings name, which it has if there is no `choice`.
     owner: Owner,
-    queue: Queue,
+    store: CachedStore,
 }
 
 impl PendingWrites {
+    async fn owner(&self, snapshot: &dyn Snapshot) -> Result<Owner, StoreFault> {
+        match &self.choice {
+            Some(choice) => choice.peek(snapshot).await,
+            None => Ok(self.owner.clone()),
+        }
+    }
+
     async fn has_any(&self) -> Result<bool, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let owner = match &self.choice {
-            Some(choice) => choice.peek(&*snapshot).await?,
-            None => self.owner.clone(),
-        };
+        let owner = self.owner(&*snapshot).await?;
         let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&owner));
         while let Some(row) = rows.next().await? {
             // The rows may also have writes for a store that the cache has named before.
-            if !row.value.is_set_aside
-                && self.queue.serves(&queue_of_write(&self.queue.name, &row.value))
-            {
+            if !row.value.is_set_aside && self.store.takes_writes_for(&row.value.destination()) {
                 return Ok(true);
             }
         }
@@ -179,6 +169,14 @@ impl Carrier for PendingWrites {
     /// Later writes count too: their flush would replace what the app writes without the cache.
     fn work_from(&self, _: Wall) -> BoxFuture<'_, Work> {
         Box::pin(async { Work::of_carrier(self.has_any().await) })
+    }
+
+    fn stored_name(&self) -> BoxFuture<'_, Result<Option<String>, StoreFault>> {
+        Box::pin(async {
+            let snapshot = self.space.snapshot(Level::Linearizable).await?;
+            let (_, name) = self.owner(&*snapshot).await?;
+            Ok(Some(name))
+        })
     }
 }
 

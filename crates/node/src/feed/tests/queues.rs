@@ -56,7 +56,7 @@ impl Pod {
     async fn release_queues(&self) {
         let app = self.app();
         let components = self.node.local_hosts()[0].components.load_full();
-        let queues = app.open_queues(&components).await;
+        let queues = app.open_queues(&components);
         let ids = Vec::from_iter(queues.iter().filter_map(|it| queue_id(app.name, &it.queue)));
         assert!(!ids.is_empty());
         Ledger(&app).release(&ids).await.unwrap();

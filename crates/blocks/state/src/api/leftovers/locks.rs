@@ -10,7 +10,7 @@ use outrigger_server::{
     storage_name,
 };
 
-pub(super) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
+pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
     let snapshot = search.space.snapshot(Level::Linearizable).await?;
     let start = storage_name(search.app.namespace(), "");
     let mut found = Vec::new();

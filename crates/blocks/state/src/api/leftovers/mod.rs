@@ -3,7 +3,7 @@
 pub(crate) mod drain;
 mod events;
 pub mod history;
-mod locks;
+pub(crate) mod locks;
 mod writes;
 
 pub(super) use writes::other_store_of_writes;
@@ -11,10 +11,9 @@ pub(super) use writes::other_store_of_writes;
 use outrigger_keyspace::StoreFault;
 use outrigger_server::{queues::Backlog, roles::Search};
 
-pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
+pub(crate) async fn find_ordered(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
     let mut found = writes::find(search).await?;
     found.extend(events::embedded(search).await?);
     found.extend(events::external(search).await?);
-    found.extend(locks::find(search).await?);
     Ok(found)
 }

@@ -10,16 +10,23 @@ use std::{future::ready, sync::Arc};
 
 /// Says which queues components have, and what waits in them. It has no rule about changes.
 pub trait Queues: Sync {
-    /// The queues of the `components` of `app`, in a runtime whose own store is `space`. It answers even if that is down.
-    fn open_queues<'a>(
+    /// The queues of the `components` of `app`, in a runtime whose own store is `space`.
+    /// Their names are those that the settings give. A [carrier](crate::queues::Carrier::stored_name) may know better.
+    fn open_queues(
         &self,
-        app: AppName<'a>,
-        space: Option<&'a Space>,
-        components: &'a Components,
-    ) -> BoxFuture<'a, Vec<OpenQueue>>;
+        app: AppName<'_>,
+        space: Option<&Space>,
+        components: &Components,
+    ) -> Vec<OpenQueue>;
 
-    /// The app's queues that have, or may have, work. It need not include those that the search has open.
-    fn search<'a>(&self, search: Search<'a>) -> FromStore<'a, Backlog>;
+    /// The app's queues that have, or may have, [ordered](crate::queues::Content::is_ordered) work.
+    /// It need not include those that the search has open.
+    fn search_ordered<'a>(&self, _search: Search<'a>) -> FromStore<'a, Backlog> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    /// The same for other work.
+    fn search_unordered<'a>(&self, search: Search<'a>) -> FromStore<'a, Backlog>;
 
     /// Tries for a while to pass on the work of a `queue` that no component has, if it is of this block and its destination is known.
     fn pass_on<'a>(&self, _host: &'a Arc<Host>, _queue: &'a Queue) -> BoxFuture<'a, ()> {
