@@ -17,10 +17,11 @@ use bytes::Bytes;
 use futures_util::future::try_join3;
 use outrigger_actors::api::{forget_store, recorded_store};
 use outrigger_events::Relay;
-use outrigger_kernel::AppName;
+use outrigger_kernel::{AppName, StorageName};
 use outrigger_keyspace::{Corrupt, Level, Record as _, Space, StoreFault, Table, Write};
 use outrigger_server::{
     Components,
+    ownership::COMPONENT_RECORDS,
     queues::{Content, Place, Queue},
 };
 use outrigger_state::api::history::History;
@@ -30,7 +31,7 @@ use std::{
     time::Duration,
 };
 
-pub(crate) const RECORDS: Table<(String, String), Stored> = Table::new(0x1502);
+pub(crate) const RECORDS: Table<(StorageName, String), Stored> = Table::new(COMPONENT_RECORDS);
 
 /// How long a record outlasts its last write, so that those of an app that is gone do not stay for ever.
 const KEPT_FOR: Duration = Duration::from_secs(90 * 24 * 60 * 60);
@@ -107,7 +108,7 @@ impl Ledger<'_> {
     /// Stores `setup` in place of the former records. A withdrawn component keeps its record, which says whose its queues are.
     pub(crate) async fn write(&self, setup: &Setup) -> Result<(), Unchecked> {
         let Some(space) = &self.0.space else { return Ok(()) };
-        let key = |name: &String| RECORDS.key(&(self.0.name.storage_name(), name.clone()));
+        let key = |name: &String| RECORDS.key(&(self.0.storage_name(), name.clone()));
         let mut writes = Vec::new();
         for name in self.ask(self.records(space)).await?.keys() {
             if !setup.records.contains_key(name) && !setup.withdrawn.contains(name) {
@@ -139,12 +140,12 @@ impl Ledger<'_> {
     /// If the store cannot be read.
     pub async fn actor_store(&self) -> Result<Option<String>, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(None) };
-        self.ask(recorded_store(space, &self.0.name.storage_name())).await
+        self.ask(recorded_store(space, &self.0.storage_name())).await
     }
 
     pub(crate) async fn forget_actor_store(&self) -> Result<(), Unchecked> {
         let Some(space) = &self.0.space else { return Ok(()) };
-        self.ask(forget_store(space, &self.0.name.storage_name())).await
+        self.ask(forget_store(space, &self.0.storage_name())).await
     }
 
     /// Notes that the app goes on without the queues with these ids.
@@ -210,7 +211,7 @@ impl Ledger<'_> {
 
     async fn records(&self, space: &Space) -> Result<BTreeMap<String, Record>, StoreFault> {
         let snapshot = space.snapshot(Level::Linearizable).await?;
-        let range = RECORDS.range(&(self.0.name.storage_name(),));
+        let range = RECORDS.range(&(self.0.storage_name(),));
         let rows = Scan::new(&*snapshot, &RECORDS, range).rows().await?;
         Ok(rows.into_iter().filter_map(|row| Some((row.key.1, row.value.0?))).collect())
     }
@@ -218,7 +219,7 @@ impl Ledger<'_> {
     async fn update(&self, change: &(dyn Fn(&mut History) + Sync)) -> Result<History, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(History::default()) };
         let deadline = self.0.response_deadline();
-        self.ask(History::update(space, &self.0.name.storage_name(), deadline, change)).await
+        self.ask(History::update(space, &self.0.storage_name(), deadline, change)).await
     }
 
     async fn ask<T>(

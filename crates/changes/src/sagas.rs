@@ -33,7 +33,7 @@ impl Sagas<'_> {
         {
             return Some(Vec::new());
         }
-        let storage_name = app.name.storage_name();
+        let storage_name = app.storage_name();
         let search = Box::pin(try_join(
             renamed_triggers::find_conflict(space, &storage_name, self.wanted),
             renamed_triggers::find_in(space, &storage_name, app.name.id(), self.wanted),
@@ -77,7 +77,7 @@ impl Sagas<'_> {
         {
             return false;
         }
-        let storage_name = app.name.storage_name();
+        let storage_name = app.storage_name();
         let asking = Box::pin(renamed_triggers::is_quiet(space, &storage_name, name));
         let deadline = Deadline::after(app.world, QUIET_TIMEOUT);
         !matches!(within(app.world, deadline, asking).await, Ok(Ok(true)))

@@ -2,7 +2,7 @@
 
 use crate::{planner::Facts, setup::Setup};
 use futures_util::future::{join, join_all, try_join_all};
-use outrigger_kernel::{AppName, BoxFuture, Deadline, Wall, World, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, Wall, World, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Blocks, Components, Host, Probe,
@@ -103,6 +103,10 @@ impl Found {
 }
 
 impl App<'_> {
+    pub(crate) fn storage_name(&self) -> StorageName {
+        self.name.into()
+    }
+
     /// The facts that its settings give.
     #[must_use]
     pub fn facts(&self) -> Facts {

@@ -4,6 +4,9 @@ use bytes::Bytes;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyReader};
 
+/// The number of the table with the records of components. It belongs to no block, and its keys begin with an app's storage name.
+pub const COMPONENT_RECORDS: u16 = 0x1502;
+
 /// A row whose key is read part by part.
 #[derive(Debug)]
 pub struct StoredRow<'a> {

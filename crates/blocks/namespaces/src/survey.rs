@@ -11,7 +11,7 @@ use outrigger_keyspace::{
 use outrigger_server::{
     Block, Blocks,
     key_prefix::KEY_SEPARATOR,
-    ownership::{Dataset, Mobility, Owner, Ownership, StoredRow},
+    ownership::{COMPONENT_RECORDS, Dataset, Mobility, Owner, Ownership, StoredRow},
 };
 use std::{
     cmp::Reverse,
@@ -73,7 +73,10 @@ impl Rows {
     }
 
     fn ownership(&self, entry: &Entry) -> Ownership {
-        let known = StoredRow::new(&entry.key, &entry.value.bytes).and_then(|row| {
+        let known = StoredRow::new(&entry.key, &entry.value.bytes).and_then(|mut row| {
+            if row.table == COMPONENT_RECORDS {
+                return Ok(Ownership::of_app("app", row.part()?));
+            }
             let Some(block) = self.block_of(row.table) else { return Ok(of_runtime(entry)) };
             match block.roles().storage {
                 Some(storage) => storage.ownership(row),

@@ -6,8 +6,9 @@ use crate::{
     ledger::{Ledger, RECORDS, Stored, queue_id},
 };
 use bytes::Bytes;
-use outrigger_kernel::AppName;
+use outrigger_kernel::{AppName, StorageName};
 use outrigger_keyspace::{Record as _, Space, Table, Write, memory::Memory};
+use outrigger_namespaces::survey::Survey;
 use outrigger_server::{
     Blocks,
     queues::{CachedStore, Content, Place, Queue},
@@ -57,7 +58,7 @@ async fn records_replace_the_former_ones_and_are_read_with_the_rows_of_0_4() {
     let rows = vec![
         put(of_app(0x010b), b"\x0a\x09writes/db\x12\x06pubsub"),
         put(of_app(0x1207), b"\x0a\x10db (state.redis)"),
-        put(RECORDS.key(&("shop".to_owned(), "later".to_owned())), b"{\"place\":\"moon\"}"),
+        put(RECORDS.key(&(StorageName::new("", "shop"), "later".to_owned())), b"{\"place\":\"moon\"}"),
     ];
     space.write(rows).await.unwrap();
 
@@ -74,4 +75,17 @@ async fn records_replace_the_former_ones_and_are_read_with_the_rows_of_0_4() {
     assert_eq!(remembered.setup.actor_store.as_deref(), Some("db"));
     assert_eq!(remembered.setup.replaced_defaults, ["pubsub".to_owned()].into());
     assert_eq!(remembered.released, ["writes/db"]);
+}
+
+/// The removal of an app, and the creation of a namespace, go by this.
+#[tokio::test]
+async fn a_record_belongs_to_its_app() {
+    let world = SimWorld::new(1);
+    let space = Space::new(Memory::new(world.clone()), world.clone());
+    let key = RECORDS.key(&(StorageName::new("live", "shop"), "db".to_owned()));
+    let value = Stored(Some(record(&[]))).encode_record();
+    space.write(vec![Write::Put { key, value, expires_at: None }]).await.unwrap();
+
+    let survey = Survey::of(&space, 0, &Blocks::new(&[])).await.unwrap();
+    assert_eq!(survey.apps(), [AppName::new("live", "shop")].into());
 }
