@@ -42,3 +42,61 @@ impl Node {
         plan.map_err(|error| Failure::new("OUTR-0030", Exit::Failed, error.to_string()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::Node;
+    use outrigger_command::Environment;
+    use outrigger_kernel::TokioWorld;
+    use outrigger_settings::{
+        Layers,
+        app::AppSettings,
+        node::{ComponentsMode, NodeSettings},
+        read_environment,
+    };
+    use std::{fs, os::unix::fs::PermissionsExt, sync::Arc};
+
+    const RESOURCES: &str = "
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: bus}
+spec: {type: pubsub.outrigger, version: v1}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: db}
+spec:
+  type: state.mongodb
+  version: v1
+  metadata:
+    - {name: host, value: 'db.invalid:27017'}
+    - {name: outboxPublishPubsub, value: bus}
+    - {name: outboxPublishTopic, value: orders}
+";
+
+    #[tokio::test]
+    async fn a_store_of_the_companion_is_planned_without_the_companion() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("resources.yaml");
+        fs::write(&file, RESOURCES).unwrap();
+        let program = folder.path().join("companion");
+        fs::write(&program, "#!/bin/sh\ntouch \"$0.started\"\n").unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
+
+        let environment = Environment::of(&[("OUTRIGGER__DATA__EPHEMERAL", "true")]);
+        let mut layers = Layers::default();
+        read_environment(&mut layers, &environment).unwrap();
+        let mut app = AppSettings::read(&layers, "shop", false).unwrap();
+        app.resources = vec![file];
+        let mut settings = NodeSettings::read(&layers, &environment, ComponentsMode::Auto).unwrap();
+        settings.is_dry_run = true;
+        settings.components_program = Some(program.clone());
+        let node = Node::open(settings, environment, TokioWorld::new(), Arc::new(|_, _| {}));
+        node.open_store_for_dry_run().await.unwrap();
+
+        let plan = Box::pin(node.plan(&app)).await.unwrap();
+        let step = plan.steps.iter().find(|step| step.subject == "db").unwrap().to_string();
+        assert!(step.starts_with("db is added as state.mongodb (state.mongodb db.invalid"), "{step}");
+        assert!(!program.with_extension("started").exists());
+    }
+}

@@ -202,7 +202,8 @@ impl Link {
     }
 
     /// Where a state store has its keys, if that is known.
-    pub(super) fn location(&self) -> Option<String> {
+    #[must_use]
+    pub fn location(&self) -> Option<String> {
         Some(companion::location(self.companion_type()?, &self.target.settings))
     }
 

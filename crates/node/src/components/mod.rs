@@ -319,9 +319,15 @@ impl Builder<'_> {
         self.plugged = None;
         let block = Block::of(&component.type_name);
         // A dry run connects only to what it has to read. Another connection could take the session of the running app.
-        let is_unconnected =
-            self.assembly.is_dry_run && !matches!(block, Some(Block::State | Block::SecretStores));
-        if is_unconnected && block != Some(Block::Pubsub) {
+        let is_served_by_program = backend == Backend::External && self.has_program_for(component);
+        let is_unconnected = self.assembly.is_dry_run
+            && match block {
+                Some(Block::SecretStores) => false,
+                // Such a store cannot be searched, and its program writes to the database when it is initialised.
+                Some(Block::State) => is_served_by_program,
+                _ => true,
+            };
+        if is_unconnected && !matches!(block, Some(Block::Pubsub | Block::State)) {
             self.register(component, Vec::new(), (backend == Backend::External).then(Vec::new));
             return Ok(());
         }
@@ -330,7 +336,11 @@ impl Builder<'_> {
             Backend::External if !is_unconnected => Box::pin(self.plug(component, &values)).await?,
             _ => None,
         };
-        let connectors = self.connector_context(component).into_connectors();
+        let connectors = if is_unconnected && block == Some(Block::State) {
+            self.unconnected_store(component, &values)
+        } else {
+            self.connector_context(component).into_connectors()
+        };
         let spec = Spec::new(component, &values, backend, connectors);
         let served = match backend {
             Backend::External if self.plugged.is_some() => ServedBy::Pluggable,

@@ -236,8 +236,16 @@ impl Unrecorded {
             }
         }
         let found = Box::pin(left_behind::find(&space, self, stage)).await;
-        let left = found.map_err(|error| unusable(component, &error))?;
-        Ok(left.map(|left| self.as_move(Obstacle::Leaves(left, stage))))
+        match found {
+            Ok(left) => Ok(left.map(|left| self.as_move(Obstacle::Leaves(left, stage)))),
+            // The copy is known by a mark in the database, which a dry run does not read through another program.
+            Err(TransactError::Refused(error @ DataError::External(_))) => {
+                let name = &component.head.name;
+                tracing::warn!(target: NOTICE, "the copy of {name} is not checked: {error}");
+                Ok(None)
+            }
+            Err(error) => Err(unusable(component, &error)),
+        }
     }
 }
 

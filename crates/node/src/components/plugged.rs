@@ -13,7 +13,8 @@ use outrigger_connectors::{
 };
 use outrigger_kernel::Deadline;
 use outrigger_resources::Component;
-use outrigger_server::{factory::unusable, storage_name};
+use outrigger_server::factory::{Connectors, unusable};
+use outrigger_state::{ExternalStore, UnconnectedStore};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -134,15 +135,8 @@ impl Builder<'_> {
         if !self.has_companion_for(component) {
             return Ok(None);
         }
-        // The runtime sets this entry too, and the component must not get it in two spellings.
-        let settings = settings.iter().map(|(name, value)| {
-            let name =
-                if name.eq_ignore_ascii_case(CONSUMER_ID) { CONSUMER_ID } else { name.as_str() };
-            (name.to_owned(), value.clone())
-        });
-        let settings = self.prepared(component, settings.collect());
         let launch = self.launch();
-        let link = sockets.companion_link(&launch, component, settings);
+        let link = self.companion_link(&launch, component, settings);
         // One that is in use reconnects by itself, so its outage need not refuse a reload.
         let previous =
             self.assembly.previous.and_then(|all| all.of::<Plugged>().get(&component.head.name));
@@ -152,6 +146,8 @@ impl Builder<'_> {
         let is_replacement = previous.is_some();
         let opened = link.open().await;
         let Err(why) = opened else { return Ok(Some(link)) };
+        // This is the one change that waits for a restart without the planner. That needs the built components, and this one cannot be
+        // built while the running one has its session. Only the connector can tell whether two components have the same.
         if link.session_holder().is_some_and(|holder| self.replaces(component, &holder)) {
             self.needs_restart = true;
             return Err(unusable(component, &why));
@@ -162,6 +158,49 @@ impl Builder<'_> {
             Ok(_) => unusable(component, &why),
             Err(missing) => no_companion(component, &missing),
         })
+    }
+
+    /// Whether [`Self::plug`] would connect `component` to a program.
+    pub(super) fn has_program_for(&self, component: &Component) -> bool {
+        self.has_offer_for(component) || self.has_companion_for(component)
+    }
+
+    fn has_offer_for(&self, component: &Component) -> bool {
+        matches!(self.offers.get(&component.type_name), Some(Ok(_)))
+    }
+
+    /// What a dry run has in place of the program that serves the state store `component`.
+    pub(super) fn unconnected_store(
+        &self,
+        component: &Component,
+        settings: &BTreeMap<String, String>,
+    ) -> Connectors {
+        let location = if self.has_offer_for(component) {
+            None
+        } else {
+            self.companion_link(&self.launch(), component, settings).location()
+        };
+        let store: Arc<dyn ExternalStore> = Arc::new(UnconnectedStore::new(location));
+        let mut connectors = Connectors::default();
+        connectors.add(move |_, _| Ok(Some(Arc::clone(&store))));
+        connectors
+    }
+
+    /// The companion gets the settings only when the link is opened.
+    fn companion_link(
+        &self,
+        launch: &Launch,
+        component: &Component,
+        settings: &BTreeMap<String, String>,
+    ) -> Arc<Link> {
+        // The runtime sets this entry too, and the component must not get it in two spellings.
+        let settings = settings.iter().map(|(name, value)| {
+            let name =
+                if name.eq_ignore_ascii_case(CONSUMER_ID) { CONSUMER_ID } else { name.as_str() };
+            (name.to_owned(), value.clone())
+        });
+        let settings = self.prepared(component, settings.collect());
+        self.node.sockets.companion_link(launch, component, settings)
     }
 
     /// Whether a reload puts `component` in the place of the running component `old`.
