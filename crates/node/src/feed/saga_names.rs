@@ -1,6 +1,7 @@
 //! Refuses the state between the two halves of a saga's rename.
 //!
 //! Resources of a feed change one by one, so a rename is an addition and a removal, and the planner sees no rename in either.
+//! This is no rule of the planner, whose verdicts are the same everywhere: in files, two equal sagas are meant, and must start.
 
 use crate::Node;
 use outrigger_changes::LEFT_BEHIND;

@@ -60,11 +60,18 @@ impl Pod {
 
     /// A pod whose app hosts actors in the store `old`.
     async fn with_actors(folder: &Path) -> Self {
+        Self::hosting_actors(folder, &[], &[&component("old", &[(1, &store("true"))])]).await
+    }
+
+    /// A pod whose app hosts actors in the store that `offers` give it.
+    async fn hosting_actors(folder: &Path, variables: &[(&str, &str)], offers: &[&Offer]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let mut pod = Self::among(folder, "first", &[("OUTRIGGER__APP__PORT", &port.to_string())]);
+        let port_text = port.to_string();
+        let variables = [variables, &[("OUTRIGGER__APP__PORT", port_text.as_str())]].concat();
+        let mut pod = Self::among(folder, "first", &variables);
         drop(pod.node.world.spawn("app", Box::pin(serve_actor_types(listener))));
-        pod.send(&[&component("old", &[(1, &store("true"))])]).await;
+        pod.send(offers).await;
         let sidecar = Arc::clone(&pod.node.sidecars()[0]);
         sidecar.attach(port);
         let world = &*pod.node.world;

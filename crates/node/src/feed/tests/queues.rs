@@ -62,7 +62,7 @@ impl Pod {
         Ledger(&app).release(&ids).await.unwrap();
     }
 
-    async fn until_queue_is_stored(&self) {
+    pub(super) async fn until_queue_is_stored(&self) {
         let app = self.app();
         let world = &*self.node.world;
         let deadline = Deadline::after(world, TIMEOUT);

@@ -2,6 +2,7 @@
 #![cfg(feature = "redis")]
 
 use super::{NO_RELOAD, Pod, component, queues::Redis};
+use outrigger_kernel::{TokioWorld, World};
 use outrigger_kubernetes::feed::{Content, Offer};
 use serde_json::json;
 use std::{path::Path, sync::Arc};
@@ -23,10 +24,11 @@ fn store_at(address: &str, generations: &[i64]) -> Offer {
 }
 
 /// Starts a Redis that says OK to every command, and returns its address.
-async fn working_redis(pod: &Pod) -> String {
+pub(super) async fn working_redis() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let world = Arc::clone(&pod.node.world);
+    let world = TokioWorld::new();
+    let spawner = Arc::clone(&world);
     let accepting = async move {
         while let Ok((socket, _)) = listener.accept().await {
             let serving = async move {
@@ -40,7 +42,7 @@ async fn working_redis(pod: &Pod) -> String {
             drop(world.spawn("connection", Box::pin(serving)));
         }
     };
-    drop(pod.node.world.spawn("redis", Box::pin(accepting)));
+    drop(spawner.spawn("redis", Box::pin(accepting)));
     address
 }
 
@@ -54,7 +56,7 @@ async fn a_wrong_secret_replaces_no_working_pod_even_before_that_hears_of_it() {
         let folder = tempfile::tempdir().unwrap();
         let down = Redis::new();
         let mut first = Pod::among(folder.path(), "first", variables);
-        let old = working_redis(&first).await;
+        let old = working_redis().await;
         first.send(&[&store_at(&old, &[1])]).await;
         first.register().await;
 
@@ -69,7 +71,7 @@ async fn a_wrong_secret_replaces_no_working_pod_even_before_that_hears_of_it() {
         optional.item.is_optional = true;
         assert!(starts(folder.path(), "optional", &optional).await);
 
-        let moved = working_redis(&first).await;
+        let moved = working_redis().await;
         assert_eq!(new.send(&[&store_at(&moved, &[1])]).await.waits, None);
     }
 }
