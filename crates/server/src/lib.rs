@@ -97,6 +97,9 @@ pub use components::{
 };
 pub use errors::Fault;
 pub use from_store::FromStore;
+// The names that these had in release 0.4.
+#[doc(hidden)]
+pub use queues::{Backlog as Leftover, Carrier as Queue, Work as Waits};
 pub use health::{note_restart, watch_app, watch_outages, watch_standby, watch_store};
 pub use host::{
     Host, HostParts, HostState, Shutdown,
