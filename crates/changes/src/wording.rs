@@ -38,7 +38,10 @@ impl fmt::Display for Step {
         let Self { rule, subject, detail } = self;
         let detail = match detail {
             Detail::Text(text) => text,
-            Detail::Work(Backlog { queue, .. }) if *rule == Rule::UnorderedWorkStays && matches!(queue.content, Content::Delayed(_)) => {
+            Detail::Work(Backlog { queue, .. })
+                if *rule == Rule::UnorderedWorkStays
+                    && matches!(queue.content, Content::Delayed(_)) =>
+            {
                 return write!(
                     f,
                     "delayed events of {} are published only until the app's runtimes stop, and the next start is refused",

@@ -96,7 +96,10 @@ spec:
 
         let plan = Box::pin(node.plan(&app)).await.unwrap();
         let step = plan.steps.iter().find(|step| step.subject == "db").unwrap().to_string();
-        assert!(step.starts_with("db is added as state.mongodb (state.mongodb db.invalid"), "{step}");
+        assert!(
+            step.starts_with("db is added as state.mongodb (state.mongodb db.invalid"),
+            "{step}"
+        );
         assert!(!program.with_extension("started").exists());
     }
 }

@@ -98,8 +98,6 @@ pub use components::{
 pub use errors::Fault;
 pub use from_store::FromStore;
 // The names that these had in release 0.4.
-#[doc(hidden)]
-pub use queues::{Backlog as Leftover, Carrier as Queue, Work as Waits};
 pub use health::{note_restart, watch_app, watch_outages, watch_standby, watch_store};
 pub use host::{
     Host, HostParts, HostState, Shutdown,
@@ -119,6 +117,8 @@ pub use listener::{
 };
 pub use peer_status::HostStatus;
 pub use pipeline::http::handle;
+#[doc(hidden)]
+pub use queues::{Backlog as Leftover, Carrier as Queue, Work as Waits};
 pub use random_id::fresh_id;
 pub use roles::lifecycle::HealthWatch;
 pub use telemetry::{metrics, observation, trace};

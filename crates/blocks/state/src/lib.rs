@@ -103,7 +103,9 @@ mod tables;
 mod tests;
 mod walk;
 
-pub use any_store::{AnyStore, CONTEXT, ExternalStore, PARTITION_KEY, Shards, StoreQuery, UnconnectedStore};
+pub use any_store::{
+    AnyStore, CONTEXT, ExternalStore, PARTITION_KEY, Shards, StoreQuery, UnconnectedStore,
+};
 pub use app_keys::AppKeys;
 pub use apply::expiry;
 pub use block::StateBlock;

@@ -58,7 +58,10 @@ async fn records_replace_the_former_ones_and_are_read_with_the_rows_of_0_4() {
     let rows = vec![
         put(of_app(0x010b), b"\x0a\x09writes/db\x12\x06pubsub"),
         put(of_app(0x1207), b"\x0a\x10db (state.redis)"),
-        put(RECORDS.key(&(StorageName::new("", "shop"), "later".to_owned())), b"{\"place\":\"moon\"}"),
+        put(
+            RECORDS.key(&(StorageName::new("", "shop"), "later".to_owned())),
+            b"{\"place\":\"moon\"}",
+        ),
     ];
     space.write(rows).await.unwrap();
 

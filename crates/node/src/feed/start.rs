@@ -16,8 +16,8 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_changes::{
-    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Plan, Rule,
-    Unchecked, ledger::Ledger,
+    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Plan, Rule, Unchecked,
+    ledger::Ledger,
     ping,
     review::{self, Outside},
 };

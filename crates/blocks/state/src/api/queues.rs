@@ -54,7 +54,11 @@ pub(crate) fn open(
         let owner = cache.settings().owner.clone();
         let queue = Queue { name: owner.1.clone(), content: Content::Writes(store.clone()) };
         let choice = cache.choice.clone();
-        add(name, queue, Box::new(PendingWrites { space: cache.space.clone(), choice, owner, store }));
+        add(
+            name,
+            queue,
+            Box::new(PendingWrites { space: cache.space.clone(), choice, owner, store }),
+        );
     }
     all
 }

@@ -199,7 +199,8 @@ async fn check_with_pods(edits: Edits) {
     let down = Redis::new();
     let addresses = [working_redis().await, working_redis().await, down.address()];
     let databases = [Redis::new(), Redis::new()];
-    let before = edited_resources(Edits { server: 0, outbox: 0, actors: 0 }, &addresses, &databases);
+    let before =
+        edited_resources(Edits { server: 0, outbox: 0, actors: 0 }, &addresses, &databases);
     let former = Pod::hosting_actors(folder.path(), NO_RELOAD, &Vec::from_iter(&before)).await;
     former.register().await;
     former.until_queue_is_stored().await;
