@@ -16,6 +16,7 @@ pub mod messages;
 mod metadata;
 mod operation;
 mod outbox;
+mod outbox_cipher;
 mod outbox_publisher;
 pub(crate) mod pending;
 pub(crate) mod problems;

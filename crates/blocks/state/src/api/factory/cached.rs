@@ -1,6 +1,6 @@
 //! Builds a component of the type `state.cached`.
 
-use super::adoption;
+use super::{CACHE_TYPE, adoption, is_cache};
 use crate::{
     CacheSettings, Capability,
     api::{CachedComponent, StateComponent},
@@ -15,22 +15,15 @@ use outrigger_server::{
 };
 use std::{sync::Arc, time::Duration};
 
-const TYPE: &str = "state.cached";
 const BYTES_DEFAULT: u64 = 64 << 20;
 const BYTES_MIN: usize = 1 << 10;
 const PENDING_DEFAULT: u64 = 1_000_000;
-
-/// Whether `component` is a cache.
-#[must_use]
-pub fn is_cache(component: &Component) -> bool {
-    component.type_name.eq_ignore_ascii_case(TYPE)
-}
 
 pub(crate) struct CacheFactory;
 
 impl Factory for CacheFactory {
     fn types(&self) -> &'static [&'static str] {
-        &[TYPE]
+        &[CACHE_TYPE]
     }
 
     fn stage(&self) -> Stage {

@@ -9,9 +9,7 @@ mod encryption;
 mod outbox;
 
 pub(crate) use cached::CacheFactory;
-pub use cached::is_cache;
 pub use encryption::is_key_setting;
-pub(crate) use outbox::OutboxCipher;
 
 use super::{STATE_CAPABILITIES, StateComponent};
 use crate::{AnyStore, Encryption, Feature, KeyPrefix, Store};
@@ -23,6 +21,14 @@ use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Settings}
 use outrigger_server::factory::{Assembly, Backend, Factory, Spec, Stage, owned};
 use std::{collections::BTreeMap, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64;
+
+const CACHE_TYPE: &str = "state.cached";
+
+/// Whether `component` is a cache.
+#[must_use]
+pub fn is_cache(component: &Component) -> bool {
+    component.type_name.eq_ignore_ascii_case(CACHE_TYPE)
+}
 
 /// What differs between the types of state stores.
 pub trait StoreType: Sync + 'static {

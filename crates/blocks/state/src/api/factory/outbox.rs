@@ -7,13 +7,12 @@
 //! | in another system | anywhere | an [`OutboxPublisher`], by a key in that system |
 
 use crate::{
-    AnyStore, Encryption, Feature,
-    api::{Outbox, OutboxPublisher, StateComponent},
+    AnyStore, Feature,
+    api::{Outbox, OutboxPublisher, StateComponent, outbox_cipher::OutboxCipher},
 };
-use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_events::{
-    AnyBroker, Cipher, CipherError, Relay,
+    AnyBroker, Cipher, Relay,
     api::{PubsubComponent, factory::Brokers},
 };
 use outrigger_server::{
@@ -165,23 +164,4 @@ fn cipher(
         ));
     }
     Ok(Arc::new(OutboxCipher { keys: state.encryption.clone(), encrypts: encrypts == Some(true) }))
-}
-
-pub(crate) struct OutboxCipher {
-    pub(crate) keys: Encryption,
-    /// Without this, it still decrypts what other runtimes have stored.
-    pub(crate) encrypts: bool,
-}
-
-impl Cipher for OutboxCipher {
-    fn encrypt(&self, plain: &[u8]) -> Result<Option<Bytes>, CipherError> {
-        match &self.keys.primary {
-            Some(key) if self.encrypts => Ok(Some(crate::encryption::encrypted(key, plain)?)),
-            _ => Ok(None),
-        }
-    }
-
-    fn decrypt(&self, stored: &[u8]) -> Result<Bytes, CipherError> {
-        Ok(self.keys.decrypt_bytes(stored)?)
-    }
 }

@@ -6,7 +6,7 @@ use crate::{
     AnyStore,
     api::{
         OutboxPublisher, StateComponent,
-        factory::OutboxCipher,
+        outbox_cipher::OutboxCipher,
         outbox_publisher::place_of,
         queues::{publishers, queue_of_relay, relays},
     },
