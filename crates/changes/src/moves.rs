@@ -1,7 +1,7 @@
 //! [`Move`]: a component leaves the embedded store, which has stood in for its external system, and what is in the way of that.
 
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_kernel::{AppName, Wall, non_default_namespace};
+use outrigger_kernel::{AppName, StorageName, Wall, non_default_namespace};
 use outrigger_resources::{Component, type_catalog::Block};
 use outrigger_server::{
     Adopts,
@@ -18,8 +18,8 @@ const SAME_FLAGS: &str = "give it the --data-dir and --resources-path of that ap
 pub struct Move {
     /// The document of the component.
     pub component: Component,
-    /// The storage name of the app.
-    pub app: String,
+    /// The app.
+    pub app: StorageName,
     /// What is in the way.
     pub obstacle: Obstacle,
 }
@@ -136,7 +136,7 @@ impl Move {
         let last = "and start them with that entry set to \"false\"";
         if Block::of(&component.type_name) == Some(Block::State) {
             failure
-                .help(format!("to move, stop all apps, run `{}`, {last}", copy_command(name, app)))
+                .help(format!("to move, stop all apps, run `{}`, {last}", copy_command(name, app.name())))
                 .help("if their runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each during the copy")
         } else {
             failure
@@ -152,7 +152,7 @@ impl LeftBehind {
         let what = format!("{name} cannot leave the embedded store yet");
         let failure = Failure::new(code, Exit::Failed, what).why(self.cause());
         let run_apps = format!("start the apps without the entry {EMBEDDED}: \"false\"");
-        let app_id = AppName::from_storage_name(&leaving.app).id();
+        let app_id = leaving.app.name().id();
         let failure = match self {
             Self::Events { topic, group } => failure
                 .help(format!("{run_apps} until `outrigger topic show {name} {topic} --app-id {app_id}` shows no lag"))
@@ -174,7 +174,7 @@ impl LeftBehind {
                     _ => "APP",
                 };
                 let prune = if change.is_deletion { " --prune" } else { "" };
-                let command = format!("{}{prune} --only-app", copy_command(name, app));
+                let command = format!("{}{prune} --only-app", copy_command(name, AppName::from_storage_name(app)));
                 failure.help(format!("for the app that has this key, run `{command}`")).help(SAME_FLAGS)
             }
             Self::CopiedElsewhere(_) => {
@@ -226,7 +226,7 @@ fn advise_copy(
     change: Option<&UncopiedChange>,
     stage: Stage,
 ) -> Failure {
-    let mut command = copy_command(&leaving.component.head.name, &leaving.app);
+    let mut command = copy_command(&leaving.component.head.name, leaving.app.name());
     if change.is_some_and(|change| change.is_deletion) {
         command.push_str(" --prune");
     }
@@ -240,9 +240,7 @@ fn advise_copy(
     }
 }
 
-/// `app` is a storage name.
-fn copy_command(name: &str, app: &str) -> String {
-    let app = AppName::from_storage_name(app);
+fn copy_command(name: &str, app: AppName<'_>) -> String {
     let command = format!("outrigger state copy embedded:{name} {name} --app-id {}", app.id());
     match non_default_namespace(app.namespace()) {
         Some(namespace) => format!("{command} --namespace {namespace}"),

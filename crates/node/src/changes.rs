@@ -1,6 +1,6 @@
 //! An app of this node as the [planner of changes](outrigger_changes) needs it, and the plan of its start.
 //!
-//! The other callers of the planner are `reload/change.rs`, `feed/start.rs`, `components/moves.rs` and `dry_run.rs`.
+//! The other callers of the planner are `reload/change.rs`, `pod_resources/start.rs`, `components/moves.rs` and `dry_run.rs`.
 
 use crate::{BLOCKS, Node, other_runtimes::Others};
 use outrigger_changes::{App, Occasion, review};

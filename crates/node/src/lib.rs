@@ -12,7 +12,7 @@
 //! | step | modules |
 //! |---|---|
 //! | open the store | `start/`, with `engines/`; `home` and `namespace` find this process's range of it |
-//! | add each app | `start/app.rs` reads its `resources`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
+//! | add each app | `start/app.rs` reads its `resources`, or chooses its `pod_resources/` from the `feed/`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
 //! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials` |
 //! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer on the `command_socket` |
 //! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner |
@@ -44,10 +44,13 @@ mod notices;
 mod other_runtimes;
 pub mod peers;
 pub mod pod_identity;
+mod pod_resources;
 mod reload;
 mod reports;
+mod resource_cache;
 pub mod resources;
 mod routing;
+mod served_externally;
 pub mod settings;
 mod shutdown;
 mod sidecar;
@@ -117,7 +120,7 @@ pub struct Node {
     /// Triggers a reload.
     reload: Arc<Notify>,
     ports: ReservedPorts,
-    resources: resources::Cache,
+    resources: resource_cache::Cache,
     watched: Mutex<check::Watched>,
     reported_role: Mutex<Option<FolderRole>>,
     /// The name resolution in force.
@@ -146,6 +149,11 @@ impl Node {
     /// When it cannot be opened.
     pub fn store(&self) -> Result<Space, Failure> {
         self.engines.space(Backend::Engine)
+    }
+
+    /// Where the resources come from, in a pod that the controller serves.
+    pub(crate) fn feed(&self) -> Option<&Arc<feed::Feed>> {
+        self.resources.feed.as_ref()
     }
 
     fn middleware_context(&self) -> MiddlewareContext {

@@ -1,22 +1,14 @@
 //! Finds and loads an app's resource files, with default components where there are none.
 
-use crate::{BLOCKS, Node, feed::Feed};
+use crate::{BLOCKS, Node};
 use outrigger_changes::Documents;
-use outrigger_command::{
-    Environment,
-    failure::{Exit, Failure, source},
-};
+use outrigger_command::failure::{Exit, Failure, source};
 use outrigger_connectors::pluggable::companion;
 use outrigger_resources::{
     Body, Component, Configuration, Issue, Origin, Resource, Severity, codes,
 };
-use outrigger_settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings};
-use parking_lot::Mutex;
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use outrigger_settings::app::AppSettings;
+use std::path::{Path, PathBuf};
 
 /// Folders that are looked for when none is named.
 const FOLDERS: [&str; 2] = ["resources", "components"];
@@ -72,52 +64,8 @@ pub struct Loaded {
     pub defaults: bool,
 }
 
-/// The resources read since the last reload. Apps that share a folder read it once, and all see the same content.
-#[derive(Debug)]
-pub(super) struct Cache {
-    read: Mutex<BTreeMap<Vec<PathBuf>, Arc<Loaded>>>,
-    /// Whether apps that bring no components get the defaults.
-    defaults: bool,
-    /// Where the files come from, in a pod that the controller serves.
-    pub(super) feed: Option<Arc<Feed>>,
-}
-
-impl Cache {
-    pub(super) fn new(defaults: bool) -> Self {
-        Self { read: Mutex::default(), defaults, feed: None }
-    }
-
-    pub(super) fn of(settings: &NodeSettings) -> Self {
-        let feed = settings.feed.as_ref().map(|feed| Arc::new(Feed::new(feed)));
-        Self { feed, ..Self::new(settings.default_components) }
-    }
-
-    /// For a command without a node. In a pod that the controller serves, it sees what the sidecar sees.
-    pub(super) fn of_command(environment: &Environment) -> Self {
-        let feed = FeedSettings::of_pod(environment).map(|settings| Arc::new(Feed::new(&settings)));
-        Self { feed, ..Self::new(true) }
-    }
-
-    pub(super) fn read(&self, paths: &[PathBuf]) -> Arc<Loaded> {
-        let mut cache = self.read.lock();
-        let read = || {
-            Arc::new(match &self.feed {
-                Some(feed) => feed.complete(read_without_defaults(paths)),
-                None if self.defaults => read(paths),
-                None => read_without_defaults(paths),
-            })
-        };
-        let loaded = cache.entry(paths.to_vec()).or_insert_with(read);
-        Arc::clone(loaded)
-    }
-
-    pub(super) fn clear(&self) {
-        self.read.lock().clear();
-    }
-}
-
 /// Reads `paths`, without adding default components.
-fn read_without_defaults(paths: &[PathBuf]) -> Loaded {
+pub(super) fn read_without_defaults(paths: &[PathBuf]) -> Loaded {
     let (resources, mut issues) = outrigger_resources::load(paths);
     // The companion has aliases, which the parser takes for misspelt types.
     issues.retain(|issue| {
@@ -278,7 +226,7 @@ pub fn check(issues: &[Issue], heading: impl FnOnce(usize) -> Failure) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::{Cache, read};
+    use super::read;
 
     #[test]
     fn resources_without_a_component_leave_the_defaults() {
@@ -296,15 +244,6 @@ mod tests {
         let own = "---\napiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: own}\nspec: {type: state.outrigger, version: v1}\n";
         assert_eq!(with(&format!("{policies}{own}")), (2, 1));
         assert_eq!(with(&own.replace("state.", "workflow.")), (6, 6));
-    }
-
-    #[test]
-    fn without_defaults_only_the_files_count() {
-        let folder = tempfile::tempdir().unwrap();
-        let paths = [folder.path().to_owned()];
-        let with = |defaults| Cache::new(defaults).read(&paths).components("any", "").len();
-        assert_eq!((with(true), with(false)), (5, 0));
-        assert_eq!(Cache::new(false).read(&[]).resources.len(), 0);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::{
     Documents, IdleOutbox, Occasion, Outage, Record, Rule, SagaFinding, Setup,
     moves::{LeftBehind, Move, Obstacle, Stage, UncopiedChange},
 };
+use outrigger_kernel::StorageName;
 use outrigger_resources::{Body, Resource};
 use outrigger_server::queues::{CachedStore, Content, Place, Queue, Work};
 use std::{collections::BTreeSet, path::Path};
@@ -65,7 +66,7 @@ fn change_of_rabbitmq(external: bool, entry: &str, of_subscription: &str) -> Cas
 
 fn moving(obstacle: Obstacle) -> Case {
     let Body::Component(component) = rabbitmq("", "").remove(0).body else { unreachable!() };
-    let moving = Move { component: *component, app: "shop".to_owned(), obstacle };
+    let moving = Move { component: *component, app: StorageName::new("", "shop"), obstacle };
     Case::default().with(|case| case.facts.moves.push(moving))
 }
 

@@ -17,7 +17,8 @@ use crate::{
         facilities::variables,
         gateway::{NO_ROUTES, compile_routes},
     },
-    resources::{Cache, Loaded},
+    resource_cache::Cache,
+    resources::Loaded,
 };
 use futures_util::FutureExt;
 use outrigger_command::Environment;

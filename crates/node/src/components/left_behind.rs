@@ -1,9 +1,9 @@
 //! Finds what the [move](super::moves) of a component would leave behind in the embedded store.
 
 use super::{
+    choices::{DataError, RecordError, has_data},
     manifest::{Manifest, RowChange},
-    moves::{Successor, Unrecorded},
-    stand_in::{DataError, RecordError, has_data},
+    unrecorded::{Successor, Unrecorded},
 };
 use outrigger_changes::moves::{LeftBehind, Stage, UncopiedChange};
 use outrigger_events::{DelayedEvents, find_unread_topic, find_waiting_group};

@@ -7,7 +7,10 @@
 //! a mark goes by its address, which has many spellings. So a row that was copied to any location may be in each, until a copy there
 //! has seen that it is gone.
 
-use super::{backend::Backend, moves::is_state_store, stand_in};
+use super::{
+    backend::Backend,
+    choices::{self, is_state_store},
+};
 use crate::Node;
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
@@ -95,7 +98,7 @@ impl Node {
         let space = self.engines.space(Backend::Engine)?;
         let mut manifest = Manifest::of(&space, component, target);
         // After one app has recorded the move, another may still be refused for its copy.
-        let is_awaited = stand_in::is_embedded(&space, component).await?
+        let is_awaited = choices::is_embedded(&space, component).await?
             || !manifest.locations().await.map_err(|error| unusable(component, &error))?.is_empty();
         if !is_awaited {
             return Ok(None);
@@ -109,7 +112,7 @@ impl Node {
     #[must_use]
     pub fn moved_apps(&self, app: &AppSettings, name: &str) -> Vec<String> {
         let Some(component) = self.state_component(app, name) else { return Vec::new() };
-        self.engines.served_externally().endings(&stand_in::moved_line(&component, ""))
+        self.engines.served_externally().endings(&choices::moved_line(&component, ""))
     }
 
     fn state_component(&self, app: &AppSettings, name: &str) -> Option<Component> {
@@ -127,7 +130,7 @@ impl Node {
 impl Manifest {
     /// The location is the address of `target`, until [`Self::locate`] has found a mark.
     pub(super) fn of(space: &Space, component: &Component, target: &AnyStore) -> Self {
-        let (name, type_name) = stand_in::key(component);
+        let (name, type_name) = choices::key(component);
         let location = target.location().unwrap_or_default().to_owned();
         Self {
             space: space.clone(),

@@ -7,6 +7,7 @@
 
 pub(super) mod backend;
 mod call_policies;
+mod choices;
 mod endpoints;
 pub(crate) mod facilities;
 mod fixed_groups;
@@ -19,8 +20,8 @@ pub(crate) mod pipelines;
 pub(crate) mod plugged;
 mod references;
 pub(crate) mod sandbox;
-pub(super) mod served_externally;
 pub(crate) mod stand_in;
+mod unrecorded;
 
 use crate::{Node, blocks::BLOCKS, resources::Loaded};
 use backend::{Backend, Choice, Lookups};
@@ -54,6 +55,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
+use unrecorded::Unrecorded;
 
 /// Timeout for probing an address. Loopback connects at once or not at all.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -87,7 +89,7 @@ pub(super) struct Built {
     /// What is done when the components come into use.
     pub(super) on_use: Vec<OnUse>,
     /// The components for [`moves::record_external`].
-    pub(super) unrecorded: Vec<moves::Unrecorded>,
+    pub(super) unrecorded: Vec<Unrecorded>,
 }
 
 /// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components and secrets in use.
@@ -192,7 +194,7 @@ struct Builder<'a> {
     offers: BTreeMap<String, Result<Offer, String>>,
     /// The types of a custom build of the companion, if it was asked.
     custom_types: BTreeSet<String>,
-    unrecorded: Vec<moves::Unrecorded>,
+    unrecorded: Vec<Unrecorded>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
     /// Whether the last component cannot run beside the one that it replaces. To leave it out would end a component that works.

@@ -6,11 +6,12 @@
 
 use super::{
     backend::{self, Choice},
-    left_behind,
-    stand_in::{
+    choices::{
         DataError, RecordError, asks_to_move, choose_external, folder_line, is_embedded,
-        moved_line, wait_for_store,
+        is_state_store, moved_line, wait_for_store,
     },
+    left_behind,
+    unrecorded::Unrecorded,
 };
 use crate::{
     Node,
@@ -23,13 +24,11 @@ use outrigger_changes::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::RegistryError;
-use outrigger_kernel::AppName;
 use outrigger_keyspace::{CommitError, Space, StoreFault, TransactError};
-use outrigger_resources::{Component, type_catalog::Block};
+use outrigger_resources::Component;
 use outrigger_server::factory::{Backend, unusable};
-use outrigger_state::{AnyStore, AppKeys};
 use outrigger_telemetry::logging::NOTICE;
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 /// How long a registered runtime must be silent before a move goes ahead without it.
 const GONE_AFTER: Duration = Duration::from_secs(10);
@@ -42,35 +41,6 @@ impl Node {
             .why("it was served from the embedded store, which has refused this runtime since the move")
             .help("start this runtime again, with the same resource files as the others")
     }
-}
-
-/// A component whose external system an app is about to use, as the store or the app's folder does not know yet.
-#[derive(Debug)]
-pub(crate) struct Unrecorded {
-    pub(super) component: Component,
-    /// The app's storage name.
-    pub(super) app: String,
-    pub(super) successor: Successor,
-    /// Whether this is the app's first use of the external system since it has had a stand-in.
-    pub(super) has_left_stand_in: bool,
-}
-
-/// The external system, as far as it decides what is left behind.
-#[derive(Debug)]
-pub(super) enum Successor {
-    Store {
-        store: AnyStore,
-        /// The app's keys in the embedded store.
-        keys: AppKeys,
-        /// How the keys of its actors begin in `store`, if that is known yet.
-        actor_prefix: Option<String>,
-    },
-    Broker {
-        /// Whether it takes over the app's delayed events.
-        adopts_events: bool,
-        /// The ids of the apps that, by the data folder, have had the stand-in.
-        app_ids: BTreeSet<String>,
-    },
 }
 
 /// Records that an app is about to use the external systems of `components`. A command such as `state copy` does not.
@@ -206,7 +176,7 @@ impl Recording<'_> {
 
     /// Asks the planner whether the move may go ahead despite `obstacle`.
     fn admit(&self, obstacle: Obstacle) -> Result<Plan, Failure> {
-        let app = self.node.changing(AppName::from_storage_name(&self.unrecorded.app), None);
+        let app = self.node.changing(self.unrecorded.app.name(), None);
         let facts = Facts { moves: vec![self.unrecorded.as_move(obstacle)], ..app.facts() };
         let plan = outrigger_changes::plan(&Setup::default(), &Setup::default(), &facts);
         plan.admit(app.name.id(), self.occasion).map_err(|step| step.failure(self.occasion))?;
@@ -268,8 +238,4 @@ fn is_out_of_reach(failure: &Failure) -> bool {
 
 fn may_be_move(component: &Component) -> bool {
     asks_to_move(component) && backend::is_late_addition(&component.type_name)
-}
-
-pub(super) fn is_state_store(component: &Component) -> bool {
-    Block::of(&component.type_name) == Some(Block::State)
 }

@@ -1,7 +1,7 @@
 //! Connects components to the programs that serve them: a user's pluggable component, or else the companion.
 
-use super::{Builder, backend, sandbox, served_externally};
-use crate::{Node, blocks::BLOCKS};
+use super::{Builder, backend, sandbox};
+use crate::{Node, blocks::BLOCKS, served_externally};
 use outrigger_changes::POSTPONED;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::{

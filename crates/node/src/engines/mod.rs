@@ -15,11 +15,7 @@ mod governed;
 mod read_only;
 mod reports;
 
-use super::{
-    components::{backend::Backend, served_externally::ServedExternally},
-    deleted_folder::failing_if_deleted,
-    home::Home,
-};
+use super::{deleted_folder::failing_if_deleted, home::Home, served_externally::ServedExternally};
 use crate::{BLOCKS, api_server};
 use fence::MoveFence;
 use futures_util::future::join_all;
@@ -44,7 +40,7 @@ use outrigger_membership::{
 };
 use outrigger_namespaces::SenderGrants;
 use outrigger_platform as platform;
-use outrigger_server::metrics::FolderReport;
+use outrigger_server::{factory::Backend, metrics::FolderReport};
 use outrigger_settings::{
     cluster::ClusterSettings,
     node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},

@@ -1,34 +1,23 @@
 //! The resources of a sidecar that gets them from the Kubernetes controller.
 //!
-//! `receive.rs` keeps the newest set that the controller offers. `start.rs`, and later `plan.rs` with `reload/fed.rs`, choose a
+//! `receive.rs` keeps the newest set that the controller offers. `pod_resources/`, and later `plan.rs` with `reload/fed.rs`, choose a
 //! version of each resource. That choice is *staged*: written into a folder in memory, where the loader and the checks read it like
-//! any other. Only the task that reads the folder writes it, so no file is ever seen half written. The planner keeps the
-//! choices of an app's pods from leaving data behind, and `siblings.rs` asks the running pods what the store cannot tell it.
+//! any other. Only the task that reads the folder writes it, so no file is ever seen half written.
 
 mod folder;
 pub(crate) mod plan;
-mod receive;
+pub(crate) mod receive;
 mod redact;
-pub(crate) mod saga_names;
-pub(crate) mod siblings;
-pub(crate) mod start;
 #[cfg(test)]
 mod tests;
 
-use crate::{
-    Node,
-    resources::{self, Loaded},
-};
+use crate::resources::{self, Loaded};
 use outrigger_changes::{LEFT_BEHIND, POSTPONED, Unchecked};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::companion::HOW_TO_INSTALL;
 use outrigger_kubernetes::feed::{self, Report, SECRET_STORE, Set, Version};
-use outrigger_policies::resolution::Resolution;
-use outrigger_resources::{
-    Body, Component, Configuration, Issue, NamedValue, Origin, Severity, ValueSource,
-};
-use outrigger_server::Components;
-use outrigger_settings::{app::AppSettings, feed::FeedSettings};
+use outrigger_resources::{Body, Component, NamedValue, Origin, ValueSource};
+use outrigger_settings::feed::FeedSettings;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,14 +47,6 @@ pub(crate) struct Received {
     /// The number of its connection. Revisions mean nothing on another.
     connection: u64,
     pub(crate) set: Set,
-}
-
-/// The staged resources, read and checked.
-pub(crate) struct Staged {
-    pub(crate) loaded: Arc<Loaded>,
-    pub(crate) configuration: Configuration,
-    /// The warnings about the configuration.
-    pub(crate) issues: Vec<Issue>,
 }
 
 /// Why a selection cannot be used.
@@ -101,7 +82,7 @@ impl From<Unchecked> for Rejection {
 }
 
 pub(crate) struct Feed {
-    settings: FeedSettings,
+    pub(crate) settings: FeedSettings,
     /// `None` until the first set is complete.
     pub(crate) received: watch::Sender<Option<Arc<Received>>>,
     /// What the controller has last said about the pod's readiness; `true` until it has said anything.
@@ -125,12 +106,6 @@ struct State {
     used_secrets: BTreeSet<String>,
 }
 
-impl Node {
-    pub(crate) fn feed(&self) -> Option<&Arc<Feed>> {
-        self.resources.feed.as_ref()
-    }
-}
-
 impl Feed {
     pub(crate) fn new(settings: &FeedSettings) -> Self {
         Self {
@@ -151,8 +126,8 @@ impl Feed {
         self.state().staged.clone()
     }
 
-    /// Makes `selection` what the node reads.
-    pub(crate) fn stage(&self, node: &Node, selection: &Selection) -> Result<(), Failure> {
+    /// Makes `selection` what the folder has.
+    pub(crate) fn stage(&self, selection: &Selection) -> Result<(), Failure> {
         let folder = &self.settings.folder;
         let written = self.state().written.take();
         folder::write(folder, written.as_ref(), selection).map_err(|error| {
@@ -162,37 +137,7 @@ impl Feed {
         })?;
         let staged = Some(selection.clone());
         *self.state() = State { written: staged.clone(), staged, used_secrets: BTreeSet::new() };
-        node.resources.clear();
         Ok(())
-    }
-
-    /// Stages and reads `selection`. Fails with the first error, so that one resource can be blamed.
-    pub(crate) fn read(
-        &self,
-        node: &Node,
-        app: &AppSettings,
-        selection: &Selection,
-    ) -> Result<Staged, Failure> {
-        for name in &self.settings.configurations {
-            if !selection.contains_key(&feed::key("Configuration", name)) {
-                return Err(Failure::new(
-                    "OUTR-0016",
-                    Exit::NotFound,
-                    format!("the Configuration {name} does not exist"),
-                ));
-            }
-        }
-        self.stage(node, selection)?;
-        let loaded = node.resources.read(&app.resources);
-        let of_check = node.check_before_reload();
-        if let Some(error) =
-            loaded.issues.iter().chain(&of_check).find(|issue| issue.severity == Severity::Error)
-        {
-            return Err(error.into());
-        }
-        let (configuration, issues) = resources::configuration(node, app)?;
-        Resolution::read(&configuration, &node.world)?;
-        Ok(Staged { loaded, configuration, issues })
     }
 
     /// The keys of the resources that this pod had to start with in an older version; `None` at its first start.
@@ -207,7 +152,7 @@ impl Feed {
         }
     }
 
-    fn in_force(&self, key: &str) -> Option<Arc<Version>> {
+    pub(crate) fn in_force(&self, key: &str) -> Option<Arc<Version>> {
         self.in_force.borrow().get(key).cloned()
     }
 
@@ -320,20 +265,12 @@ pub(crate) fn is_of_kind(key: &str, kind: &str) -> bool {
 }
 
 /// The name of the default component with this key.
-fn default_name(key: &str) -> Option<&str> {
+pub(crate) fn default_name(key: &str) -> Option<&str> {
     key.strip_prefix(DEFAULT)?.strip_prefix('/')
 }
 
 pub(crate) fn component_key(name: &str) -> String {
     feed::key(COMPONENT, name)
-}
-
-/// The components that are left out although the configuration allows them, each with the reason.
-pub(crate) fn left_out(components: &Components) -> impl Iterator<Item = Rejection> {
-    let unwanted = components.left_out.iter().filter(|(_, why)| *why != crate::components::DENIED);
-    unwanted.map(|((kind, name), why)| {
-        Rejection::of(&component_key(name), format!("{name} ({kind}) is left out: {why}"))
-    })
 }
 
 /// The controller isolates each namespace, which by itself would change the names of actors and locks in external systems. An app that

@@ -16,7 +16,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 /// The controller ends each stream now and then, so the first failures are no news.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 
-pub(super) async fn run(feed: Arc<Feed>, world: Arc<dyn World>) {
+pub(crate) async fn run(feed: Arc<Feed>, world: Arc<dyn World>) {
     let mut backoff = LoopBackoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     let mut logged = String::new();
     for connection in 1_u64.. {

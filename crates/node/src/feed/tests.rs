@@ -142,7 +142,11 @@ impl Pod {
         self.node.join_registry().await;
         let world = &*self.node.world;
         let deadline = Deadline::after(world, TIMEOUT);
-        while super::start::find_siblings(&self.node, self.app().name).await.unwrap().is_empty() {
+        while crate::pod_resources::start::find_siblings(&self.node, self.app().name)
+            .await
+            .unwrap()
+            .is_empty()
+        {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
         }

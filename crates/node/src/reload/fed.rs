@@ -8,9 +8,10 @@ use super::{
 use crate::{
     Node, Notice,
     feed::{
-        COMPONENT, Cause, Feed, GATEWAY, Received, Rejection, component_key, is_of_kind, left_out,
+        COMPONENT, Cause, Feed, GATEWAY, Received, Rejection, component_key, is_of_kind,
         plan::{Change, Plan},
     },
+    pod_resources::{left_out, stage},
     resources::DEFAULTS,
 };
 use outrigger_changes::ledger::{Ledger, Usage};
@@ -138,7 +139,7 @@ impl Reloader {
         }
         // A gateway reads its certificates again later, and commands in the pod read the resources.
         if self.feed.staged().as_ref() != Some(&self.plan.in_force)
-            && let Err(failure) = self.feed.stage(node, &self.plan.in_force)
+            && let Err(failure) = stage(&self.feed, node, &self.plan.in_force)
         {
             Notice { code: Some(failure.code()), text: failure.to_string() }.log();
         }

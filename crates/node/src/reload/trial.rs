@@ -5,11 +5,10 @@ use super::{Applied, GUARD_MISSING_FOR, Prepared, prepare, vanished_guards};
 use crate::{
     Node,
     feed::{
-        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, component_key, is_of_kind,
-        left_out,
+        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, component_key, is_of_kind,
         plan::{Change, Plan},
-        saga_names::refuse_both_names,
     },
+    pod_resources::{self, Staged, left_out, saga_names::refuse_both_names},
     resources::Loaded,
 };
 use outrigger_changes::Setup;
@@ -48,9 +47,9 @@ impl Trial<'_> {
         for change in self.changes {
             self.admit(change, &selection)?;
         }
-        let Staged { loaded, configuration, issues } = feed
-            .read(node, known.sidecar.settings(), &selection)
-            .map_err(|error| feed.rejection(error))?;
+        let Staged { loaded, configuration, issues } =
+            pod_resources::read(feed, node, known.sidecar.settings(), &selection)
+                .map_err(|error| feed.rejection(error))?;
         self.delay(&loaded, delays)?;
         let prepared = prepare(node, known, loaded, configuration, issues)
             .await

@@ -3,8 +3,8 @@
 use crate::{
     BLOCKS, Node, Notice, Sidecar, changes,
     components::{self, Built, backend::Backend, moves},
-    feed::{self, Staged},
     listeners::Listeners,
+    pod_resources::{self, Staged},
     resources,
 };
 use futures_util::future::join_all;
@@ -85,7 +85,7 @@ pub(super) async fn start(
 /// Reads and builds the resources that an app starts with.
 async fn first_build(node: &Node, settings: &AppSettings) -> Result<(Staged, Built), Failure> {
     if let Some(feed) = node.feed() {
-        return Ok(Box::pin(feed::start::first_build(feed, node, settings)).await);
+        return Ok(Box::pin(pod_resources::start::first_build(feed, node, settings)).await);
     }
     let (configuration, issues) = resources::configuration(node, settings)?;
     // Validate it before serving, even if another app's name resolution is the one in use.

@@ -2,7 +2,9 @@
 
 mod app;
 
-use crate::{Engines, Node, Notice, OnShutdown, Sidecar, check, home::Home, reload, resources};
+use crate::{
+    Engines, Node, Notice, OnShutdown, Sidecar, check, home::Home, reload, resource_cache,
+};
 use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
 use outrigger_command::{Environment, failure::Failure};
 use outrigger_connectors::pluggable::{FOLDER_VARIABLE, Sockets};
@@ -65,7 +67,7 @@ impl Node {
             notices: Mutex::default(),
             reload: Arc::default(),
             ports: ReservedPorts::default(),
-            resources: resources::Cache::of(&settings),
+            resources: resource_cache::Cache::of(&settings),
             watched: Mutex::default(),
             reported_role: Mutex::default(),
             name_resolution_in_use: Mutex::default(),

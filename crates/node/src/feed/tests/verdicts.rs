@@ -11,7 +11,8 @@ use super::{
 };
 use crate::{
     components,
-    feed::{Selection, Staged},
+    feed::Selection,
+    pod_resources::{self, Staged},
     reload::change::Change,
 };
 use futures_util::future::{join, join_all};
@@ -100,7 +101,8 @@ async fn plan_reload(pod: &Pod, offers: &[Offer]) -> (Components, Plan) {
     let node = &*pod.node;
     let sidecar = Arc::clone(&node.sidecars()[0]);
     let settings = sidecar.settings();
-    let Staged { loaded, configuration, .. } = pod.feed.read(node, settings, &selection).unwrap();
+    let Staged { loaded, configuration, .. } =
+        pod_resources::read(&pod.feed, node, settings, &selection).unwrap();
     let building = components::build(node, settings, &configuration, &loaded, None);
     let wanted = Box::pin(building).await.unwrap().components;
     let change = Change { node, host: sidecar.host(), loaded: &loaded };

@@ -5,14 +5,17 @@
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
 use super::{
-    COMPONENT, Cause, Feed, Rejection, Selection, Staged, component_key, default_name, is_of_kind,
-    left_out, receive,
+    Staged, left_out, read,
     saga_names::refuse_both_names,
     siblings::{Question, Siblings},
 };
 use crate::{
     Node,
     components::{self, Built},
+    feed::{
+        COMPONENT, Cause, Feed, Rejection, Selection, component_key, default_name, is_of_kind,
+        receive,
+    },
 };
 use futures_util::future::join_all;
 use outrigger_changes::{
@@ -91,7 +94,7 @@ struct Starter<'a> {
 impl Starter<'_> {
     async fn build(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
         let Self { feed, node, app, .. } = *self;
-        let staged = feed.read(node, app, selection).map_err(|error| feed.rejection(error))?;
+        let staged = read(feed, node, app, selection).map_err(|error| feed.rejection(error))?;
         let built =
             Box::pin(components::build(node, app, &staged.configuration, &staged.loaded, None))
                 .await;
@@ -223,7 +226,7 @@ impl Starter<'_> {
     }
 }
 
-pub(super) async fn find_siblings<'a>(
+pub(crate) async fn find_siblings<'a>(
     node: &'a Node,
     app: AppName<'_>,
 ) -> Result<Siblings<'a>, Rejection> {

@@ -3,8 +3,10 @@
 //! They check when they are asked, so a response does not depend on whether they have heard of the change. A connection carries
 //! one [`Question`] as JSON, and then `true` or `false`.
 
-use super::{Feed, component_key};
-use crate::Node;
+use crate::{
+    Node,
+    feed::{Feed, component_key},
+};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt, stream::FuturesUnordered};
 use outrigger_changes::{OtherRuntimes, handover::is_drained, ping};
@@ -56,7 +58,7 @@ fn digest_of(version: &Version, salt: u64) -> Vec<u8> {
 }
 
 /// The other processes of an app. Some may have crashed.
-pub(super) struct Siblings<'a> {
+pub(crate) struct Siblings<'a> {
     node: &'a Node,
     processes: Vec<String>,
 }
@@ -78,7 +80,7 @@ impl<'a> Siblings<'a> {
         Ok(Self { node, processes })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.processes.is_empty()
     }
 

@@ -6,9 +6,9 @@
 //! | line | meaning |
 //! |---|---|
 //! | `NAME` | the component was served externally |
-//! | `NAME TYPE` | the [shared store](super::stand_in) has recorded the same |
+//! | `NAME TYPE` | the [shared store](crate::components::stand_in) has recorded the same |
 //! | `NAME TYPE embedded APP` | the embedded store has stood in for it in that app |
-//! | `NAME TYPE moved APP` | that app has since [moved](super::moves) it |
+//! | `NAME TYPE moved APP` | that app has since [moved](crate::components::moves) it |
 //! | `TYPE socket` | a user's own program has served such a type |
 //! | `STORE secret "NAME"` | the secret has been read from a store of such a type |
 
