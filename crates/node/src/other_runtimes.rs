@@ -4,12 +4,9 @@ use crate::Node;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_changes::OtherRuntimes;
 use outrigger_coordination::{Registry, RegistryError};
-use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, within};
 use outrigger_membership::peers::PeerProcesses;
-use outrigger_server::{
-    registry::forward::{ForwardError, ForwardedRequest},
-    storage_name,
-};
+use outrigger_server::registry::forward::{ForwardError, ForwardedRequest};
 use outrigger_telemetry::logging::NOTICE;
 use std::{future::ready, io::ErrorKind, time::Duration};
 
@@ -27,8 +24,7 @@ impl OtherRuntimes for Others<'_> {
     fn any_runs(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
             let world = &*self.node.world;
-            let own = self.app.storage_name();
-            let is_app = |name: &str| name == own;
+            let is_app = |app: &StorageName| app.name() == self.app;
             let asking = any_runs_elsewhere(self.node, &is_app, ANSWER_WITHIN);
             // This limit includes the reading of the registry.
             matches!(
@@ -39,10 +35,10 @@ impl OtherRuntimes for Others<'_> {
     }
 }
 
-/// Whether another runtime answers that has an app whose storage name `counts`. Each has `timeout` to answer, once the registry is read.
+/// Whether another runtime answers that has an app that `counts`. Each has `timeout` to answer, once the registry is read.
 pub(crate) async fn any_runs_elsewhere(
     node: &Node,
-    counts: &(dyn Fn(&str) -> bool + Sync),
+    counts: &(dyn Fn(&StorageName) -> bool + Sync),
     timeout: Duration,
 ) -> Result<bool, RegistryError> {
     let (Some(peers), Ok(Some(space))) = (node.engines.peers(), node.engines.durable()) else {
@@ -51,7 +47,7 @@ pub(crate) async fn any_runs_elsewhere(
     let answers = FuturesUnordered::new();
     for process in Registry::new(space).processes().await? {
         let mut apps =
-            process.apps.iter().map(|hosted| storage_name(&hosted.namespace, &hosted.id));
+            process.apps.iter().map(|hosted| StorageName::new(&hosted.namespace, &hosted.id));
         if let Some(app) = apps.find(|app| counts(app)) {
             answers.push(responds(node, peers, process.instance.id.clone(), app, timeout));
         }
@@ -64,7 +60,7 @@ async fn responds(
     node: &Node,
     peers: &PeerProcesses,
     process: String,
-    app: String,
+    app: StorageName,
     timeout: Duration,
 ) -> bool {
     let deadline = Deadline::after(&*node.world, timeout);
@@ -76,9 +72,9 @@ async fn responds(
 }
 
 /// Asks `process` until it answers, or is gone for certain.
-async fn is_running(node: &Node, peers: &PeerProcesses, process: String, app: String) -> bool {
+async fn is_running(node: &Node, peers: &PeerProcesses, process: String, app: StorageName) -> bool {
     let request = ForwardedRequest {
-        app,
+        app: app.into(),
         method: "GET".to_owned(),
         uri: "/v1.0/healthz".to_owned(),
         ..ForwardedRequest::default()

@@ -10,7 +10,7 @@ use crate::api::{
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_events::api::factory::Brokers;
-use outrigger_kernel::{AppName, BoxFuture};
+use outrigger_kernel::{AppName, BoxFuture, StorageName};
 use outrigger_keyspace::{Corrupt, Space};
 use outrigger_server::{
     Block, Components, Description, FromStore, Host,
@@ -182,12 +182,13 @@ impl Scaling for StateBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(space) = space(host) else { return Ok(Vec::new()) };
-            let writes: u64 = backlogs(Some(space), |owner| owner == app)
+            let app = StorageName::from_text(app);
+            let writes: u64 = backlogs(Some(space), |owner| *owner == app)
                 .await?
                 .iter()
                 .map(|backlog| backlog.writes)
                 .sum();
-            let outboxes = api::unattended_outboxes(space, app).await?;
+            let outboxes = api::unattended_outboxes(space, &app).await?;
             let kinds = [("writes", writes), ("outboxes", outboxes)];
             Ok(kinds.into_iter().filter(|(_, count)| *count > 0).collect())
         })

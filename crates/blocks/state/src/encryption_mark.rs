@@ -59,7 +59,7 @@ pub struct EncryptionMark {
 
 /// The names of an app's components. The store has those of the runtime that last set a mark.
 pub(crate) struct Roster {
-    pub(crate) app: String,
+    pub(crate) app_id: String,
     /// The component that this roster belongs to.
     pub(crate) own: String,
     pub(crate) components: Vec<String>,
@@ -77,7 +77,7 @@ impl Roster {
 
     /// What its key has in place of a component's name.
     fn name(&self) -> String {
-        format!("@{}", self.app)
+        format!("@{}", self.app_id)
     }
 }
 
@@ -124,7 +124,7 @@ impl EncryptionMark {
     pub async fn set_for_other_app(self, name: &str, deadline: Deadline) -> Result<(), ApplyError> {
         // With a roster, that app finds the mark even if its component has another name.
         let roster = Roster {
-            app: self.prefix.trim_end_matches(KEY_SEPARATOR).to_owned(),
+            app_id: self.prefix.trim_end_matches(KEY_SEPARATOR).to_owned(),
             own: name.to_owned(),
             components: vec![name.to_owned()],
         };

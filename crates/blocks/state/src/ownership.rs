@@ -18,7 +18,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
             Ownership::new("semantic-locks", first.clone(), Owner::namespace_of(&first));
         let namespace = AppName::from_storage_name(&first).namespace();
         ownership.user =
-            Some(AppName::new(namespace, &MARKS.decode(row.value.clone())?.app).storage_name());
+            Some(AppName::new(namespace, &MARKS.decode(row.value.clone())?.app_id).storage_name());
         return Ok(ownership);
     }
     if row.table == INVALIDATIONS.number() {

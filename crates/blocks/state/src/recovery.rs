@@ -8,7 +8,7 @@ use crate::{
     block::StateBlock,
     tables::{PENDING, PendingWrite, Tail, WRITTEN},
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_server::{
     FromStore,
@@ -20,7 +20,8 @@ use std::{collections::BTreeMap, time::Duration};
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn rule(tx: Tx, work: &Unfinished, ruling: Ruling) -> Result<(), TransactError<RulingError>> {
-    let key = (work.app.clone(), work.name.clone(), Tail(work.id.clone()));
+    let app = StorageName::from_text(&*work.app);
+    let key = (app.clone(), work.name.clone(), Tail(work.id.clone()));
     let found = tx.get(&PENDING, &key).await?;
     let Some((write, _)) = found.filter(|(write, _)| write.is_set_aside) else {
         return Err(TransactError::Refused(RulingError::NotWaiting));
@@ -29,7 +30,7 @@ async fn rule(tx: Tx, work: &Unfinished, ruling: Ruling) -> Result<(), TransactE
         Ruling::Resume => {
             tx.put(&PENDING, &key, &PendingWrite { is_set_aside: false, ..write }, None);
             // The count is what makes a runtime flush.
-            let queue = (work.app.clone(), work.name.clone());
+            let queue = (app, work.name.clone());
             tx.write(Write::Add { key: WRITTEN.key(&queue), delta: 1 });
         }
         Ruling::Complete => tx.delete(&PENDING, &key),
@@ -59,7 +60,7 @@ impl Recovery for StateBlock {
         Box::pin(async move {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&()));
-            let mut of_apps = BTreeMap::<String, Vec<Unfinished>>::new();
+            let mut of_apps = BTreeMap::<StorageName, Vec<Unfinished>>::new();
             while let Some(Row { key: (app, cache, Tail(key)), value: write, .. }) =
                 rows.next().await?
             {

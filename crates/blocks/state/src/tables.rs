@@ -22,6 +22,7 @@
 //! Etag and expiry are normally not in the record: the key space keeps a revision and an expiry with every value.
 
 use bytes::Bytes;
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
 
 /// Every state entry of every region.
@@ -32,14 +33,17 @@ pub(crate) const MARKS: Table<(String, Tail), Mark> = Table::new(0x0101);
 
 pub(crate) const COUNTERS: Table<(String, Tail), Sum> = Table::new(0x0102);
 pub(crate) const INVALIDATIONS: Table<(String, Stamp), Invalidation> = Table::new(0x0103);
-pub(crate) const PENDING: Table<(String, String, Tail), PendingWrite> = Table::new(0x0104);
-pub(crate) const WRITTEN: Table<(String, String), Sum> = Table::new(0x0105);
-pub(crate) const FLUSHED: Table<(String, String), Flushed> = Table::new(0x0106);
-pub(crate) const FLUSHING: Table<(String, String), Flushing> = Table::new(0x0107);
-pub(crate) const OPEN_OUTBOXES: Table<(String, String, String), OpenOutbox> = Table::new(0x0108);
-pub(crate) const CACHE_QUEUES: Table<(String, String, String), CacheQueue> = Table::new(0x0109);
-pub(crate) const DESTINATIONS: Table<(String, String, String), Destination> = Table::new(0x010a);
-pub(crate) const HISTORIES: Table<(String,), History> = Table::new(0x010b);
+pub(crate) const PENDING: Table<(StorageName, String, Tail), PendingWrite> = Table::new(0x0104);
+pub(crate) const WRITTEN: Table<(StorageName, String), Sum> = Table::new(0x0105);
+pub(crate) const FLUSHED: Table<(StorageName, String), Flushed> = Table::new(0x0106);
+pub(crate) const FLUSHING: Table<(StorageName, String), Flushing> = Table::new(0x0107);
+pub(crate) const OPEN_OUTBOXES: Table<(StorageName, String, String), OpenOutbox> =
+    Table::new(0x0108);
+pub(crate) const CACHE_QUEUES: Table<(StorageName, String, String), CacheQueue> =
+    Table::new(0x0109);
+pub(crate) const DESTINATIONS: Table<(StorageName, String, String), Destination> =
+    Table::new(0x010a);
+pub(crate) const HISTORIES: Table<(StorageName,), History> = Table::new(0x010b);
 
 /// A counter of the key space, which `Write::Add` changes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -136,7 +140,7 @@ pub(crate) struct Destination {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Mark {
     #[prost(string, tag = "1")]
-    pub(crate) app: String,
+    pub(crate) app_id: String,
     #[prost(string, tag = "2")]
     pub(crate) saga: String,
 }

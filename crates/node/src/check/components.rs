@@ -95,8 +95,8 @@ struct Secrets<'a> {
 enum NoSecret {
     #[error("there is no {what} {name:?}{}", near.as_ref().map(|near| format!(" (did you mean {near}?)")).unwrap_or_default())]
     Unknown { what: &'static str, name: String, near: Option<String> },
-    #[error("the app {app} is not in the scopes of that store")]
-    OutOfScope { app: String },
+    #[error("the app {app_id} is not in the scopes of that store")]
+    OutOfScope { app_id: String },
 }
 
 impl Secrets<'_> {
@@ -131,7 +131,7 @@ impl Secrets<'_> {
             .get(store)
             .ok_or_else(|| missing("secret store", store, self.stores.keys().copied().collect()))?;
         if !app.id.is_empty() && !component.head.applies_to(&app.id, None) {
-            return Err(NoSecret::OutOfScope { app: app.id.clone() });
+            return Err(NoSecret::OutOfScope { app_id: app.id.clone() });
         }
         let Some(Ok(file)) = self.group.local_secrets.get(store) else {
             return Ok(NOT_KNOWN.to_owned());

@@ -129,7 +129,7 @@ pub(crate) fn list_as_problem(host: &Host, issue: &Issue) -> Reported {
     let problem = ListedProblem::new(
         problems::Severity::Warning,
         "unresolved",
-        &host.storage_name(),
+        &host.typed_storage_name(),
         &issue.message,
     );
     problems::report(

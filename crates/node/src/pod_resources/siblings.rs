@@ -13,7 +13,7 @@ use outrigger_changes::{OtherRuntimes, handover::is_drained, ping};
 use outrigger_coordination::{Registry, RegistryError};
 use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
 use outrigger_kubernetes::feed::{Version, line};
-use outrigger_server::{Host, idempotency::digest, storage_name};
+use outrigger_server::{Host, idempotency::digest};
 use serde::{Deserialize, Serialize};
 use std::{
     future::ready,
@@ -64,19 +64,18 @@ pub(crate) struct Siblings<'a> {
 }
 
 impl<'a> Siblings<'a> {
-    /// Those of the app with the storage name `app`.
-    pub(super) async fn find(node: &'a Node, app: &str) -> Result<Self, RegistryError> {
-        let mut all = match node.engines.peers().and(node.engines.durable().ok().flatten()) {
+    pub(super) async fn find(node: &'a Node, app: AppName<'_>) -> Result<Self, RegistryError> {
+        let mut processes = match node.engines.peers().and(node.engines.durable().ok().flatten()) {
             Some(space) => Registry::new(space).processes().await?,
             None => Vec::new(),
         };
-        all.retain(|one| {
-            one.apps.iter().any(|hosted| storage_name(&hosted.namespace, &hosted.id) == app)
+        processes.retain(|process| {
+            process.apps.iter().any(|hosted| AppName::new(&hosted.namespace, &hosted.id) == app)
         });
         // The oldest are the most likely to have the former settings.
-        all.sort_by_key(|process| process.incarnation);
+        processes.sort_by_key(|process| process.incarnation);
         let processes =
-            all.into_iter().take(ASKED_MAX).map(|process| process.instance.id).collect();
+            processes.into_iter().take(ASKED_MAX).map(|process| process.instance.id).collect();
         Ok(Self { node, processes })
     }
 

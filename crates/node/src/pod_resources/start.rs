@@ -231,8 +231,7 @@ pub(crate) async fn find_siblings<'a>(
     app: AppName<'_>,
 ) -> Result<Siblings<'a>, Rejection> {
     let world = &*node.world;
-    let storage_name = app.storage_name();
-    let finding = Box::pin(Siblings::find(node, &storage_name));
+    let finding = Box::pin(Siblings::find(node, app));
     let found = within(world, Deadline::after(world, REGISTRY_TIMEOUT), finding).await;
     found.map_err(|_| Unchecked::Timeout)?.map_err(|error| {
         let reason = format!("cannot find the app's other pods: {error}");

@@ -9,7 +9,7 @@ use crate::{
     tables::WRITTEN,
 };
 use futures_util::future::join_all;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     Component, Components, Host, components,
@@ -126,8 +126,7 @@ pub(crate) async fn close_all(host: &Host) {
 
 /// The pending writes of one cache.
 pub(crate) struct Backlog {
-    /// The storage name of the app, and the name of the cache.
-    owner: (String, String),
+    owner: Owner,
     pub(crate) writes: u64,
     /// Since when they are held up, and why, if that is a problem.
     trouble: Option<(Wall, String)>,
@@ -136,7 +135,7 @@ pub(crate) struct Backlog {
 /// The backlogs of all caches that have ever written back, of the apps that are meant.
 pub(crate) async fn backlogs(
     space: Option<&Space>,
-    is_meant: impl Fn(&str) -> bool,
+    is_meant: impl Fn(&StorageName) -> bool,
 ) -> Result<Vec<Backlog>, StoreFault> {
     let Some(space) = space else { return Ok(Vec::new()) };
     let snapshot = space.snapshot(Level::Linearizable).await?;
@@ -188,7 +187,7 @@ impl Backlog {
     pub(crate) fn sample(self) -> Sample {
         Sample {
             gauge: &PENDING_WRITES[0],
-            labels: vec![self.owner.0, self.owner.1],
+            labels: vec![self.owner.0.into(), self.owner.1],
             value: self.writes as f64,
         }
     }

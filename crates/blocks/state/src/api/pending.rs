@@ -107,14 +107,14 @@ pub fn marks(
         let physical = physical.map_err(|why| malformed(&format!("the key {key:?}: {why}")))?;
         mark_key(namespace, store, &physical).ok_or_else(|| malformed("a key is too long"))
     });
-    let mark = Mark { app: host.app_id.to_string(), saga: saga.to_owned() };
+    let mark = Mark { app_id: host.app_id.to_string(), saga: saga.to_owned() };
     Ok((stored.collect::<Result<_, _>>()?, mark.encode_record()))
 }
 
 /// Who has made a mark with this stored value, for messages.
 #[must_use]
 pub fn marked_by(value: Bytes) -> String {
-    let Mark { app, saga } = MARKS.decode(value).unwrap_or_default();
+    let Mark { app_id, saga } = MARKS.decode(value).unwrap_or_default();
     format!("the saga {saga} of {app}")
 }
 
@@ -178,10 +178,10 @@ impl Pending {
         let keys: Vec<_> =
             physical.iter().filter_map(|key| mark_key(&host.namespace, store, key)).collect();
         // It is named by its id, or as in the header of a step.
-        let is_foreign = |Mark { app, saga }: &&Mark| {
+        let is_foreign = |Mark { app_id, saga }: &&Mark| {
             self.own_saga.get().is_none_or(|own| {
                 own != saga
-                    && [saga, &url::segment(saga)].iter().all(|id| *own != format!("{app}/{id}"))
+                    && [saga, &url::segment(saga)].iter().all(|id| *own != format!("{app_id}/{id}"))
             })
         };
         if !self.yields() {
@@ -221,7 +221,7 @@ impl Pending {
             };
             if is_over {
                 let message =
-                    format!("a key is pending for the saga {} of {}", mark.saga, mark.app);
+                    format!("a key is pending for the saga {} of {}", mark.saga, mark.app_id);
                 let header = http::HeaderValue::try_from(&mark.saga).ok();
                 let header =
                     header.map(|value| (http::HeaderName::from_static(names::PENDING), value));

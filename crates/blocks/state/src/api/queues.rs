@@ -103,7 +103,7 @@ pub(super) async fn locks_in(
 ) -> Result<Work, StoreFault> {
     let range = MARKS.range(&(store.to_owned(),));
     let marks = Scan::new(snapshot, &MARKS, range).limit(MARKS_SAMPLE).rows().await?;
-    Ok(if marks.iter().any(|row| row.value.app == app_id) {
+    Ok(if marks.iter().any(|row| row.value.app_id == app_id) {
         own
     } else if marks.is_empty() {
         Work::Empty

@@ -32,7 +32,7 @@ use crate::{
     limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX},
 };
 use futures_util::{StreamExt, stream};
-use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, StorageName, World, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resilience::cache::{
     Early, Loaded, Missed, ReadThrough, ReadThroughSettings, StoreBounds,
@@ -65,7 +65,7 @@ pub struct CacheSettings {
     /// The name of the store. The caches of stores of one name share their invalidations.
     pub store: String,
     /// The app and the name of the cache, to which its pending writes belong.
-    pub owner: (String, String),
+    pub owner: (StorageName, String),
     /// The lifetime of an entry.
     pub ttl: Duration,
     /// The size of all entries.

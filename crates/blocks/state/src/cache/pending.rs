@@ -9,7 +9,7 @@ use crate::{
     tables::{FLUSHED, Flushed, PENDING, PendingWrite, Tail, WRITTEN},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, within};
+use outrigger_kernel::{Deadline, StorageName, Wall, logical::HybridStamp, within};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, TransactError, Tx};
 use outrigger_server::queues::CachedStore;
 use outrigger_work::{Limit, Scan, Slots};
@@ -19,7 +19,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An app, and the name of a queue.
-pub(crate) type Owner = (String, String);
+pub(crate) type Owner = (StorageName, String);
 
 /// What is written to the store at once.
 pub(super) const BATCH: Limit = Limit { rows: 250, bytes: 4 << 20 };
@@ -27,7 +27,7 @@ pub(super) const BATCH: Limit = Limit { rows: 250, bytes: 4 << 20 };
 /// At most how many writes of `owner` are pending, and the result of its last flush.
 pub(crate) async fn backlog(
     snapshot: &dyn Snapshot,
-    owner: &(String, String),
+    owner: &Owner,
 ) -> Result<(u64, Flushed), StoreFault> {
     let mut found = snapshot.get_many(&[WRITTEN.key(owner), FLUSHED.key(owner)]).await?;
     let flushed = found
@@ -89,7 +89,7 @@ pub async fn has_pending_write(
 }
 
 /// The runtimes that can flush the pending writes of `owner`.
-pub(crate) fn flushers(space: &Space, (app, name): &(String, String)) -> Slots {
+pub(crate) fn flushers(space: &Space, (app, name): &Owner) -> Slots {
     Slots::new(space, "cache flushes", &format!("{app}/{name}"), 1)
 }
 

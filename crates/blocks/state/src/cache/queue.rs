@@ -6,7 +6,7 @@ use crate::{
     any_store::AnyStore,
     tables::{CACHE_QUEUES, CacheQueue, FLUSHED, PENDING, WRITTEN},
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, StorageName};
 use outrigger_keyspace::{Direction, Level, Snapshot, Space, StoreFault, TransactError, Tx};
 use outrigger_server::queues::CachedStore;
 use outrigger_work::{Row, Scan};
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct QueueChoice {
     /// The app, the cache and its store.
-    key: (String, String, String),
+    key: (StorageName, String, String),
     store: CachedStore,
     /// The other caches in the files.
     siblings: Vec<String>,

@@ -146,7 +146,7 @@ async fn a_renamed_component_finds_the_mark_of_its_former_name() {
     let (_world, store) = fresh();
     let first_of = |encryption, app: &str, names: &[&str]| {
         let components = names.iter().map(|it| (*it).to_owned()).collect();
-        let roster = Roster { app: app.to_owned(), own: names[0].to_owned(), components };
+        let roster = Roster { app_id: app.to_owned(), own: names[0].to_owned(), components };
         mark(&store, Encryption { is_external: true, ..encryption }, "", names[0])
             .with_roster(roster)
     };

@@ -2,6 +2,7 @@
 
 use super::{fresh, soon, text};
 use crate::{AnyStore, Cache, CacheSettings, Change, Set, is_flushed_within};
+use outrigger_kernel::StorageName;
 use std::time::Duration;
 
 const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
@@ -14,7 +15,7 @@ async fn the_wait_for_a_busy_key_ends_with_its_flush() {
     let behind = AnyStore::from(store.clone());
     let settings = CacheSettings {
         store: "db".to_owned(),
-        owner: ("shop".to_owned(), "cache".to_owned()),
+        owner: (StorageName::new("", "shop"), "cache".to_owned()),
         ttl: Duration::from_secs(60),
         bytes_max: 1 << 20,
         writes_back: true,

@@ -8,7 +8,7 @@ use super::{
     plan::{MILLI, SECOND},
 };
 use crate::cluster::locked;
-use outrigger_kernel::{BoxFuture, Deadline, World};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName, World};
 use outrigger_keyspace::{Space, StoreFault, memory::Memory};
 use outrigger_state::{
     AnyStore, ApplyError, Cache, CacheSettings, Change, Delete, ExternalStore, GetError, Item,
@@ -97,7 +97,7 @@ impl Cached {
     fn cache(&self, space: &Space) -> Arc<Cache> {
         let settings = CacheSettings {
             store: "database".to_owned(),
-            owner: ("shop".to_owned(), "cache".to_owned()),
+            owner: (StorageName::new("", "shop"), "cache".to_owned()),
             ttl: TTL,
             bytes_max: 1 << 20,
             writes_back: self.writes_back,

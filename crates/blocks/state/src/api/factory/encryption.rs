@@ -48,7 +48,7 @@ pub(super) async fn guard(
         name,
     )
     .with_roster(Roster {
-        app: assembly.app_id.to_owned(),
+        app_id: assembly.app_id.to_owned(),
         own: name.clone(),
         components: assembly.names_in_files.iter().map(|name| (*name).to_owned()).collect(),
     });

@@ -11,7 +11,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_events::Relay;
-use outrigger_kernel::{Wall, within};
+use outrigger_kernel::{StorageName, Wall, within};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Adopts, Components,
@@ -82,7 +82,7 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
             // The app has to run to drain the events that were found, or to repeat a search that has failed.
             if !found.contains_key(address) || !stores.contains_key(&address.1) {
                 let (name, place) = address.clone();
-                stop_counting(space, &(app.storage_name(), name, place), deadline).await;
+                stop_counting(space, &(app.into(), name, place), deadline).await;
             }
         }
     }
@@ -154,7 +154,7 @@ async fn unserved_outboxes(
     search: Search<'_>,
 ) -> Result<BTreeMap<Address, OpenOutbox>, StoreFault> {
     let snapshot = search.space.snapshot(Level::Linearizable).await?;
-    let range = OPEN_OUTBOXES.range(&(search.app.storage_name(),));
+    let range = OPEN_OUTBOXES.range(&(StorageName::from(search.app),));
     let mut rows = Scan::new(&*snapshot, &OPEN_OUTBOXES, range);
     let mut unserved = BTreeMap::new();
     while let Some(row) = rows.next().await? {

@@ -3,22 +3,22 @@
 pub use crate::tables::History;
 
 use crate::tables::HISTORIES;
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{BoxFuture, Deadline, StorageName};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
 
 /// How many released queues of an app are remembered.
 const RELEASED_MAX: usize = 128;
 
 impl History {
-    /// Changes the history of the app with this storage name, and returns it. Without a change, nothing is written.
+    /// Changes the history of `app`, and returns it. Without a change, nothing is written.
     pub fn update<'a>(
         space: &'a Space,
-        app: &'a str,
+        app: &'a StorageName,
         deadline: Deadline,
         change: &'a (dyn Fn(&mut Self) + Sync),
     ) -> BoxFuture<'a, Result<Self, StoreFault>> {
         Box::pin(async move {
-            let key = &(app.to_owned(),);
+            let key = &(app.clone(),);
             let update = |tx: Tx| async move {
                 let before =
                     tx.get(&HISTORIES, key).await?.map(|(history, _)| history).unwrap_or_default();

@@ -5,7 +5,7 @@ use crate::{
     cache::{first_to_flush, flushers},
     tables::WRITTEN,
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{StorageName, Wall};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Adopts, Components,
@@ -19,7 +19,7 @@ const SAMPLE_SIZE: usize = 100;
 
 pub(super) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
     let snapshot = search.space.snapshot(Level::Linearizable).await?;
-    let range = WRITTEN.range(&(search.app.storage_name(),));
+    let range = WRITTEN.range(&(StorageName::from(search.app),));
     let mut owners = Scan::new(&*snapshot, &WRITTEN, range);
     let mut found = Vec::new();
     while let Some(Row { key: owner, .. }) = owners.next().await? {

@@ -49,8 +49,9 @@ impl Members {
     }
 }
 
-fn members_key(app: &str, scope: &str) -> String {
-    StoredKey::Outbox { shard_prefix: None, app, name: &format!("publishers{scope}") }.to_string()
+fn members_key(app_id: &str, scope: &str) -> String {
+    StoredKey::Outbox { shard_prefix: None, app: app_id, name: &format!("publishers{scope}") }
+        .to_string()
 }
 
 /// Whether a publisher of `component` is seen to run. It may share nothing else with this runtime.
@@ -69,7 +70,7 @@ pub(in crate::api) async fn has_heartbeats(
 
 impl Shared {
     fn members_key(&self) -> String {
-        members_key(&self.app, &self.scope)
+        members_key(&self.app_id, &self.scope)
     }
 
     /// The list, and its etag if it is stored.

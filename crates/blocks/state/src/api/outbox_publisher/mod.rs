@@ -77,7 +77,7 @@ struct Shared {
     /// The part of a key that names the namespace and the component.
     scope: String,
     namespace: String,
-    app: String,
+    app_id: String,
     component: String,
     /// The runtime's own store, once the publisher is in use.
     registry: SetOnce<Space>,
@@ -147,18 +147,18 @@ impl OutboxPublisher {
         own_store: Option<Space>,
         (store, encryption): (Arc<dyn ExternalStore>, Encryption),
         (broker, topic): (AnyBroker, String),
-        (namespace, app, component): (&str, &str, &str),
+        (namespace, app_id, component): (&str, &str, &str),
         key_prefix: &KeyPrefix,
         world: Arc<dyn World>,
     ) -> Self {
-        let key_prefix = key_prefix.start(app, namespace, component);
+        let key_prefix = key_prefix.start(app_id, namespace, component);
         let shared = Arc::new(Shared {
             store,
             encryption,
-            prefix: StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string(),
+            prefix: StoredKey::Outbox { shard_prefix: None, app: app_id, name: "" }.to_string(),
             scope: record::scope(namespace, component),
             namespace: namespace.to_owned(),
-            app: app.to_owned(),
+            app_id: app_id.to_owned(),
             component: component.to_owned(),
             registry: SetOnce::new(),
             drained_until: watch::Sender::default(),

@@ -76,7 +76,8 @@ impl Shared {
         let (time, publisher, rest) = split(key.strip_prefix(&self.prefix)?)?;
         let (is_ours, has_scope) = if let Some(tag) = rest.strip_prefix('{') {
             // With `keyPrefix: namespace`, the tag starts with the namespace and the app.
-            let start = tag.split_once("||").and_then(|(start, _)| start.strip_suffix(&self.app));
+            let start =
+                tag.split_once("||").and_then(|(start, _)| start.strip_suffix(&self.app_id));
             let has_namespace = start.is_some_and(|start| start.ends_with('.'));
             (!has_namespace || tag.starts_with(&self.key_prefix), false)
         } else {
@@ -104,9 +105,9 @@ pub(in crate::api) async fn oldest_records(
     store: &dyn ExternalStore,
     lost: &BTreeSet<String>,
     namespace: &str,
-    app: &str,
+    app_id: &str,
 ) -> Result<(BTreeMap<String, (Wall, String)>, bool), GetError> {
-    let prefix = StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string();
+    let prefix = StoredKey::Outbox { shard_prefix: None, app: app_id, name: "" }.to_string();
     let start = scope(namespace, "");
     let parse = |key: &str| {
         let (time, _, rest) = split(key.strip_prefix(&prefix)?)?;

@@ -7,9 +7,8 @@ use crate::{
     tables::{OPEN_OUTBOXES, OpenOutbox},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{Deadline, StorageName, Wall, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, TransactError, Tx, Write};
-use outrigger_server::storage_name;
 use outrigger_work::{LoopBackoff, Scan, until_done};
 use std::{convert::Infallible, time::Duration};
 
@@ -31,11 +30,14 @@ pub(in crate::api) fn place_of(store: &dyn ExternalStore) -> String {
     }
 }
 
-/// How many outboxes of the app with this storage name may have records that nobody publishes. The records cannot be counted:
+/// How many outboxes of `app` may have records that nobody publishes. The records cannot be counted:
 /// only a runtime of the app reaches their store.
-pub(crate) async fn unattended_outboxes(space: &Space, app: &str) -> Result<u64, StoreFault> {
+pub(crate) async fn unattended_outboxes(
+    space: &Space,
+    app: &StorageName,
+) -> Result<u64, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let range = OPEN_OUTBOXES.range(&(app.to_owned(),));
+    let range = OPEN_OUTBOXES.range(&(app.clone(),));
     let rows = Scan::new(&*snapshot, &OPEN_OUTBOXES, range).rows().await?;
     let now = space.now();
     let ends = rows.iter().filter_map(|row| row.value.attended_until_ms);
@@ -45,7 +47,7 @@ pub(crate) async fn unattended_outboxes(space: &Space, app: &str) -> Result<u64,
 /// Takes an unattended outbox out of that count, because a start of its app does nothing for it. The row stays for searches.
 pub(in crate::api) async fn stop_counting(
     space: &Space,
-    key: &(String, String, String),
+    key: &(StorageName, String, String),
     deadline: Deadline,
 ) {
     let change = |tx: Tx| async move {
@@ -85,7 +87,7 @@ impl OutboxPublisher {
 
 impl Shared {
     fn row(&self) -> Bytes {
-        let app = storage_name(&self.namespace, &self.app);
+        let app = StorageName::new(&self.namespace, &self.app_id);
         OPEN_OUTBOXES.key(&(app, self.component.clone(), place_of(&*self.store)))
     }
 

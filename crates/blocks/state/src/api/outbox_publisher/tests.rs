@@ -498,7 +498,7 @@ async fn an_outbox_is_unattended_only_if_its_publisher_may_have_left_events() {
     let space = systems.store.space();
     let unattended_after = async |seconds: u64| {
         systems.world.sleep(Duration::from_secs(seconds)).await;
-        unattended_outboxes(space, &outrigger_server::storage_name("", "app")).await.unwrap()
+        unattended_outboxes(space, &outrigger_kernel::StorageName::new("", "app")).await.unwrap()
     };
     let start = || {
         let (publisher, link) = systems.start(true);
@@ -523,7 +523,7 @@ async fn an_outbox_is_unattended_only_if_its_publisher_may_have_left_events() {
 
     let (crashing, link) = start();
     assert_eq!(unattended_after(1).await, 0);
-    let key = (outrigger_server::storage_name("", "app"), "s".to_owned(), crashing.place());
+    let key = (outrigger_kernel::StorageName::new("", "app"), "s".to_owned(), crashing.place());
     let soon = || Deadline::after(&*systems.world, Duration::from_secs(5));
     link.is_dead.store(true, Ordering::Relaxed);
     drop(crashing);
@@ -547,7 +547,7 @@ async fn events_that_one_of_two_stopping_publishers_leaves_count_if_they_can_be_
         systems.world.sleep(Duration::from_secs(1)).await;
         failing.close().await;
         idle.close().await;
-        let app = outrigger_server::storage_name("", "app");
+        let app = outrigger_kernel::StorageName::new("", "app");
         assert_eq!(unattended_outboxes(space, &app).await.unwrap(), expected, "{can_list}");
     }
 }
@@ -556,7 +556,7 @@ async fn events_that_one_of_two_stopping_publishers_leaves_count_if_they_can_be_
 async fn events_that_another_publisher_has_taken_over_no_longer_count() {
     let systems = Systems::new(0);
     let space = systems.store.space();
-    let app = outrigger_server::storage_name("", "app");
+    let app = outrigger_kernel::StorageName::new("", "app");
     let [failing, heir, last] = [(); 3].map(|()| systems.start(true).0);
     for publisher in [&failing, &heir, &last] {
         publisher.register_in(space);
