@@ -43,5 +43,5 @@ mod wording;
 pub use planner::{Detail, Facts, Outage, Plan, SagaFinding, Step, plan};
 pub use rules::{Occasion, Rule, Until, Verdict};
 pub use setup::{Documents, IdleOutbox, Record, Setup};
-pub use survey::{App, OtherRuntimes, Unchecked, ping};
+pub use survey::{App, OtherRuntimes, PingError, Unchecked, ping};
 pub use wording::{ALLOW_LEFTOVERS_IN_POD, LEFT_BEHIND, POSTPONED};

@@ -237,7 +237,7 @@ fn backlog_of(open: &OpenQueue, work: Work) -> Backlog {
 }
 
 async fn try_out(app: &App<'_>, name: &str, old: &Components, new: &Components) -> Option<Outage> {
-    let why = ping(app.world, new.probes.get(name)).await.err()?;
+    let why = ping(app.world, new.probes.get(name)).await.err()?.to_string();
     ping(app.world, old.probes.get(name)).await.ok()?;
     Some(Outage { component: name.to_owned(), why })
 }

@@ -232,12 +232,23 @@ pub(crate) async fn work_from(world: &dyn World, queue: &OpenQueue, time: Wall) 
     within(world, deadline, queue.carrier.work_from(time)).await.unwrap_or(Work::Unreachable)
 }
 
+/// Why the system of a component counts as down.
+#[derive(Debug, thiserror::Error)]
+pub enum PingError {
+    /// It is silent.
+    #[error("it has not answered in time")]
+    Timeout,
+    /// Its connector has reported this.
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// Whether the system of a component responds. A component without a probe needs no other system.
 ///
 /// # Errors
-/// Why it does not, in the words of its connector.
-pub async fn ping(world: &dyn World, probe: Option<&Probe>) -> Result<(), String> {
+/// If it does not.
+pub async fn ping(world: &dyn World, probe: Option<&Probe>) -> Result<(), PingError> {
     let Some(probe) = probe else { return Ok(()) };
     let answer = within(world, Deadline::after(world, RESPONSE_TIMEOUT), probe.ping()).await;
-    answer.unwrap_or_else(|_| Err("it has not answered in time".to_owned()))
+    answer.map_err(|_| PingError::Timeout)?.map_err(PingError::Failed)
 }

@@ -16,8 +16,9 @@ impl Builder<'_> {
     ) -> Result<(), Failure> {
         self.require_answers(&wanted([], [endpoint]), &endpoint.origin)?;
         let env = |name: &str| self.referred_variable(name);
-        let secrets =
-            |store: &str, name: &str, key: &str| self.secret(&endpoint.origin, store, name, key);
+        let secrets = |store: &str, name: &str, key: &str| {
+            self.secret(&endpoint.origin, store, name, key).map_err(|error| error.to_string())
+        };
         let name = &endpoint.head.name;
         let wrong = |reason: &dyn std::fmt::Display| {
             Failure::new("OUTR-0015", Exit::Usage, format!("HTTP endpoint {name} cannot be used"))

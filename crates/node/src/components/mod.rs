@@ -440,8 +440,9 @@ impl Builder<'_> {
     fn resolve(&mut self, component: &Component) -> Result<BTreeMap<String, String>, Failure> {
         self.require_answers(&references::wanted([component], []), &component.origin)?;
         let env = |name: &str| self.referred_variable(name);
-        let secrets =
-            |store: &str, name: &str, key: &str| self.secret(&component.origin, store, name, key);
+        let secrets = |store: &str, name: &str, key: &str| {
+            self.secret(&component.origin, store, name, key).map_err(|error| error.to_string())
+        };
         let (mut values, issues) = outrigger_resources::resolve(component, &secrets, &env);
         let uuid = |setting: &str, position: usize| {
             let place = (&component.head.name, setting, position);

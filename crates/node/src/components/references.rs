@@ -52,7 +52,38 @@ type Place = (String, String);
 type Wanted = BTreeSet<Place>;
 
 /// What a store has answered: the secret, or that it is missing.
-type Answer = Result<Secret, String>;
+type Answer = Result<Secret, NoSecret>;
+
+/// Why a store has not answered.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum LookupError {
+    /// In the words of its connector.
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("the secret store {store:?} did not answer in time")]
+    Timeout { store: String },
+    #[error("the secret store {store:?} is left out")]
+    LeftOut { store: String },
+}
+
+/// Why a reference has no value.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum NoSecret {
+    /// In the words of its store.
+    #[error("{0}")]
+    Missing(String),
+    #[error("there is no secret store {store:?}{why_left_out}")]
+    NoStore { store: String, why_left_out: String },
+    /// The lookup has failed, in a store that the app can do without.
+    #[error(transparent)]
+    Lookup(LookupError),
+    #[error("the secret {name:?} was not read")]
+    Unread { name: String },
+    #[error("the secret {name:?} has no key {key:?}")]
+    NoKey { name: String, key: String },
+    #[error("the controller has not sent it")]
+    NotSent,
+}
 
 /// The secrets that the resources of an app refer to, and what else a reload takes over from the build before it.
 #[derive(Default)]
@@ -60,7 +91,7 @@ pub(crate) struct Fetched {
     /// For a lookup that has failed, this is the answer of an earlier build, if there is one.
     answers: BTreeMap<Place, Answer>,
     /// Why lookups have failed.
-    failures: BTreeMap<Place, String>,
+    failures: BTreeMap<Place, LookupError>,
     /// What each `{uuid}` is derived from. A new one would make a new consumer group.
     pub(super) uuid_seed: [u64; 2],
     /// The components that are left out because the companion could not initialise them.
@@ -97,11 +128,11 @@ async fn look_up(
     due: Deadline,
     store: &SecretComponent,
     name: &str,
-) -> Result<Answer, String> {
+) -> Result<Answer, LookupError> {
     match within(world, due, store.store.get(name, &Metadata::new())).await {
-        Ok(Err(SecretError::Unreadable(why))) => Err(why),
-        Ok(answer) => Ok(answer.map_err(|missing| missing.to_string())),
-        Err(_) => Err(format!("the secret store {:?} did not answer in time", store.name)),
+        Ok(Err(SecretError::Unreadable(why))) => Err(LookupError::Unreadable(why)),
+        Ok(answer) => Ok(answer.map_err(|missing| NoSecret::Missing(missing.to_string()))),
+        Err(_) => Err(LookupError::Timeout { store: store.name.to_string() }),
     }
 }
 
@@ -196,12 +227,12 @@ impl Builder<'_> {
                 match built.of::<SecretComponent>().get(store) {
                     Some(store) => look_up(world, due, store, &place.1).await,
                     None if is_required && built.left_out.keys().any(|(_, name)| name == store) => {
-                        Err(format!("the secret store {store:?} is left out"))
+                        Err(LookupError::LeftOut { store: store.clone() })
                     }
-                    None => Ok(Err(format!(
-                        "there is no secret store {store:?}{}",
-                        built.why_left_out(store)
-                    ))),
+                    None => Ok(Err(NoSecret::NoStore {
+                        store: store.clone(),
+                        why_left_out: built.why_left_out(store),
+                    })),
                 }
             }
         });
@@ -217,14 +248,18 @@ impl Builder<'_> {
             }
             let answer = match outcome {
                 Ok(answer) => Some(answer),
-                Err(why) => {
-                    failures.insert(place.clone(), why.clone());
-                    (is_optional(place) && !is_required(place)).then_some(Err(why))
+                Err(error) => {
+                    failures.insert(place.clone(), error.clone());
+                    if is_optional(place) && !is_required(place) {
+                        Some(Err(NoSecret::Lookup(error)))
+                    } else {
+                        earlier(place).cloned()
+                    }
                 }
             };
-            answers.extend(
-                answer.or_else(|| earlier(place).cloned()).map(|answer| (place.clone(), answer)),
-            );
+            if let Some(answer) = answer {
+                answers.insert(place.clone(), answer);
+            }
         }
     }
 
@@ -293,10 +328,10 @@ impl Builder<'_> {
         store: &str,
         name: &str,
         key: &str,
-    ) -> Result<String, String> {
+    ) -> Result<String, NoSecret> {
         let Some(feed) = self.node.feed() else { return self.fetched_secret(store, name, key) };
         let value = if store == SECRET_STORE {
-            feed.secret(origin, name, key).ok_or("the controller has not sent it")?
+            feed.secret(origin, name, key).ok_or(NoSecret::NotSent)?
         } else {
             self.fetched_secret(store, name, key)?
         };
@@ -313,11 +348,11 @@ impl Builder<'_> {
         Some(value)
     }
 
-    fn fetched_secret(&self, store: &str, name: &str, key: &str) -> Result<String, String> {
-        let found = self.fetched.answers.get(&(store.to_owned(), name.to_owned()));
-        let secret =
-            found.cloned().ok_or_else(|| format!("the secret {name:?} was not read"))??;
-        let value = secret.get(key).cloned();
-        value.ok_or_else(|| format!("the secret {name:?} has no key {key:?}"))
+    fn fetched_secret(&self, store: &str, name: &str, key: &str) -> Result<String, NoSecret> {
+        let Some(answer) = self.fetched.answers.get(&(store.to_owned(), name.to_owned())) else {
+            return Err(NoSecret::Unread { name: name.to_owned() });
+        };
+        let value = answer.as_ref().map_err(NoSecret::clone)?.get(key).cloned();
+        value.ok_or_else(|| NoSecret::NoKey { name: name.to_owned(), key: key.to_owned() })
     }
 }

@@ -188,7 +188,7 @@ impl Starter<'_> {
             if !siblings.is_empty() || choice.has_older(&component_key(name)) {
                 pings.push(async move {
                     let why = ping(&*self.node.world, Some(probe)).await.err()?;
-                    Some((name.clone(), self.feed.redact(&why)))
+                    Some((name.clone(), self.feed.redact(&why.to_string())))
                 });
             }
         }

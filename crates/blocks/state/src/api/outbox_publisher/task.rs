@@ -230,7 +230,7 @@ impl Task<'_> {
             let why = match closing.run_until_cancelled(listed).await {
                 None if backoff.failures() == 0 => break,
                 None => return Err(GaveUp),
-                Some(Ok(Ok(_))) => self.scan().await?.err(),
+                Some(Ok(Ok(_))) => self.scan().await?.err().map(|error| error.to_string()),
                 Some(Ok(Err(error))) => Some(error.to_string()),
                 Some(Err(elapsed)) => Some(elapsed.to_string()),
             };
@@ -259,7 +259,7 @@ impl Task<'_> {
 
     /// Publishes the stored records that are this publisher's concern and that it does not have in memory. The inner error is
     /// why the store could not be read.
-    async fn scan(&mut self) -> Result<Result<(), String>, GaveUp> {
+    async fn scan(&mut self) -> Result<Result<(), GetError>, GaveUp> {
         let shared = self.shared;
         let started = self.shared.world.wall();
         let newest = {
@@ -276,7 +276,7 @@ impl Task<'_> {
         let outcome = 'scan: loop {
             let (keys, inherited) = match self.find(&after, newest).await {
                 Ok(found) => found,
-                Err(error) => break Err(error.to_string()),
+                Err(error) => break Err(error),
             };
             if after.is_empty() {
                 self.blocked = BTreeSet::new();
@@ -292,7 +292,7 @@ impl Task<'_> {
                 let has_keys = !self.unread.is_empty();
                 let batch = match self.read_batch().await {
                     Ok(batch) => batch,
-                    Err(error) => break 'scan Err(error.to_string()),
+                    Err(error) => break 'scan Err(error),
                 };
                 if has_keys && shared.closing.is_cancelled() {
                     return Err(GaveUp);
@@ -309,7 +309,10 @@ impl Task<'_> {
         };
         self.unread.clear();
         self.may_find_more = false;
-        if let (Err(why), false) = (&outcome, self.is_scan_failing) {
+        if let Err(error) = &outcome
+            && !self.is_scan_failing
+        {
+            let why = error.to_string();
             let topic = &self.topic;
             tracing::warn!(
                 topic,
